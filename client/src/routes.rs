@@ -214,28 +214,43 @@ impl Routes {
     /// Returns the end of the certificate that clients get for a host.
     #[must_use]
     pub fn expiry(&self, host: &str) -> Option<Timestamp> {
-        let served = self
-            .statuses
-            .values()
-            .filter_map(|status| status.expiries.get(host))
-            .min();
+        let served = |name: &str| {
+            let statuses = self.statuses.values();
+            statuses
+                .filter_map(|status| status.expiries.get(name))
+                .min()
+                .copied()
+        };
         let issued = || {
             Some(
                 self.overview
-                    .certificates
-                    .get(host)?
+                    .certificate_of(host)?
                     .issued
                     .as_ref()?
                     .expires_at,
             )
         };
-        served.copied().or_else(issued)
+        served(host)
+            .or_else(|| served(&cluster::routes::wildcard_of(host)?))
+            .or_else(issued)
+            .filter(|_| !self.is_plain(host))
+    }
+
+    /// Returns whether all routes of a host have `tls: false`.
+    fn is_plain(&self, host: &str) -> bool {
+        let mut routes = self
+            .overview
+            .routes
+            .values()
+            .filter(|route| route.host == host);
+        !cluster::routes::is_local(host) && !routes.any(RouteView::has_tls)
     }
 
     /// Returns the state of a host's certificate in a few words: `61d left`. It is empty for plain HTTP.
     #[must_use]
     pub fn certificate_text(&self, host: &str, now: Timestamp) -> String {
-        match (self.expiry(host), self.overview.certificates.get(host)) {
+        match (self.expiry(host), self.overview.certificate_of(host)) {
+            _ if self.is_plain(host) => String::new(),
             (Some(end), _) if end <= now => "expired".to_owned(),
             (Some(end), _) => format!("{} left", age(end.ms_since(now) / 1_000)),
             (None, Some(own)) if own.error.is_empty() => "ordering".to_owned(),

@@ -76,6 +76,8 @@ impl ClusterVersion {
     pub(crate) const LAN_NETWORKS: Self = Self(0, 4);
     /// Adds the log drivers `gelf`, `fluentd` and `loki`, syslog over connections, and more options and templates.
     pub(crate) const LOG_FORWARDING: Self = Self(0, 4);
+    /// Adds the settings for load balancers and for ACME accounts, and further keys of routes.
+    pub(crate) const ROUTE_OPTIONS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -172,6 +174,7 @@ impl crate::ServiceSpec {
             (is_confined, ClusterVersion::BOUNDARIES),
             (has_several, ClusterVersion::PLATFORMS),
             (self.has_routes(), ClusterVersion::ROUTES),
+            (self.has_route_options(), ClusterVersion::ROUTE_OPTIONS),
             (self.has_jobs(), ClusterVersion::JOBS),
             (self.compose.use_api_socket, ClusterVersion::DOCKER_API),
             (self.follows_load(), ClusterVersion::LOAD),
@@ -240,7 +243,12 @@ impl ChangeKind {
             }
             Self::CreateOneOff { spec, .. } => spec.needed_version(),
             Self::SetResource(ResourceAction::Trust(..)) => ClusterVersion::BOUNDARIES,
-            Self::SetResource(ResourceAction::Routes(_)) => ClusterVersion::ROUTES,
+            Self::SetResource(ResourceAction::Routes(action)) => match &**action {
+                crate::routes::Action::Set(settings) if settings.has_options() => {
+                    ClusterVersion::ROUTE_OPTIONS
+                }
+                _ => ClusterVersion::ROUTES,
+            },
             Self::SetResource(ResourceAction::Jobs(action)) => action.needed_version(),
             Self::SetResource(ResourceAction::UpdateFile { .. }) => ClusterVersion::SECRETS,
             Self::SetResource(ResourceAction::ConnectTask { .. }) => ClusterVersion::ONE_OWNER,

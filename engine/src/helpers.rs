@@ -32,6 +32,7 @@ pub fn proxy_main() -> i32 {
         proxy::run(proxy::Config {
             http: proxy::bind(routes::HTTP_PORT)?,
             https: proxy::bind(routes::HTTPS_PORT)?,
+            health: proxy::bind(routes::HEALTH_PORT)?,
             engine_socket: routes::SOCKET.into(),
             access_log: Box::new(io::stdout()),
         })

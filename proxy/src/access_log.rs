@@ -1,4 +1,4 @@
-//! Writes one line for each request. A thread does the writing, so that a slow reader delays no request.
+//! Writes the lines about requests and errors. A thread does the writing, so that a slow reader delays no request.
 
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};
@@ -70,11 +70,28 @@ pub(crate) fn begin(client: IpAddr, request: &Parts) -> String {
     line
 }
 
-/// Completes a line.
-pub(crate) fn finish(line: &mut String, route: &str, status: u16, bytes: u64, took: Duration) {
+/// Adds the result of the request to its line.
+pub(crate) fn add_result(line: &mut String, route: &str, status: u16, bytes: u64, took: Duration) {
     push_text(line, "route", route.as_bytes());
     let seconds = took.as_secs_f64();
-    let _ = writeln!(line, " status={status} bytes={bytes} seconds={seconds:.4}");
+    let _ = write!(line, " status={status} bytes={bytes} seconds={seconds:.4}");
+}
+
+/// Returns the line about an error. `skipped` is the number of similar errors before it that got no line.
+pub(crate) fn error(fields: &[(&str, &str)], skipped: u64) -> String {
+    let mut line = "error".to_owned();
+    if skipped > 0 {
+        let _ = write!(line, " skipped={skipped}");
+    }
+    finish(line, fields)
+}
+
+/// Completes a line with those fields that are not empty.
+pub(crate) fn finish(mut line: String, fields: &[(&str, &str)]) -> String {
+    for (key, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
+        push_text(&mut line, key, text.as_bytes());
+    }
+    line + "\n"
 }
 
 /// Appends a text as printable ASCII in quotes. It can neither end its field or line, nor control a terminal.

@@ -116,18 +116,28 @@ impl Login {
         Some(question)
     }
 
-    /// Copies the chosen headers of a positive answer to the request.
-    pub(crate) fn copy_headers(&self, answer: &HeaderMap, request: &mut HeaderMap) {
+    /// Copies the chosen headers of a positive answer to the request. Returns the cookies among them, which are for
+    /// the client.
+    pub(crate) fn copy_headers(
+        &self,
+        answer: &HeaderMap,
+        request: &mut HeaderMap,
+    ) -> Vec<HeaderValue> {
+        let mut cookies = Vec::new();
         for name in self
             .headers
             .iter()
             .filter(|name| answer.contains_key(*name))
         {
+            if name == header::SET_COOKIE {
+                cookies = answer.get_all(name).iter().cloned().collect();
+            }
             request.remove(name);
             for value in answer.get_all(name) {
                 request.append(name, value.clone());
             }
         }
+        cookies
     }
 }
 

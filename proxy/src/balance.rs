@@ -1,12 +1,11 @@
 //! Chooses a backend for each request.
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use crate::Table;
 use crate::pool::Pool;
-use crate::table::{Protocol, Target};
+use crate::table::{Backend, Protocol, Target};
 
 /// A backend of a route.
 #[derive(Clone)]
@@ -38,7 +37,7 @@ impl<T: Clone> Balancer<T> {
         &self,
         targets: &[Target],
         table: &Table,
-        mut pool: impl FnMut(SocketAddr) -> T,
+        mut pool: impl FnMut(&Target, &Backend) -> T,
     ) {
         let mut choices = self.choices.borrow_mut();
         choices.clear();
@@ -50,7 +49,7 @@ impl<T: Clone> Balancer<T> {
             let backends = backends.iter().filter(|backend| backend.weight > 0);
             let total: f64 = backends.clone().map(|b| f64::from(b.weight)).sum();
             choices.extend(backends.map(|backend| Choice {
-                pool: pool(SocketAddr::new(backend.address, target.port)),
+                pool: pool(target, backend),
                 protocol: target.protocol,
                 weight: f64::from(target.share) * f64::from(backend.weight) / total,
             }));
@@ -80,7 +79,6 @@ impl<T: Clone> Balancer<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Backend;
 
     /// Shares 1,000 requests between services, each with a share and the weights of its addresses. Address 0 may be unusable.
     #[track_caller]
@@ -89,7 +87,11 @@ mod tests {
         for (index, &(share, weights)) in services.iter().enumerate() {
             let backends = weights.iter().zip(&mut numbers).map(|(&weight, number)| {
                 let address = [10, 0, 0, number].into();
-                Backend { address, weight }
+                Backend {
+                    address,
+                    weight,
+                    replica: Default::default(),
+                }
             });
             table.services.insert(index.to_string(), backends.collect());
             targets.push(Target {
@@ -99,11 +101,14 @@ mod tests {
                 share,
             });
         }
-        let number = |address| (0..9).position(|n| address == ([10, 0, 0, n], 80).into());
+        let number =
+            |address| (0..9).position(|n| address == std::net::IpAddr::from([10, 0, 0, n]));
         let (balancer, mut counts) = (Balancer::default(), vec![0_u32; expect.len()]);
         for _ in 0..1_000 {
             // A new table must not restart the sequence.
-            balancer.set(&targets, &table, |address| number(address).unwrap());
+            balancer.set(&targets, &table, |_, backend| {
+                number(backend.address).unwrap()
+            });
             if let Some(choice) = balancer.choose(|number| is_first_usable || *number > 0) {
                 counts[choice.pool] += 1;
             }

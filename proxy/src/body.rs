@@ -1,5 +1,7 @@
 //! The bodies of requests and responses. They pass each frame on as it arrives, including trailers.
 
+use std::cell::Cell;
+use std::error::Error;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -8,31 +10,54 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use crate::connection::{Client, Exchange};
-use crate::pool::Lease;
+use crate::pool::{Lease, Pool};
 
-type Polled = Poll<Option<hyper::Result<Frame<Bytes>>>>;
+type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
 /// The body of a request on its way to a backend. The default is empty.
 #[derive(Default)]
-pub(crate) struct Upload(Option<(Incoming, Rc<Client>)>);
+pub(crate) struct Upload(Option<(Incoming, Rc<Client>)>, Option<Rc<Allowance>>);
+
+/// The bytes that the body of a request may still have.
+pub(crate) struct Allowance(Cell<Option<u64>>);
+
+impl Allowance {
+    pub(crate) fn new(bytes: u64) -> Rc<Self> {
+        Rc::new(Self(Cell::new(Some(bytes))))
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.0.get().is_none()
+    }
+}
 
 impl Upload {
-    pub(crate) fn new(body: Incoming, client: &Rc<Client>) -> Self {
-        Self((!body.is_end_stream()).then(|| (body, client.clone())))
+    pub(crate) fn new(body: Incoming, client: &Rc<Client>, limit: Option<Rc<Allowance>>) -> Self {
+        Self(
+            (!body.is_end_stream()).then(|| (body, client.clone())),
+            limit,
+        )
     }
 }
 
 impl Body for Upload {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = Box<dyn Error + Send + Sync>;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
         let Some((body, client)) = &mut self.0 else {
             return Poll::Ready(None);
         };
-        let frame = ready!(Pin::new(body).poll_frame(context));
+        let frame = ready!(Pin::new(body).poll_frame(context)?);
         client.note_progress();
-        Poll::Ready(frame)
+        let data = frame.as_ref().and_then(Frame::data_ref);
+        if let Some((limit, data)) = self.1.as_ref().zip(data) {
+            limit.0.update(|left| left?.checked_sub(data.len() as u64));
+            if limit.is_exceeded() {
+                return Poll::Ready(Some(Err("the body is too large".into())));
+            }
+        }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -52,8 +77,17 @@ pub(crate) enum Content {
     Backend {
         body: Incoming,
         /// Keeps other requests off the connection.
-        _lease: Lease,
+        lease: Lease,
     },
+}
+
+impl Content {
+    pub(crate) fn backend(&self) -> Option<&Rc<Pool>> {
+        match self {
+            Self::Text(_) => None,
+            Self::Backend { lease, .. } => Some(&lease.pool),
+        }
+    }
 }
 
 /// The body of a response on its way to the client. The request ends when hyper drops it.
@@ -66,7 +100,7 @@ impl Body for Download {
     type Data = Bytes;
     type Error = hyper::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
         let frame = match &mut self.content {
             Content::Text(text) if text.is_empty() => None,
             Content::Text(text) => Some(Ok(Frame::data(std::mem::take(text)))),

@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -12,11 +14,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
+use crate::failures::Failure;
 use crate::headers::Peer;
 use crate::limits::{BUFFER_BYTES, HEADER_BYTES, STREAMS, expiry};
-use crate::server::{Accepted, Slot};
+use crate::pool::Pool;
+use crate::server::{Accepted, Port, Slot};
 use crate::worker::{LocalExecutor, Site, Worker};
-use crate::{access_log, request};
+use crate::{access_log, proxy_protocol, request};
 
 /// The status that logs and counters give to a request whose client has left before the response, as those of nginx do.
 const ABANDONED: u16 = 499;
@@ -25,6 +29,7 @@ const ABANDONED: u16 = 499;
 pub(crate) struct Client {
     pub(crate) worker: Rc<Worker>,
     pub(crate) peer: Peer,
+    pub(crate) port: Port,
     /// Is `None` before the first request.
     open_requests: Cell<Option<u32>>,
     /// The last time at which a request began, ended or moved a part of a body. Pings and parts of headers do not count.
@@ -42,13 +47,13 @@ impl Client {
     }
 
     async fn expired(&self) {
-        let limits = &self.worker.limits;
+        let limits = || self.worker.limits();
         let limit = || match self.open_requests.get() {
-            None => limits.first_request,
-            Some(0) => limits.idle,
-            Some(_) => limits.silence,
+            None => limits().first_request,
+            Some(0) => limits().idle,
+            Some(_) => limits().silence,
         };
-        let step = limits.idle.min(limits.silence);
+        let step = limits().idle.min(limits().silence);
         expiry(step, || self.last_progress() + limit()).await;
     }
 }
@@ -67,30 +72,77 @@ pub(crate) fn builder() -> auto::Builder<LocalExecutor> {
 }
 
 /// Starts the task of a new connection.
-pub(crate) fn spawn(worker: &Rc<Worker>, accepted: Accepted) -> std::io::Result<()> {
+pub(crate) fn spawn(worker: &Rc<Worker>, accepted: Accepted) -> io::Result<()> {
     accepted.stream.set_nodelay(true)?;
-    let stream = TcpStream::from_std(accepted.stream)?;
-    let client = Rc::new(Client {
-        worker: worker.clone(),
-        peer: Peer::new(accepted.address, accepted.is_tls),
-        open_requests: Cell::new(None),
-        last_progress: Cell::new(Instant::now()),
-        _slot: accepted.slot,
-    });
-    if !accepted.is_tls {
-        tokio::task::spawn_local(async move { serve(&client, stream).await });
+    let mut stream = TcpStream::from_std(accepted.stream)?;
+    // A listener for both IP versions reports IPv4 addresses as IPv6.
+    let (peer, port, slot) = (
+        accepted.address.to_canonical(),
+        accepted.port,
+        accepted.slot,
+    );
+    let is_balancer = {
+        let balancers = &worker
+            .view
+            .borrow()
+            .routing
+            .table
+            .settings
+            .front
+            .proxy_protocol;
+        balancers.iter().any(|subnet| subnet.contains(&peer))
+    };
+    let worker = worker.clone();
+    if !is_balancer {
+        start(worker, stream, peer, port, slot);
         return Ok(());
     }
     tokio::task::spawn_local(async move {
+        let header = async {
+            // Some load balancers send a header with their health checks, and some do not.
+            match port != Port::Health || proxy_protocol::is_next(&stream).await? {
+                true => proxy_protocol::read(&mut stream).await,
+                false => Ok(None),
+            }
+        };
+        match timeout(worker.limits().first_request, header).await {
+            Ok(Ok(client)) => start(worker, stream, client.unwrap_or(peer), port, slot),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                if let Some(skipped) = worker.error_log.admit(Instant::now()) {
+                    let fields = [("peer", &*peer.to_string()), ("cause", &error.to_string())];
+                    worker.access_log.write(access_log::error(&fields, skipped));
+                }
+            }
+            // A check for an open port sends nothing.
+            _ => {}
+        }
+    });
+    Ok(())
+}
+
+/// Starts the task that serves the requests of the client at `address`.
+fn start(worker: Rc<Worker>, stream: TcpStream, address: IpAddr, port: Port, slot: Slot) {
+    let client = Rc::new(Client {
+        worker,
+        peer: Peer::new(address, port == Port::Https),
+        port,
+        open_requests: Cell::new(None),
+        last_progress: Cell::new(Instant::now()),
+        _slot: slot,
+    });
+    if port != Port::Https {
+        tokio::task::spawn_local(async move { serve(&client, stream).await });
+        return;
+    }
+    tokio::task::spawn_local(async move {
         let worker = &client.worker;
-        let handshake = timeout(worker.limits.first_request, worker.tls.accept(stream));
+        let handshake = timeout(worker.limits().first_request, worker.tls.accept(stream));
         // The state of TLS is large. In a box, the futures below do not each reserve room for it.
         let Ok(Ok(stream)) = Box::pin(handshake).await.map(|done| done.map(Box::new)) else {
             return;
         };
         serve(&client, stream).await;
     });
-    Ok(())
 }
 
 async fn serve(client: &Rc<Client>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
@@ -114,7 +166,9 @@ async fn serve(client: &Rc<Client>, stream: impl AsyncRead + AsyncWrite + Unpin 
         if has_expired {
             // A last response may be on its way out, and with HTTP/2 a last request on its way in.
             let before = client.last_progress();
-            let has_closed = timeout(worker.limits.linger, &mut connection).await.is_ok();
+            let has_closed = timeout(worker.limits().linger, &mut connection)
+                .await
+                .is_ok();
             if has_closed || client.last_progress() == before {
                 return;
             }
@@ -128,6 +182,9 @@ pub(crate) struct Exchange {
     pub(crate) site: Option<Rc<Site>>,
     /// The first part of the line for the access log, if that is on.
     pub(crate) line: Option<String>,
+    /// The backend that has responded or failed, for the access log.
+    pub(crate) backend: Option<Rc<Pool>>,
+    cause: String,
     started: Instant,
     status: Option<u16>,
     bytes: u64,
@@ -143,6 +200,8 @@ impl Exchange {
             client,
             site: None,
             line: None,
+            backend: None,
+            cause: String::new(),
             status: None,
             bytes: 0,
         }
@@ -155,6 +214,31 @@ impl Exchange {
             let latency = self.client.last_progress() - self.started;
             site.state.counters.borrow_mut().record(status, latency);
         }
+    }
+
+    /// Records why the proxy answers with a server error. That is logged even without the access log.
+    pub(crate) fn note_failure(&mut self, failure: Failure) {
+        let (worker, now) = (&self.client.worker, Instant::now());
+        let (route, throttle) = match &self.site {
+            Some(site) => {
+                site.state.failures.add(&failure, now);
+                (site.rule.id.as_str(), &site.state.error_log)
+            }
+            None => ("", &worker.error_log),
+        };
+        self.cause = failure.cause();
+        if let Some(skipped) = throttle.admit(now) {
+            let backend = failure.backend.as_ref();
+            let replica = backend.map(|pool| pool.name()).unwrap_or_default();
+            let fields = [
+                ("route", route),
+                ("status", failure.refusal.0.as_str()),
+                ("replica", &replica),
+                ("cause", &self.cause),
+            ];
+            worker.access_log.write(access_log::error(&fields, skipped));
+        }
+        self.backend = failure.backend;
     }
 
     pub(crate) fn note_sent(&mut self, bytes: usize) {
@@ -176,8 +260,16 @@ impl Drop for Exchange {
         if let (Some(mut line), Some(status)) = (self.line.take(), self.status) {
             let route = self.site.as_ref().map_or("", |site| &site.rule.id);
             let took = client.last_progress() - self.started;
-            access_log::finish(&mut line, route, status, self.bytes, took);
-            client.worker.access_log.write(line);
+            access_log::add_result(&mut line, route, status, self.bytes, took);
+            let replica = self.backend.as_ref().map(|pool| pool.name());
+            let fields = [
+                ("replica", replica.as_deref().unwrap_or_default()),
+                ("cause", &self.cause),
+            ];
+            client
+                .worker
+                .access_log
+                .write(access_log::finish(line, &fields));
         }
     }
 }

@@ -37,6 +37,17 @@ pub struct Counters {
     /// The responses in each bucket, not cumulative. The last bucket has no upper bound.
     pub latency: [u64; LATENCY_BOUNDS.len() + 1],
     pub latency_sum: Duration,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<RecentFailures>,
+}
+
+/// The requests of the last minutes for which a backend gave no usable response, and the details of one of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecentFailures {
+    pub count: u64,
+    pub status: u16,
+    pub replica: String,
+    pub cause: String,
 }
 
 impl Counters {
@@ -50,6 +61,11 @@ impl Counters {
     pub fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.latency_sum += other.latency_sum;
+        match (&mut self.failures, &other.failures) {
+            (Some(own), Some(other)) => own.count += other.count,
+            (own @ None, other) => own.clone_from(other),
+            (Some(_), None) => {}
+        }
         let own = self.statuses.iter_mut().chain(&mut self.latency);
         for (own, other) in own.zip(other.statuses.iter().chain(&other.latency)) {
             *own += other;

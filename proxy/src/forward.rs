@@ -7,12 +7,13 @@ use http::{Request, Response, StatusCode, header};
 use hyper::body::Body;
 use tokio::time::{Instant, timeout_at};
 
-use crate::balance::Balancer;
+use crate::balance::{Balancer, Choice};
 use crate::body::{Content, Upload};
 use crate::connection::Client;
+use crate::failures::{self, Failure, Refusal};
 use crate::limits::{CONNECT_PAUSE, RETRIES, expiry};
 use crate::pool::Pool;
-use crate::request::{NO_ROUTE, Refusal};
+use crate::request::NO_ROUTE;
 use crate::table::Protocol;
 use crate::worker::RouteState;
 
@@ -39,35 +40,40 @@ const SILENT: Refusal = Refusal(
 const INCOMPLETE: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is incomplete\n");
 
 /// Sends a request to one of the balancer's backends, and returns when the headers of the response have arrived.
+/// `wanted` is the [`Pool::tag`] of the backend to prefer.
 pub(crate) async fn forward(
     client: &Client,
     route: &RouteState,
     balancer: &Balancer,
+    wanted: Option<&str>,
     mut request: Request<Upload>,
-) -> Result<Response<Content>, Refusal> {
+) -> Result<Response<Content>, Failure> {
     let has_body = !request.body().is_end_stream();
     let is_repeatable = request.method().is_idempotent() && !has_body;
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let (mut retries, mut failed) = (0, None::<Rc<Pool>>);
     let mut now = Instant::now();
-    let mut deadline = now + client.worker.limits.hold;
+    let mut deadline = now + client.worker.limits().hold;
     loop {
         let is_other = |pool: &Rc<Pool>| failed.as_ref().is_none_or(|f| !Rc::ptr_eq(f, pool));
-        let choice = balancer.choose(|pool| !pool.is_paused(now) && is_other(pool));
-        let choice = choice.or_else(|| balancer.choose(|pool| !pool.is_paused(now)));
-        let Some(choice) = choice.filter(|_| now < deadline) else {
-            Box::pin(hold(client, route, balancer, deadline)).await?;
+        let Some(choice) = choose(balancer, wanted, is_other, now).filter(|_| now < deadline)
+        else {
+            let waited = Box::pin(hold(client, route, balancer, deadline)).await;
+            waited.map_err(|refusal| explain(refusal, balancer, failed.as_ref()))?;
             now = Instant::now();
             continue;
         };
         let pool = choice.pool;
-        let protocol = if is_upgrade {
-            Protocol::Http1
-        } else {
-            choice.protocol
+        let protocol = match choice.protocol {
+            Protocol::H2c if is_upgrade => Protocol::Http1,
+            other => other,
         };
+        let fresh = client.worker.limits().backend_fresh;
+        let used_since = (!is_repeatable).then(|| now.checked_sub(fresh)).flatten();
         // If the backend has closed one unused connection, it may be closing all.
-        let reused = is_other(&pool).then(|| pool.reuse(protocol)).flatten();
+        let reused = is_other(&pool)
+            .then(|| pool.reuse(protocol, used_since))
+            .flatten();
         let is_new = reused.is_none();
         let lease = match reused {
             // Boxing the rare steps keeps the future of every request small.
@@ -79,30 +85,55 @@ pub(crate) async fn forward(
             let result = tokio::select! {
                 biased;
                 result = lease.send(request) => result,
-                () = silence(client, &pool, now, has_body) => return Err(SILENT),
+                () = silence(client, &pool, now, has_body) => return Err(Failure::from(SILENT).at(Some(pool.clone()))),
             };
             request = match result {
-                Ok(response) => {
-                    return Ok(response.map(|body| Content::Backend {
-                        body,
-                        _lease: lease,
-                    }));
-                }
+                Ok(response) => return Ok(response.map(|body| Content::Backend { body, lease })),
                 Err((error, Some(unsent))) => {
                     if is_new {
                         pool.pause(now, &error);
                     }
                     unsent
                 }
-                Err((error, None)) if error.is_user() && has_body => return Err(INCOMPLETE),
-                Err((_, None)) => {
+                Err((error, None)) if error.is_user() && has_body => return Err(INCOMPLETE.into()),
+                Err((error, None)) => {
                     retries += 1;
-                    deadline = Instant::now() + client.worker.limits.hold;
-                    copy.ok_or(BROKEN)?
+                    deadline = Instant::now() + client.worker.limits().hold;
+                    copy.ok_or_else(|| {
+                        BROKEN
+                            .because(failures::chain(&error))
+                            .at(Some(pool.clone()))
+                    })?
                 }
             };
         }
         (now, failed) = (Instant::now(), Some(pool));
+    }
+}
+
+/// Chooses a backend that is not paused: the wanted one, or else one that has not just failed, or else any.
+fn choose(
+    balancer: &Balancer,
+    wanted: Option<&str>,
+    is_other: impl Fn(&Rc<Pool>) -> bool,
+    now: Instant,
+) -> Option<Choice> {
+    let is_good = |pool: &Rc<Pool>| !pool.is_paused(now) && is_other(pool);
+    wanted
+        .and_then(|tag| balancer.choose(|pool| pool.tag == tag && is_good(pool)))
+        .or_else(|| balancer.choose(is_good))
+        .or_else(|| balancer.choose(|pool| !pool.is_paused(now)))
+}
+
+/// Adds the backend that has refused connections, if a request has waited in vain for that reason.
+fn explain(refusal: Refusal, balancer: &Balancer, failed: Option<&Rc<Pool>>) -> Failure {
+    let any = || Some(balancer.choose(|_| true)?.pool);
+    match failed.cloned().or_else(any) {
+        Some(pool) if refusal.0 == UNREACHABLE.0 => {
+            let error = pool.connect_error.borrow().clone();
+            refusal.because(error).at(Some(pool))
+        }
+        _ => refusal.into(),
     }
 }
 
@@ -139,7 +170,7 @@ async fn hold(
         return Err(NO_ROUTE);
     } else if deadline <= now {
         return Err(refusal);
-    } else if route.held.get() >= worker.limits.held_requests {
+    } else if route.held.get() >= worker.limits().held_requests {
         return Err(TOO_MANY);
     }
     route.held.update(|held| held + 1);
@@ -150,17 +181,18 @@ async fn hold(
 
 /// Waits until a backend has been silent for too long. The time does not run while the body of the request is arriving.
 async fn silence(client: &Client, pool: &Pool, sent_at: Instant, has_body: bool) {
-    let limits = &client.worker.limits;
+    let leaving_silence = client.worker.limits().leaving_silence;
     let deadline = || {
         let since = match has_body {
             true => sent_at.max(client.last_progress()),
             false => sent_at,
         };
-        let usual = since + limits.silence;
+        let usual = since + client.worker.limits().silence;
         let left_at = pool.left_at.get();
         left_at.map_or(usual, |at| {
-            usual.min(since.max(at) + limits.leaving_silence)
+            let stop_time = pool.replica.borrow().stop_time;
+            usual.min(since.max(at) + stop_time.unwrap_or(leaving_silence))
         })
     };
-    expiry(limits.leaving_silence, deadline).await;
+    expiry(leaving_silence, deadline).await;
 }

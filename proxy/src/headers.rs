@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Version, header};
 use ipnet::IpNet;
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -18,6 +18,20 @@ pub(crate) const USER: HeaderName = HeaderName::from_static("x-forwarded-user");
 
 /// The prefixes of headers from which login services read the requested URL.
 const TARGET_CLAIMS: [&str; 4] = ["forwarded", "x-forwarded-", "x-original-", "x-rewrite-"];
+
+/// The claims that a trusted proxy may make. They describe the connection and the URL, but never a user: most load
+/// balancers pass unknown headers on from any client. Even a trusted proxy may not notice another spelling.
+const RELAYED_CLAIMS: [&str; 7] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
+/// The protocols to which no connection may switch. They would carry further requests past the routes.
+const REFUSED_UPGRADES: [&str; 4] = ["h2c", "h2", "http", "tls"];
 
 /// The other end of a connection.
 pub(crate) struct Peer {
@@ -66,7 +80,9 @@ impl Origin {
                 origin.address = parse_hop(hop);
             }
             if let Some(scheme) = list(headers, PROTO).next() {
-                origin.is_https = scheme.eq_ignore_ascii_case(b"https");
+                // Traefik describes a WebSocket with its own scheme.
+                origin.is_https =
+                    scheme.eq_ignore_ascii_case(b"https") || scheme.eq_ignore_ascii_case(b"wss");
             }
         }
         origin
@@ -134,35 +150,41 @@ fn is_alike(name: &[u8], other: &[u8]) -> bool {
 
 /// Returns whether a header makes a claim that its sender may not make.
 fn is_forged(name: &HeaderName, origin: Origin, login_headers: &[HeaderName]) -> bool {
+    let is_allowed = origin.is_relayed && RELAYED_CLAIMS.contains(&name.as_str());
     let name: &[u8] = name.as_ref();
     let start = name.get(..12).unwrap_or_default();
     let is_claim =
         is_alike(start, b"x-forwarded-") || is_alike(name, b"x-real-ip") || name == b"forwarded";
-    // Even a trusted proxy may have passed on a variant without noticing it.
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
-    (is_claim && !(origin.is_relayed && name.iter().all(is_plain)))
+    (is_claim && !is_allowed)
         || login_headers.iter().any(|own| is_alike(name, own.as_ref()))
-        // Services take this header as verified, and most load balancers pass it on from any client.
-        || name == b"x-forwarded-user"
         // CGI turns this header into `HTTP_PROXY`.
         || name == b"proxy"
 }
 
-/// Returns whether a request asks for a WebSocket. Other upgrades, above all `h2c`, would carry requests past the routes.
-pub(crate) fn wants_websocket(request: &Parts) -> bool {
-    request.version == Version::HTTP_11
-        && request.method == Method::GET
-        && names_websocket(&request.headers)
+/// Returns the protocols to which a request asks to switch, if it may.
+pub(crate) fn wanted_upgrade(request: &Parts) -> Option<HeaderValue> {
+    upgrade(&request.headers).filter(|_| request.version == Version::HTTP_11)
 }
 
-pub(crate) fn names_websocket(headers: &HeaderMap) -> bool {
-    has_item(headers, header::UPGRADE, "websocket")
-        && has_item(headers, header::CONNECTION, "upgrade")
+/// Returns the protocols of a request or a response that switches, unless one of them is refused.
+pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocols = headers.get(header::UPGRADE)?;
+    let is_refused = |protocol: &[u8]| {
+        let name = protocol
+            .split(|byte| *byte == b'/')
+            .next()
+            .unwrap_or_default();
+        let mut refused = REFUSED_UPGRADES.iter();
+        refused.any(|refused| name.trim_ascii().eq_ignore_ascii_case(refused.as_bytes()))
+    };
+    let is_allowed = has_item(headers, header::CONNECTION, "upgrade")
+        && !list(headers, header::UPGRADE).any(is_refused);
+    is_allowed.then(|| protocols.clone())
 }
 
-pub(crate) fn set_websocket(headers: &mut HeaderMap) {
+pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(header::UPGRADE, protocols);
 }
 
 /// Removes the headers of a request that must not reach a service.
@@ -210,7 +232,7 @@ pub(crate) fn describe_client(
     let scheme = HeaderValue::from_static(origin.scheme());
     headers.insert(FOR, hops);
     headers.insert(REAL_IP, address);
-    headers.entry(PROTO).or_insert(scheme);
+    headers.insert(PROTO, scheme);
     headers.entry(PORT).or_insert(port);
     headers.entry(HOST).or_insert_with(|| host.clone());
     headers.insert(header::HOST, host);
@@ -289,7 +311,11 @@ mod tests {
             (client, variants, ""),
             (proxy, variants, ""),
             (proxy, logins, ""),
-            (proxy, "x-forwarded-user: a", ""),
+            (
+                proxy,
+                "x-forwarded-user: a|x-forwarded-email: a|x-forwarded-client-cert: a",
+                "",
+            ),
             (client, "remote-users: a|a_b: c", "remote-users: a|a_b: c"),
             (client, "connection: a|connection: b, C|a: 1|c: 1", ""),
             (client, "upgrade: h2c|keep-alive: 1|proxy: a", ""),

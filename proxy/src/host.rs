@@ -57,8 +57,13 @@ impl<T: Default> HostMap<T> {
 
     /// Looks up a name in the form that [`parse`] returns.
     pub(crate) fn get(&self, name: &str) -> Option<&T> {
-        let wildcard = || self.wildcards.get(name.split_once('.')?.1);
-        self.names.get(name).or_else(wildcard)
+        self.matches(name).next()
+    }
+
+    /// Returns the value of the name itself, and then that of its wildcard.
+    pub(crate) fn matches(&self, name: &str) -> impl Iterator<Item = &T> {
+        let wildcard = std::iter::once_with(|| self.wildcards.get(name.split_once('.')?.1));
+        self.names.get(name).into_iter().chain(wildcard.flatten())
     }
 }
 

@@ -19,7 +19,9 @@ mod auth;
 mod balance;
 mod body;
 mod connection;
+mod cors;
 mod counters;
+mod failures;
 mod forward;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
@@ -30,10 +32,13 @@ mod limits;
 mod link;
 mod path;
 mod pool;
+mod proxy_protocol;
+mod redirect;
 mod request;
 mod routing;
 mod rule;
 mod server;
+mod sticky;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -48,7 +53,7 @@ use std::path::PathBuf;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::signal::unix::{SignalKind, signal};
 
-pub use counters::{Counters, LATENCY_BOUNDS};
+pub use counters::{Counters, LATENCY_BOUNDS, RecentFailures};
 pub use link::Link;
 pub use routing::Problem;
 pub use table::Table;
@@ -59,9 +64,11 @@ pub struct Config {
     pub http: TcpListener,
     /// Receives HTTPS.
     pub https: TcpListener,
+    /// Receives the health checks of load balancers.
+    pub health: TcpListener,
     /// The unix socket at which the engine listens.
     pub engine_socket: PathBuf,
-    /// Receives one line for each request while the table turns the access log on.
+    /// Receives the causes of errors, and one line for each request while the table turns the access log on.
     pub access_log: Box<dyn Write + Send>,
 }
 

@@ -1,12 +1,22 @@
-//! The limits of the proxy. None of them restricts the duration or the size of a request that makes progress.
+//! The limits of the proxy. By default, none of them restricts the duration or the size of a request that makes progress.
 
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::Instant;
 
+use crate::table::Front;
+
 /// Bytes of the headers of a request.
 pub(crate) const HEADER_BYTES: u32 = 64 << 10;
+/// Headers of a response. hyper's default is 100.
+pub(crate) const RESPONSE_HEADERS: usize = 512;
+/// Bytes of the addresses and extensions in a header of the PROXY protocol, version 2.
+pub(crate) const PROXY_HEADER_BYTES: usize = 4 << 10;
+/// The least time between two lines of a worker about the errors of a route.
+pub(crate) const ERROR_LOG_PAUSE: Duration = Duration::from_secs(1);
+/// The time without an error after which the earlier errors of a route no longer count.
+pub(crate) const ERROR_MEMORY: Duration = Duration::from_secs(120);
 /// Bytes that wait in the proxy for each direction of a request, beyond the window of HTTP/2.
 pub(crate) const BUFFER_BYTES: usize = 128 << 10;
 /// Bytes that wait for each direction of a WebSocket.
@@ -60,10 +70,12 @@ pub(crate) struct Limits {
     pub(crate) silence: Duration,
     /// The same for a WebSocket.
     pub(crate) tunnel_silence: Duration,
-    /// The same for an answer from a backend that has left the table. Its machine may be gone, and then nothing closes the connection.
+    /// The same for an answer from a backend that has left the table, unless the table had its time. Its machine may be gone, and then nothing closes the connection.
     pub(crate) leaving_silence: Duration,
     /// The time for which an unused connection to a backend stays open. Node.js closes its end after 5 s.
     pub(crate) backend_idle: Duration,
+    /// The same for a request that cannot be repeated. gunicorn closes its end after 2 s, and a request could cross that.
+    pub(crate) backend_fresh: Duration,
     /// The time in which a connection that should close may still send.
     pub(crate) linger: Duration,
     /// The time in which open requests must finish after SIGTERM.
@@ -82,9 +94,20 @@ impl Limits {
         tunnel_silence: Duration::from_secs(3_600),
         leaving_silence: Duration::from_secs(40),
         backend_idle: Duration::from_secs(4),
+        backend_fresh: Duration::from_secs(1),
         linger: Duration::from_secs(1),
         stop: Duration::from_secs(35),
     };
+
+    /// Returns these limits with the timeouts that a table sets.
+    pub(crate) fn with(self, front: &Front) -> Self {
+        Self {
+            idle: front.idle_timeout.unwrap_or(self.idle),
+            silence: front.request_timeout.unwrap_or(self.silence),
+            tunnel_silence: front.websocket_timeout.unwrap_or(self.tunnel_silence),
+            ..self
+        }
+    }
 
     /// Raises the limit of open files as far as allowed, and returns the limits that suit it and the processors.
     pub(crate) fn of_this_process() -> Self {

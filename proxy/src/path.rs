@@ -45,34 +45,54 @@ fn lenient_segments(decoded: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The decoded segments with which the paths of a route begin.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Prefix(Vec<Vec<u8>>);
+pub(crate) struct Prefix {
+    segments: Vec<Vec<u8>>,
+    /// The only text that may follow, if the route has an exact path.
+    end: Option<&'static str>,
+}
 
 impl Prefix {
     pub(crate) fn new(path: &str) -> Self {
         let segments = path.split('/').filter(|segment| !segment.is_empty());
-        Self(segments.map(|s| percent_decode_str(s).collect()).collect())
+        Self {
+            segments: segments.map(|s| percent_decode_str(s).collect()).collect(),
+            end: None,
+        }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
+    pub(crate) fn exact(path: &str) -> Self {
+        Self {
+            end: Some(if path.ends_with('/') { "/" } else { "" }),
+            ..Self::new(path)
+        }
+    }
+
+    /// Returns a value that is higher for the prefix that wins if two match.
+    pub(crate) fn rank(&self) -> (usize, bool) {
+        (self.segments.len(), self.end.is_some())
     }
 
     /// Returns the rest of a resolved path that begins with the prefix. The rest is empty or begins with `/`.
     pub(crate) fn strip<'a>(&self, path: &'a str) -> Option<&'a str> {
-        self.0.iter().try_fold(path, |rest, expected| {
+        let rest = self.segments.iter().try_fold(path, |rest, expected| {
             let rest = rest.trim_start_matches('/');
             let (segment, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             let is_equal = percent_decode_str(segment).eq(expected.iter().copied());
             is_equal.then_some(rest)
-        })
+        });
+        rest.filter(|rest| self.end.is_none_or(|end| *rest == end))
     }
 
     /// Returns whether a lenient service could find the prefix in a resolved path.
     pub(crate) fn resembles(&self, path: &str) -> bool {
         let decoded = Cow::from(percent_decode_str(path));
         let mut found = lenient_segments(&decoded);
-        let mut expected = self.0.iter().flat_map(|segment| lenient_segments(segment));
+        let mut expected = self
+            .segments
+            .iter()
+            .flat_map(|segment| lenient_segments(segment));
         expected.all(|expected| (found.next()).is_some_and(|s| s.eq_ignore_ascii_case(expected)))
+            && (self.end.is_none() || found.next().is_none())
     }
 }
 

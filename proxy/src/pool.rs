@@ -11,17 +11,25 @@ use http::{HeaderValue, Request, Response, Uri, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 
 use crate::body::Upload;
-use crate::limits::{BUFFER_BYTES, CONNECT, CONNECT_PAUSE, STREAM_WINDOW, STREAMS};
-use crate::table::Protocol;
+use crate::limits::{
+    BUFFER_BYTES, CONNECT, CONNECT_PAUSE, RESPONSE_HEADERS, STREAM_WINDOW, STREAMS,
+};
+use crate::table::{Protocol, Replica};
 use crate::worker::LocalExecutor;
+use crate::{failures, sticky, tls};
 
 pub(crate) struct Pool {
     address: SocketAddr,
+    is_tls: bool,
+    pub(crate) replica: RefCell<Replica>,
+    /// Identifies the backend in the cookie of a sticky session.
+    pub(crate) tag: String,
     max_idle: Duration,
     /// The unused HTTP/1.1 connections with their last use. Requests take the newest, so that spare ones expire.
     idle: RefCell<Vec<(http1::SendRequest<Upload>, Instant)>>,
@@ -29,6 +37,8 @@ pub(crate) struct Pool {
     shared: RefCell<Vec<Rc<Shared>>>,
     has_reaper: Cell<bool>,
     paused_until: Cell<Option<Instant>>,
+    /// The reason for the last pause.
+    pub(crate) connect_error: RefCell<String>,
     /// The time at which the backend left the table.
     pub(crate) left_at: Cell<Option<Instant>>,
 }
@@ -51,9 +61,13 @@ pub(crate) struct Lease {
 }
 
 impl Pool {
-    pub(crate) fn new(address: SocketAddr, max_idle: Duration) -> Rc<Self> {
+    pub(crate) fn new(address: SocketAddr, is_tls: bool, max_idle: Duration) -> Rc<Self> {
         Rc::new(Self {
             address,
+            is_tls,
+            replica: RefCell::default(),
+            tag: sticky::digest(&address.to_string()),
+            connect_error: RefCell::default(),
             max_idle,
             idle: RefCell::default(),
             shared: RefCell::default(),
@@ -61,6 +75,14 @@ impl Pool {
             paused_until: Cell::new(None),
             left_at: Cell::new(None),
         })
+    }
+
+    /// Returns the name of the backend for operators.
+    pub(crate) fn name(&self) -> String {
+        match self.replica.borrow().name.as_str() {
+            "" => self.address.to_string(),
+            name => name.to_owned(),
+        }
     }
 
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
@@ -74,12 +96,18 @@ impl Pool {
         self.shared.take();
     }
 
-    /// Returns an open connection that has room for a request.
-    pub(crate) fn reuse(self: &Rc<Self>, protocol: Protocol) -> Option<Lease> {
+    /// Returns an open connection that has room for a request. One with HTTP/1.1 must have been used since
+    /// `used_since`, because only HTTP/2 tells which requests a closing connection has not processed.
+    pub(crate) fn reuse(
+        self: &Rc<Self>,
+        protocol: Protocol,
+        used_since: Option<Instant>,
+    ) -> Option<Lease> {
         let sender = match protocol {
-            Protocol::Http1 => {
+            Protocol::Http1 | Protocol::Https => {
                 let mut idle = self.idle.borrow_mut();
-                let mut newest = std::iter::from_fn(|| idle.pop());
+                let next = || idle.pop_if(|(_, last_use)| Some(*last_use) >= used_since);
+                let mut newest = std::iter::from_fn(next);
                 Sender::Http1(newest.find(|(sender, _)| sender.is_ready())?.0)
             }
             Protocol::H2c => {
@@ -109,31 +137,29 @@ impl Pool {
     }
 
     /// Keeps requests away after a failed attempt. The pause grows with the time that the attempt has cost its request.
-    pub(crate) fn pause(&self, started: Instant, error: &dyn std::fmt::Display) {
+    pub(crate) fn pause(&self, started: Instant, error: &(dyn std::error::Error + 'static)) {
         let until = Instant::now() + CONNECT_PAUSE.max(started.elapsed() * 2);
+        let error = failures::chain(error);
         if self.paused_until.replace(Some(until)).is_none() {
             tracing::warn!("cannot connect to {}: {error}", self.address);
         }
+        self.connect_error.replace(error);
     }
 
     async fn open(self: &Rc<Self>, protocol: Protocol) -> io::Result<Sender> {
         let stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
-        let stream = TokioIo::new(stream);
-        if protocol == Protocol::Http1 {
-            let handshake = http1::Builder::new()
-                .max_buf_size(BUFFER_BYTES)
-                .handshake(stream);
-            let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-            spawn_local(connection.with_upgrades());
-            return Ok(Sender::Http1(sender));
+        if self.is_tls {
+            return open_http1(tls::connect(stream, self.address.ip()).await?).await;
+        } else if protocol != Protocol::H2c {
+            return open_http1(stream).await;
         }
         let handshake = http2::Builder::new(LocalExecutor)
             .max_send_buf_size(BUFFER_BYTES)
             .initial_stream_window_size(STREAM_WINDOW)
             // Clients share the connection. With a smaller window, those that do not read would block the others.
             .initial_connection_window_size(STREAM_WINDOW * STREAMS)
-            .handshake(stream);
+            .handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         spawn_local(connection);
         let shared = Rc::new(Shared {
@@ -175,6 +201,18 @@ impl Pool {
         let oldest = all.iter().filter_map(idle_since).chain(oldest).min()?;
         Some(oldest + self.max_idle)
     }
+}
+
+async fn open_http1(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<Sender> {
+    let handshake = http1::Builder::new()
+        .max_buf_size(BUFFER_BYTES)
+        .max_headers(RESPONSE_HEADERS)
+        .handshake(TokioIo::new(stream));
+    let (sender, connection) = handshake.await.map_err(io::Error::other)?;
+    spawn_local(connection.with_upgrades());
+    Ok(Sender::Http1(sender))
 }
 
 impl Lease {

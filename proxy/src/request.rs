@@ -1,6 +1,5 @@
 //! Answers a request: finds its route, checks the client, and redirects or forwards it.
 
-use std::borrow::Cow;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
@@ -12,18 +11,17 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use tokio::time::timeout;
 
-use crate::body::{Content, Download, Upload};
+use crate::body::{Allowance, Content, Download, Upload};
 use crate::connection::{Client, Exchange};
+use crate::failures::{Failure, Refusal};
 use crate::forward::{BROKEN, forward};
 use crate::headers::{self, Origin};
 use crate::routing::Match;
 use crate::rule::Policy;
+use crate::server::Port;
 use crate::table::Action;
 use crate::worker::Site;
-use crate::{access_log, host, path, tunnel};
-
-/// A response of the proxy itself. Its text is constant, so it reflects nothing and reveals no name or address.
-pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
+use crate::{access_log, host, path, redirect, tunnel};
 
 pub(crate) const NO_ROUTE: Refusal =
     Refusal(StatusCode::NOT_FOUND, "no route has this host and path\n");
@@ -43,11 +41,15 @@ const BUSY: Refusal = Refusal(
     "too many passwords are being checked\n",
 );
 const BAD_ROUTE: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route is invalid\n");
+const TOO_LARGE: Refusal = Refusal(
+    StatusCode::PAYLOAD_TOO_LARGE,
+    "the request's body is too large\n",
+);
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// The result of a step: the response, a refusal, or the input of the next step.
-type Step<T> = Result<ControlFlow<Response<Content>, T>, Refusal>;
+type Step<T> = Result<ControlFlow<Response<Content>, T>, Failure>;
 
 /// A request that has found its route.
 struct Routed {
@@ -57,7 +59,10 @@ struct Routed {
     /// The scheme and port that a redirect keeps.
     scheme: &'static str,
     port: Option<u16>,
-    upgrade: Option<OnUpgrade>,
+    /// The client's connection after an upgrade, and the protocols that it asks for.
+    upgrade: Option<(OnUpgrade, HeaderValue)>,
+    /// The value of `Proxy-Authorization`, which only the login service gets.
+    credentials: Option<HeaderValue>,
 }
 
 pub(crate) async fn answer(
@@ -66,13 +71,29 @@ pub(crate) async fn answer(
 ) -> Response<Download> {
     let (mut head, body) = request.into_parts();
     let (is_http1, is_head) = (head.version < Version::HTTP_2, head.method == Method::HEAD);
-    let result = match route(&mut exchange, &mut head, body.is_end_stream()) {
+    let step = route(&mut exchange, &mut head, body.is_end_stream());
+    let has_cors = |site: &Rc<Site>| site.rule.route.options.cors.is_some();
+    let site_with_cors = exchange.site.as_ref().filter(|site| has_cors(site));
+    let origin = site_with_cors.and_then(|_| head.headers.get(header::ORIGIN).cloned());
+    let result = match step {
         Ok(Continue(routed)) => serve(&exchange.client, routed, head, body).await,
         Ok(Break(response)) => Ok(response),
-        Err(refusal) => Err(refusal),
+        Err(failure) => Err(failure),
     };
-    let mut response = result.unwrap_or_else(|Refusal(status, reason)| text(status, reason));
+    let mut response = result.unwrap_or_else(|failure| {
+        let Refusal(status, reason) = failure.refusal;
+        if status.is_server_error() {
+            exchange.note_failure(failure);
+        }
+        text(status, reason)
+    });
+    if let Some(backend) = response.body().backend() {
+        exchange.backend = Some(backend.clone());
+    }
     if let Some(Ok(policy)) = exchange.site.as_ref().map(|site| &site.rule.policy) {
+        if let Some(cors) = &policy.cors {
+            cors.apply(origin, response.headers_mut());
+        }
         policy.response_headers.apply(response.headers_mut());
     }
     // Otherwise a service that speaks HTTP/1.0 would end the client's connection.
@@ -92,6 +113,12 @@ pub(crate) async fn answer(
 /// Finds the route, and rewrites the request for it. Only this step reads the table, so an open request keeps no old table alive.
 fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Routed> {
     let client = &exchange.client;
+    if client.port == Port::Health {
+        return Ok(Break(match client.worker.is_stopping.get() {
+            true => text(StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
+            false => text(StatusCode::OK, "ok\n"),
+        }));
+    }
     let view = client.worker.view.borrow();
     let (routing, settings) = (&view.routing, &view.routing.table.settings);
     let origin = Origin::new(&client.peer, &head.headers, &settings.trusted_proxies);
@@ -99,7 +126,7 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
         exchange.line = Some(access_log::begin(origin.address, head));
     }
     if head.method == Method::CONNECT {
-        return Err(NO_CONNECT);
+        return Err(NO_CONNECT.into());
     }
     // The name in the TLS handshake does not count: a browser reuses a connection for all names of its certificate.
     let authority = authority(head).ok_or(BAD_HOST)?;
@@ -109,28 +136,30 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
     if let Some(answer) = token.and_then(|token| routing.table.challenges.get(token)) {
         return Ok(Break(text(StatusCode::OK, answer.to_string())));
     }
-    let host = routing.hosts.get(&name).ok_or(NO_ROUTE)?;
-    let (site, rest) = match routing.find(host, &path) {
-        Match::Rule(index, rest) => (view.sites[index].clone(), rest),
-        Match::Ambiguous => return Err(BAD_PATH),
-        Match::Missing => return Err(NO_ROUTE),
+    let (host, site, rest) = match routing.find(&name, &path).ok_or(NO_ROUTE)? {
+        (host, Match::Rule(index, rest)) => (host, view.sites[index].clone(), rest),
+        (_, Match::Ambiguous) => return Err(BAD_PATH.into()),
     };
     site.state.counters.borrow_mut().requests += 1;
     exchange.site = Some(site.clone());
     if !site.rule.allows(origin.address) {
-        return Err(FORBIDDEN);
+        return Err(FORBIDDEN.into());
     }
     let mut uri = with_path(&head.uri, &path)?;
-    if !origin.is_https && !host::is_local(&name) {
-        return redirect(&with_scheme(&name, "https", settings.https_port), &uri).map(Break);
+    if !origin.is_https && !host::is_local(&name) && !site.rule.route.options.is_plain {
+        let response = redirect::to_https(settings, (&name, port), &uri);
+        return Ok(Break(response.ok_or(BAD_PATH)?));
     }
     let full_uri = site.rule.route.auth.is_some().then(|| uri.clone());
     if site.rule.route.strip_path {
         uri = with_path(&head.uri, if rest.is_empty() { "/" } else { rest })?;
     }
     head.uri = uri;
-    let upgrade = head.extensions.remove();
-    let upgrade = upgrade.filter(|_| is_empty && headers::wants_websocket(head));
+    let upgrade = head.extensions.remove().filter(|_| is_empty);
+    let upgrade = upgrade.and_then(|front| Some((front, headers::wanted_upgrade(head)?)));
+    let credentials = full_uri
+        .as_ref()
+        .and_then(|_| head.headers.remove(header::PROXY_AUTHORIZATION));
     headers::clean_request(&mut head.headers, origin, &host.login_headers);
     headers::describe_client(&mut head.headers, &client.peer, origin, (authority, port));
     Ok(Continue(Routed {
@@ -139,6 +168,7 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
         scheme: origin.scheme(),
         port,
         upgrade,
+        credentials,
     }))
 }
 
@@ -169,48 +199,96 @@ async fn serve(
     routed: Routed,
     mut head: Parts,
     body: Incoming,
-) -> Result<Response<Content>, Refusal> {
-    let (rule, state) = (&routed.site.rule, &routed.site.state);
-    let policy = rule.policy.as_ref().map_err(|_| BAD_ROUTE)?;
+) -> Result<Response<Content>, Failure> {
+    let site = routed.site.clone();
+    let (route, policy) = (&site.rule.route, site.rule.policy.as_ref());
+    let policy = policy.map_err(|reason| BAD_ROUTE.because(reason))?;
+    // Browsers send no credentials with a preflight.
+    if let Some(headers) = policy.cors.as_ref().and_then(|cors| cors.preflight(&head)) {
+        let mut response = text(StatusCode::NO_CONTENT, "");
+        *response.headers_mut() = headers;
+        return Ok(response);
+    }
+    let mut cookies = Vec::new();
     if let Some(uri) = &routed.full_uri {
-        let check = Box::pin(authenticate(client, &routed, policy, &mut head, uri));
-        if let Break(response) = check.await? {
-            return Ok(response);
+        match Box::pin(authenticate(client, &routed, policy, &mut head, uri)).await? {
+            Break(response) => return Ok(response),
+            Continue(renewed) => cookies = renewed,
         }
     }
-    if let Action::Redirect(to) = &rule.route.action {
-        return redirect(&with_scheme(to, routed.scheme, routed.port), &head.uri);
-    }
-    if let Some(prefix) = &policy.stripped {
-        head.headers.insert(headers::PREFIX, prefix.clone());
-    }
-    policy.request_headers.apply(&mut head.headers);
-    if routed.upgrade.is_some() {
-        headers::set_websocket(&mut head.headers);
-    }
-    let request = Request::from_parts(head, Upload::new(body, client));
-    let mut response = forward(client, state, &state.backends, request).await?;
-    let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let is_websocket = is_switching && headers::names_websocket(response.headers());
-    headers::clean_response(response.headers_mut());
-    if is_switching {
-        let front = routed.upgrade.filter(|_| is_websocket).ok_or(BROKEN)?;
-        let back = hyper::upgrade::on(&mut response);
-        headers::set_websocket(response.headers_mut());
-        tokio::task::spawn_local(tunnel::carry(client.clone(), front, back));
+    let mut response = match &route.action {
+        Action::Redirect(to) => {
+            redirect::to_destination(route, to, (routed.scheme, routed.port), &head.uri)
+                .ok_or(BAD_PATH)?
+        }
+        Action::Forward(_) => pass_on(client, routed, policy, head, body).await?,
+    };
+    for cookie in cookies {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
     }
     Ok(response)
 }
 
+/// Passes an admitted request to the route's service.
+async fn pass_on(
+    client: &Rc<Client>,
+    routed: Routed,
+    policy: &Policy,
+    mut head: Parts,
+    body: Incoming,
+) -> Result<Response<Content>, Failure> {
+    let (state, limit) = (
+        &routed.site.state,
+        routed.site.rule.route.options.max_body_bytes,
+    );
+    if limit.is_some_and(|limit| body.size_hint().lower() > limit) {
+        return Err(TOO_LARGE.into());
+    }
+    let sticky = policy.sticky.as_ref();
+    let wanted = sticky.and_then(|sticky| sticky.wanted(&head.headers));
+    if let Some(prefix) = &policy.stripped {
+        head.headers.insert(headers::PREFIX, prefix.clone());
+    }
+    policy.request_headers.apply(&mut head.headers);
+    if let Some((_, protocols)) = &routed.upgrade {
+        headers::set_upgrade(&mut head.headers, protocols.clone());
+    }
+    let allowance = limit.map(Allowance::new);
+    let request = Request::from_parts(head, Upload::new(body, client, allowance.clone()));
+    let result = forward(client, state, &state.backends, wanted.as_deref(), request).await;
+    if allowance.is_some_and(|allowance| allowance.is_exceeded()) {
+        return Err(TOO_LARGE.into());
+    }
+    let mut response = result?;
+    let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let protocols = is_switching.then(|| headers::upgrade(response.headers()));
+    headers::clean_response(response.headers_mut());
+    if let Some(protocols) = protocols {
+        let agreed = routed.upgrade.zip(protocols);
+        let ((front, _), protocols) = agreed.ok_or_else(|| unexpected_switch(&response))?;
+        let back = hyper::upgrade::on(&mut response);
+        headers::set_upgrade(response.headers_mut(), protocols);
+        tokio::task::spawn_local(tunnel::carry(client.clone(), front, back));
+    }
+    if let Some(sticky) = sticky
+        && let Some(backend) = response.body().backend().cloned()
+        && wanted.as_ref() != Some(&backend.tag)
+    {
+        sticky.set(&backend, routed.scheme == "https", response.headers_mut());
+    }
+    Ok(response)
+}
+
+/// Checks the client. Continues with the cookies that the login service has renewed.
 async fn authenticate(
     client: &Client,
     routed: &Routed,
     policy: &Policy,
     head: &mut Parts,
     full_uri: &Uri,
-) -> Step<()> {
+) -> Step<Vec<HeaderValue>> {
     if let Some(basic) = &policy.basic {
-        let check = timeout(client.worker.limits.hold, basic.check(&head.headers));
+        let check = timeout(client.worker.limits().hold, basic.check(&head.headers));
         let Some(user) = check.await.map_err(|_| BUSY)? else {
             let mut response = text(NO_PASSWORD.0, NO_PASSWORD.1);
             let demand = HeaderValue::from_static(r#"Basic realm="restricted", charset="UTF-8""#);
@@ -221,41 +299,31 @@ async fn authenticate(
         head.headers.remove(header::AUTHORIZATION);
         head.headers.insert(headers::USER, user);
     }
-    if let Some(login) = &policy.login {
-        let question = login
-            .question(head, full_uri, routed.scheme)
-            .ok_or(BAD_PATH)?;
-        let state = &routed.site.state;
-        let mut answer = forward(client, state, &state.logins, question).await?;
-        headers::clean_response(answer.headers_mut());
-        match answer.status().as_u16() {
-            ..200 => return Err(BROKEN),
-            200..300 => login.copy_headers(answer.headers(), &mut head.headers),
-            _ => return Ok(Break(answer)),
-        }
+    let Some(login) = &policy.login else {
+        return Ok(Continue(Vec::new()));
+    };
+    let question = login.question(head, full_uri, routed.scheme);
+    let mut question = question.ok_or(BAD_PATH)?;
+    if let Some(credentials) = routed.credentials.clone() {
+        question
+            .headers_mut()
+            .insert(header::PROXY_AUTHORIZATION, credentials);
     }
-    Ok(Continue(()))
-}
-
-/// Completes a destination that has no scheme. It gets the port too, unless it has its own.
-fn with_scheme<'a>(to: &'a str, scheme: &str, port: Option<u16>) -> Cow<'a, str> {
-    let (host, path) = to.split_at(to.find('/').unwrap_or(to.len()));
-    let has_port = host::parse(host).is_some_and(|(_, port)| port.is_some());
-    match port.filter(|port| !has_port && (scheme, *port) != ("https", 443)) {
-        _ if to.contains("://") => to.into(),
-        Some(port) => format!("{scheme}://{host}:{port}{path}").into(),
-        None => format!("{scheme}://{to}").into(),
+    let state = &routed.site.state;
+    let mut answer = forward(client, state, &state.logins, None, question).await?;
+    headers::clean_response(answer.headers_mut());
+    match answer.status().as_u16() {
+        ..200 => Err(unexpected_switch(&answer)),
+        200..300 => Ok(Continue(
+            login.copy_headers(answer.headers(), &mut head.headers),
+        )),
+        _ => Ok(Break(answer)),
     }
 }
 
-/// Redirects with the status 308, after which a client keeps its method and body.
-fn redirect(base: &str, uri: &Uri) -> Result<Response<Content>, Refusal> {
-    let location = format!("{}{uri}", base.trim_end_matches('/'));
-    let location = location.try_into().map_err(|_| BAD_PATH)?;
-    let mut response = Response::new(Content::Text(Bytes::new()));
-    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-    response.headers_mut().insert(header::LOCATION, location);
-    Ok(response)
+fn unexpected_switch(response: &Response<Content>) -> Failure {
+    let failure = BROKEN.because("it switched to a protocol that is not allowed here");
+    failure.at(response.body().backend().cloned())
 }
 
 fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Content> {
@@ -264,22 +332,4 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Content> {
     let plain = HeaderValue::from_static("text/plain; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, plain);
     response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn destinations_keep_what_they_specify() {
-        for (to, port, expect) in [
-            ("a.test", None, "https://a.test"),
-            ("a.test", Some(443), "https://a.test"),
-            ("a.test/b", Some(8443), "https://a.test:8443/b"),
-            ("a.test:1", Some(8443), "https://a.test:1"),
-            ("http://a.test/b", Some(8443), "http://a.test/b"),
-        ] {
-            assert_eq!(with_scheme(to, "https", port), expect);
-        }
-    }
 }

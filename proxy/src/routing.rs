@@ -27,7 +27,7 @@ pub(crate) struct Routing {
     pub(crate) table: Arc<Table>,
     /// One rule for each route, in the order of their ids.
     pub(crate) rules: Vec<Arc<Rule>>,
-    pub(crate) hosts: HostMap<Host>,
+    hosts: HostMap<Host>,
     pub(crate) keys: HostMap<Option<Arc<CertifiedKey>>>,
     pub(crate) problems: Vec<Problem>,
     parsed: HashMap<String, Parsed>,
@@ -56,7 +56,6 @@ pub(crate) enum Match<'a> {
     Rule(usize, &'a str),
     /// A service could take the path for that of a restricted route.
     Ambiguous,
-    Missing,
 }
 
 impl Routing {
@@ -103,26 +102,32 @@ impl Routing {
         if let Some(other) = others.find(|other| other.prefix == rule.prefix) {
             return Err(format!("route `{}` has the same host and path", other.id));
         }
-        let is_longer = |other: &usize| rules[*other].prefix.len() >= rule.prefix.len();
+        let is_longer = |other: &usize| rules[*other].prefix.rank() >= rule.prefix.rank();
         let place = host.rules.partition_point(is_longer);
         host.rules.insert(place, index);
         host.login_headers.extend(rule.login_headers().cloned());
         rule.policy.as_ref().map(drop).map_err(String::clone)
     }
 
-    /// Finds the rule for a resolved path.
-    pub(crate) fn find<'a>(&self, host: &Host, path: &'a str) -> Match<'a> {
+    /// Finds the rule for a name and a resolved path, and the host that has it. The rules of a wildcard get the paths
+    /// for which the name itself has none.
+    pub(crate) fn find<'a>(&self, name: &str, path: &'a str) -> Option<(&Host, Match<'a>)> {
+        let mut hosts = self.hosts.matches(name);
+        hosts.find_map(|host| Some((host, self.find_in(host, path)?)))
+    }
+
+    fn find_in<'a>(&self, host: &Host, path: &'a str) -> Option<Match<'a>> {
         for &index in &host.rules {
             let rule = &self.rules[index];
             match rule.prefix.strip(path) {
-                Some(rest) => return Match::Rule(index, rest),
+                Some(rest) => return Some(Match::Rule(index, rest)),
                 None if rule.is_restricted() && rule.prefix.resembles(path) => {
-                    return Match::Ambiguous;
+                    return Some(Match::Ambiguous);
                 }
                 None => {}
             }
         }
-        Match::Missing
+        None
     }
 }
 
@@ -140,7 +145,10 @@ mod tests {
     fn the_longest_prefix_wins_unless_the_path_is_ambiguous() {
         let routing = compile(
             r#"{"0":{"host":"a"}, "1":{"host":"a","path":"/api/v2"}, "2":{"host":"a","path":"/api"},
-                "3":{"host":"a","path":"/admin","allow":[]}, "4":{"host":"b","path":"/b"}}"#,
+                "3":{"host":"a","path":"/admin","allow":[]}, "4":{"host":"b","path":"/b"},
+                "5":{"host":"*.c"}, "6":{"host":"www.c","path":"/b"},
+                "7":{"host":"a","path":"/api","options":{"is_exact":true}},
+                "8":{"host":"a","path":"/key/","allow":[],"options":{"is_exact":true}}}"#,
         );
         for (host, path, expect) in [
             ("a", "/api/v2/x", Match::Rule(1, "/x")),
@@ -150,11 +158,17 @@ mod tests {
             ("a", "/administer", Match::Rule(0, "/administer")),
             ("a", "/Admin", Match::Ambiguous),
             ("a", "/admin%2fx", Match::Ambiguous),
-            ("b", "/", Match::Missing),
+            ("www.c", "/b", Match::Rule(6, "")),
+            ("www.c", "/", Match::Rule(5, "/")),
+            ("a", "/api", Match::Rule(7, "")),
+            ("a", "/api/", Match::Rule(2, "/")),
+            ("a", "/key/", Match::Rule(8, "/")),
+            ("a", "/key", Match::Ambiguous),
+            ("a", "/key/x", Match::Rule(0, "/key/x")),
         ] {
-            let host = routing.hosts.get(host).unwrap();
-            assert_eq!(routing.find(host, path), expect, "{path}");
+            assert_eq!(routing.find(host, path).unwrap().1, expect, "{path}");
         }
+        assert!(routing.find("b", "/").is_none());
     }
 
     #[test]

@@ -8,8 +8,10 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 
 use crate::auth::{Basic, Login};
+use crate::cors::Cors;
 use crate::headers;
 use crate::path::Prefix;
+use crate::sticky::Sticky;
 use crate::table::{Action, Auth, Route};
 
 /// A compiled route. Tables share it for as long as the route is unchanged.
@@ -28,6 +30,8 @@ pub(crate) struct Policy {
     pub(crate) stripped: Option<HeaderValue>,
     pub(crate) request_headers: Edits,
     pub(crate) response_headers: Edits,
+    pub(crate) cors: Option<Cors>,
+    pub(crate) sticky: Option<Sticky>,
 }
 
 impl Rule {
@@ -35,8 +39,11 @@ impl Rule {
         Self {
             id: id.to_owned(),
             route: route.clone(),
-            prefix: Prefix::new(&route.path),
-            policy: Policy::new(route),
+            prefix: match route.options.is_exact {
+                true => Prefix::exact(&route.path),
+                false => Prefix::new(&route.path),
+            },
+            policy: Policy::new(id, route),
         }
     }
 
@@ -59,7 +66,7 @@ impl Rule {
 }
 
 impl Policy {
-    fn new(route: &Route) -> Result<Self, String> {
+    fn new(id: &str, route: &Route) -> Result<Self, String> {
         if let Action::Redirect(to) = &route.action {
             check_redirect(to)?;
         }
@@ -85,6 +92,8 @@ impl Policy {
             stripped: stripped.transpose().map_err(|_| invalid(path, "a path"))?,
             request_headers: Edits::new(&route.request_headers)?,
             response_headers: Edits::new(&route.response_headers)?,
+            cors: route.options.cors.as_ref().map(Cors::new).transpose()?,
+            sticky: route.options.is_sticky.then(|| Sticky::new(id)),
         })
     }
 }
@@ -92,6 +101,7 @@ impl Policy {
 fn check_redirect(to: &str) -> Result<(), String> {
     let url = match to.contains("://") {
         true => Uri::try_from(to),
+        false if to.starts_with('/') => Uri::try_from(format!("https://host{to}")),
         false => Uri::try_from(format!("https://{to}")),
     };
     // The request's path and query must be able to follow.
@@ -173,7 +183,7 @@ mod tests {
                 Some("`b` is not a path"),
             ),
         ] {
-            let problem = Policy::new(&serde_json::from_str(route).unwrap()).err();
+            let problem = Policy::new("", &serde_json::from_str(route).unwrap()).err();
             assert_eq!(problem.as_deref(), expect, "{route}");
         }
     }

@@ -38,8 +38,16 @@ struct Handle {
 pub(crate) struct Accepted {
     pub(crate) stream: TcpStream,
     pub(crate) address: IpAddr,
-    pub(crate) is_tls: bool,
+    pub(crate) port: Port,
     pub(crate) slot: Slot,
+}
+
+/// The listener at which a connection has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Port {
+    Http,
+    Https,
+    Health,
 }
 
 /// Counts a connection until it is dropped.
@@ -78,12 +86,14 @@ pub(crate) async fn serve(config: Config, limits: Limits, stop: impl Future) -> 
             () = server.has_table.notified() => {}
             _ = &mut stop => return io::Result::Ok(()),
         }
-        // The health check asks for HTTP, so that port opens last.
-        let (https, http) = (listen(config.https)?, listen(config.http)?);
+        // The container's own health check asks for HTTP, so that port opens last.
+        let (health, https) = (listen(config.health)?, listen(config.https)?);
+        let http = listen(config.http)?;
         tokio::select! {
-            never = server.accept(&http, &https) => match never {},
+            never = server.accept(&http, &https, &health) => match never {},
             _ = stop => {}
         }
+        drop(health);
         server.drain(http, https).await;
         Ok(())
     };
@@ -142,16 +152,22 @@ impl Server {
         answers
     }
 
-    async fn accept(&self, http: &TcpListener, https: &TcpListener) -> Infallible {
+    async fn accept(
+        &self,
+        http: &TcpListener,
+        https: &TcpListener,
+        health: &TcpListener,
+    ) -> Infallible {
         loop {
             let permit = self.room.clone().acquire_owned().await;
             let permit = permit.expect("the semaphore is never closed");
-            let (accepted, is_tls) = tokio::select! {
-                accepted = http.accept() => (accepted, false),
-                accepted = https.accept() => (accepted, true),
+            let (accepted, port) = tokio::select! {
+                accepted = http.accept() => (accepted, Port::Http),
+                accepted = https.accept() => (accepted, Port::Https),
+                accepted = health.accept() => (accepted, Port::Health),
             };
             match accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
-                Ok(connection) => self.assign(connection, is_tls, permit),
+                Ok(connection) => self.assign(connection, port, permit),
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     tracing::warn!("cannot accept a connection: {error}");
@@ -166,7 +182,7 @@ impl Server {
     fn assign(
         &self,
         (stream, peer): (TcpStream, SocketAddr),
-        is_tls: bool,
+        port: Port,
         permit: OwnedSemaphorePermit,
     ) {
         let load = |worker: &&Handle| Arc::strong_count(&worker.load);
@@ -174,7 +190,7 @@ impl Server {
         let _ = worker.commands.send(Command::Serve(Accepted {
             stream,
             address: peer.ip(),
-            is_tls,
+            port,
             slot: Slot {
                 _permit: permit,
                 _load: worker.load.clone(),
@@ -183,13 +199,13 @@ impl Server {
     }
 
     /// Closes a listener. The kernel would reset the connections in its queue, so the workers get those first.
-    fn close(&self, listener: TcpListener, is_tls: bool) -> io::Result<()> {
+    fn close(&self, listener: TcpListener, port: Port) -> io::Result<()> {
         let listener = listener.into_std()?;
         let permits = std::iter::from_fn(|| self.room.clone().try_acquire_owned().ok());
         for permit in permits.take(BACKLOG as usize) {
             let (stream, peer) = listener.accept()?;
             stream.set_nonblocking(true)?;
-            self.assign((stream, peer), is_tls, permit);
+            self.assign((stream, peer), port, permit);
         }
         Ok(())
     }
@@ -197,7 +213,7 @@ impl Server {
     async fn drain(&self, http: TcpListener, https: TcpListener) {
         self.send_all(|| Command::Stop);
         // An empty queue is an error, too.
-        let _ = (self.close(http, false), self.close(https, true));
+        let _ = (self.close(http, Port::Http), self.close(https, Port::Https));
         let mut all_closed = pin!(self.room.acquire_many(self.limits.connections));
         // A busy client may have sent its next request already. It learns from that response that the connection ends.
         if timeout(self.limits.linger, &mut all_closed).await.is_err() {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -35,13 +36,36 @@ pub struct Settings {
     pub access_log: bool,
     /// The port at which clients reach HTTPS, if it is not 443.
     pub https_port: Option<u16>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub front: Front,
+}
+
+/// The settings for a load balancer or a router in front of the proxy. They need version 2 of the link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Front {
+    /// The peers whose connections begin with a header of the PROXY protocol.
+    pub proxy_protocol: Vec<IpNet>,
+    /// Whether a client that asks for port 80 came through a router, which also forwards port 443.
+    pub forwards_standard_ports: bool,
+    /// The time between two requests of a connection.
+    pub idle_timeout: Option<Duration>,
+    /// The time for which a request may transfer nothing.
+    pub request_timeout: Option<Duration>,
+    /// The same for an upgraded connection.
+    pub websocket_timeout: Option<Duration>,
+}
+
+/// Leaves a field out of the JSON, so that a table without it is one of version 1.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The treatment of the requests for a host and a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Route {
-    /// A host name, or a wildcard for one label. The routes of a name hide those of its wildcard.
+    /// A host name, or a wildcard for one label. A request that matches no route of its name tries those of the wildcard.
     pub host: String,
     /// The leading segments of the path. The longest match wins, and an empty path matches all.
     pub path: String,
@@ -55,6 +79,38 @@ pub struct Route {
     pub request_headers: BTreeMap<String, String>,
     /// The same for responses.
     pub response_headers: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: Options,
+}
+
+/// The settings of a route that need version 2 of the link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Options {
+    /// Whether requests over plain HTTP are served instead of redirected.
+    pub is_plain: bool,
+    /// Whether the path must be the whole path, including its final slash. A redirect then appends only the query.
+    pub is_exact: bool,
+    /// Whether a cookie keeps each client with one backend.
+    pub is_sticky: bool,
+    pub max_body_bytes: Option<u64>,
+    pub cors: Option<Cors>,
+}
+
+/// The access that scripts of other origins get.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Cors {
+    /// Origins in lower case, or `*`.
+    pub origins: Vec<String>,
+    /// `None` allows each method that a client asks for.
+    pub methods: Option<Vec<String>>,
+    /// The same for the headers of requests.
+    pub headers: Option<Vec<String>>,
+    /// The headers of responses that scripts may read.
+    pub expose_headers: Vec<String>,
+    pub credentials: bool,
+    pub max_age_seconds: Option<u64>,
 }
 
 /// The source of a route's responses.
@@ -92,15 +148,29 @@ pub enum Protocol {
     Http1,
     /// HTTP/2 without TLS.
     H2c,
+    /// HTTP/1.1 over TLS, with any certificate. It needs version 2 of the link.
+    Https,
 }
 
 /// A ready address of a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Backend {
     pub address: IpAddr,
     /// The share of requests, relative to the service's other addresses. With 0, the address gets none.
     pub weight: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replica: Replica,
+}
+
+/// The container behind an address. It needs version 2 of the link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Replica {
+    /// Its name, for logs.
+    pub name: String,
+    /// The time for which it may still run after it has left the table.
+    pub stop_time: Option<Duration>,
 }
 
 /// The way in which a route authenticates its clients.
@@ -132,6 +202,34 @@ impl fmt::Debug for Certificate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The key must not reach a log.
         formatter.write_str("Certificate { .. }")
+    }
+}
+
+impl Table {
+    /// Returns the table for a proxy with version 1 of the link. A route that needs more refuses all clients.
+    pub(crate) fn for_version_1(&self) -> Self {
+        let mut table = self.clone();
+        table.settings.front = Front::default();
+        for backends in table.services.values_mut() {
+            let plain = |backend: &Backend| Backend {
+                replica: Replica::default(),
+                ..*backend
+            };
+            *backends = backends.iter().map(plain).collect();
+        }
+        for route in table.routes.values_mut() {
+            let uses_https = matches!(&route.action, Action::Forward(targets)
+                if targets.iter().any(|target| target.protocol == Protocol::Https));
+            if uses_https || !is_default(&route.options) {
+                *route = Arc::new(Route {
+                    host: route.host.clone(),
+                    path: route.path.clone(),
+                    allow: Some(Vec::new()),
+                    ..Route::default()
+                });
+            }
+        }
+        table
     }
 }
 

@@ -1,4 +1,4 @@
-//! Carries a WebSocket. It depends on no table, so it lasts until one of its ends closes it.
+//! Carries a WebSocket or another upgraded connection. It depends on no table, so it lasts until one of its ends closes it.
 
 use std::io;
 use std::pin::pin;
@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::timeout;
 
 use crate::connection::Client;
-use crate::limits::{TUNNEL_BYTES, expiry};
+use crate::limits::{Limits, TUNNEL_BYTES, expiry};
 
 pub(crate) async fn carry(client: Rc<Client>, front: OnUpgrade, back: OnUpgrade) {
     let Ok((front, back)) = tokio::try_join!(front, back) else {
@@ -20,10 +20,11 @@ pub(crate) async fn carry(client: Rc<Client>, front: OnUpgrade, back: OnUpgrade)
     let (from_backend, to_backend) = split(TokioIo::new(back));
     let mut up = pin!(copy(from_client, to_backend, &client));
     let mut down = pin!(copy(from_backend, to_client, &client));
-    let (silence, linger) = (
-        client.worker.limits.tunnel_silence,
-        client.worker.limits.linger,
-    );
+    let Limits {
+        tunnel_silence: silence,
+        linger,
+        ..
+    } = client.worker.limits();
     // When one end has closed, the other may still answer its close frame.
     tokio::select! {
         _ = &mut up => drop(timeout(linger, down).await),

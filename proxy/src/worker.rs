@@ -11,16 +11,18 @@ use std::thread::JoinHandle;
 use hyper_util::server::conn::auto;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access_log::AccessLog;
 use crate::balance::Balancer;
+use crate::failures::{Series, Throttle};
 use crate::limits::{Limits, PASSWORD_THREADS};
 use crate::pool::Pool;
 use crate::routing::Routing;
 use crate::rule::Rule;
 use crate::server::Accepted;
-use crate::table::{Action, Auth, Protocol, Target};
+use crate::table::{Action, Auth, Backend, Protocol, Target};
 use crate::{Counters, connection};
 
 pub(crate) enum Command {
@@ -34,10 +36,14 @@ pub(crate) enum Command {
 }
 
 pub(crate) struct Worker {
-    pub(crate) limits: Limits,
+    /// The limits without the timeouts of the table.
+    default_limits: Limits,
+    limits: Cell<Limits>,
     pub(crate) tls: TlsAcceptor,
     pub(crate) http: auto::Builder<LocalExecutor>,
     pub(crate) access_log: AccessLog,
+    /// Limits the lines about errors that belong to no route.
+    pub(crate) error_log: Throttle,
     pub(crate) view: RefCell<View>,
     pub(crate) table_changed: Notify,
     pub(crate) is_stopping: Cell<bool>,
@@ -50,7 +56,8 @@ pub(crate) struct View {
     pub(crate) routing: Arc<Routing>,
     /// One site for each of [`Routing::rules`].
     pub(crate) sites: Vec<Rc<Site>>,
-    pools: HashMap<SocketAddr, Rc<Pool>>,
+    /// The pools by their address, and by whether they use TLS.
+    pools: HashMap<(SocketAddr, bool), Rc<Pool>>,
 }
 
 /// A rule in one worker. Requests hold this instead of the rule, whose reference count all processors would compete for.
@@ -65,6 +72,8 @@ pub(crate) struct RouteState {
     pub(crate) backends: Balancer,
     pub(crate) logins: Balancer,
     pub(crate) counters: RefCell<Counters>,
+    pub(crate) failures: Series,
+    pub(crate) error_log: Throttle,
     /// The number of requests that wait for a backend.
     pub(crate) held: Cell<usize>,
     pub(crate) is_removed: Cell<bool>,
@@ -100,7 +109,9 @@ pub(crate) async fn start(
         };
         let _ = report.send(Ok(()));
         let worker = Rc::new(Worker {
-            limits,
+            default_limits: limits,
+            limits: Cell::new(limits),
+            error_log: Throttle::default(),
             tls,
             http: connection::builder(),
             access_log,
@@ -118,12 +129,18 @@ pub(crate) async fn start(
 }
 
 impl Worker {
+    pub(crate) fn limits(&self) -> Limits {
+        self.limits.get()
+    }
+
     async fn obey(self: Rc<Self>, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
             match command {
                 // An error means that the client has already left.
                 Command::Serve(accepted) => drop(connection::spawn(&self, accepted)),
                 Command::Use(routing, done) => {
+                    let front = &routing.table.settings.front;
+                    self.limits.set(self.default_limits.with(front));
                     self.view.replace(self.next_view(routing));
                     self.table_changed.notify_waiters();
                     let _ = done.send(());
@@ -137,8 +154,9 @@ impl Worker {
 
     fn counters(&self) -> Vec<(String, Counters)> {
         let used = |site: &Rc<Site>| {
-            let counters = site.state.counters.borrow();
-            (counters.requests > 0).then(|| (site.rule.id.clone(), counters.clone()))
+            let mut counters = site.state.counters.borrow().clone();
+            counters.failures = site.state.failures.recent(Instant::now());
+            (counters.requests > 0).then(|| (site.rule.id.clone(), counters))
         };
         self.view.borrow().sites.iter().filter_map(used).collect()
     }
@@ -149,10 +167,14 @@ impl Worker {
         let states = old.sites.iter().map(|site| (&site.rule.id, &site.state));
         let mut states = HashMap::<_, _>::from_iter(states);
         let mut pools = HashMap::with_capacity(old.pools.len());
-        let mut pool = |address| {
-            let create = || Pool::new(address, self.limits.backend_idle);
-            let take = || old.pools.remove(&address).unwrap_or_else(create);
-            pools.entry(address).or_insert_with(take).clone()
+        let mut pool = |target: &Target, backend: &Backend| {
+            let address = SocketAddr::new(backend.address, target.port);
+            let key = (address, target.protocol == Protocol::Https);
+            let create = || Pool::new(address, key.1, self.limits().backend_idle);
+            let take = || old.pools.remove(&key).unwrap_or_else(create);
+            let pool: &Rc<Pool> = pools.entry(key).or_insert_with(take);
+            pool.replica.borrow_mut().clone_from(&backend.replica);
+            pool.clone()
         };
         let site = |rule: &Arc<Rule>| {
             let state = states.remove(&rule.id).cloned().unwrap_or_default();

@@ -27,7 +27,7 @@ use tonic::transport::Channel;
 use self::secrets::Secrets;
 use self::table::Built;
 use crate::core::RoutePlan;
-use crate::limits::{ORDERS_WAIT, ROUTE_SECRETS_PAUSE};
+use crate::limits::{ORDERS_WAIT, ROUTE_FAILURES, ROUTE_SECRETS_PAUSE};
 
 /// The counters of each route.
 pub type RouteCounters = BTreeMap<String, Counters>;
@@ -156,7 +156,10 @@ impl Proxies {
     pub(crate) fn forget(&self, task: TaskId) {
         self.links.send_modify(|links| drop(links.remove(&task)));
         let mut known = self.known_counters();
-        let last = known.remove(&Some(task));
+        let mut last = known.remove(&Some(task));
+        for counters in last.iter_mut().flat_map(BTreeMap::values_mut) {
+            counters.failures = None;
+        }
         add_all(known.entry(None).or_default(), last.iter());
     }
 
@@ -197,9 +200,13 @@ impl Proxies {
             links.wait_for(|links| oldest(links) >= version),
         )
         .await;
-        let traffic = self.counters().await.into_iter().map(|(id, own)| {
+        let counters = self.counters().await;
+        let failures = counters
+            .iter()
+            .filter_map(|(id, own)| Some((id.clone(), failure_text(own)?)));
+        let traffic = counters.iter().map(|(id, own)| {
             let (requests, errors) = (own.requests, own.statuses[4]);
-            (id, Traffic { requests, errors })
+            (id.clone(), Traffic { requests, errors })
         });
         let built = self.built.borrow().clone().unwrap_or_default();
         let links = links.borrow();
@@ -215,7 +222,10 @@ impl Proxies {
         ProxyStatus {
             version: oldest(&links),
             traffic: traffic.collect(),
-            problems: problems.chain(built.problems.clone()).collect(),
+            problems: failures
+                .chain(problems)
+                .chain(built.problems.clone())
+                .collect(),
             expiries: built
                 .certificates
                 .iter()
@@ -225,6 +235,18 @@ impl Proxies {
             ..ProxyStatus::default()
         }
     }
+}
+
+/// Describes the failures of a route's backends, if they are repeated.
+fn failure_text(counters: &Counters) -> Option<String> {
+    let recent = counters
+        .failures
+        .as_ref()
+        .filter(|recent| recent.count >= ROUTE_FAILURES)?;
+    Some(format!(
+        "requests to `{}` keep failing with status {}: {} (see `orc route logs`)",
+        recent.replica, recent.status, recent.cause
+    ))
 }
 
 fn add_all<'a>(sums: &mut RouteCounters, all: impl Iterator<Item = &'a RouteCounters>) {

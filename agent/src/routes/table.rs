@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::routes::{self, Orders, Served};
 use cluster::{Timestamp, Version};
-use proxy::table::{Action, Auth, Backend, Certificate, Protocol, Route, Settings, Table, Target};
+use proxy::table::{
+    Action, Auth, Backend, Certificate, Cors, Front, Options, Protocol, Route, Settings, Table,
+    Target,
+};
 
 use super::secrets::Secrets;
 use crate::core::RoutePlan;
@@ -46,6 +50,7 @@ impl Built {
             trusted_proxies: orders.trusted_proxies.clone(),
             access_log: orders.access_log,
             https_port: Some(orders.https_port).filter(|port| *port != 443),
+            front: front(orders),
         };
         let challenges = orders.challenges.iter();
         built.table.challenges = challenges
@@ -97,6 +102,7 @@ impl Built {
         let backend = |&(address, weight): &(_, u8)| Backend {
             address,
             weight: weight.into(),
+            replica: plan.replicas.get(&address).cloned().unwrap_or_default(),
         };
         let services = plan.backends.iter();
         built.table.services = services
@@ -130,6 +136,17 @@ impl Parsed {
     }
 }
 
+fn front(orders: &Orders) -> Front {
+    let own = &orders.front;
+    Front {
+        proxy_protocol: own.proxy_protocol.clone(),
+        forwards_standard_ports: orders.forwards_standard_ports,
+        idle_timeout: own.idle_timeout_ms.map(Duration::from_millis),
+        request_timeout: own.request_timeout_ms.map(Duration::from_millis),
+        websocket_timeout: own.websocket_timeout_ms.map(Duration::from_millis),
+    }
+}
+
 fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
     let own = served.route.clone();
     let target = |target: &routes::Target| Target {
@@ -137,6 +154,8 @@ fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
         port: target.port,
         protocol: if target.is_h2c {
             Protocol::H2c
+        } else if served.https_targets.contains(&target.service) {
+            Protocol::Https
         } else {
             Protocol::Http1
         },
@@ -164,5 +183,19 @@ fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
         auth: users.map(Auth::Basic).or(login),
         request_headers: own.request_headers,
         response_headers: own.response_headers,
+        options: Options {
+            is_plain: own.is_plain,
+            is_exact: own.is_exact,
+            is_sticky: own.is_sticky,
+            max_body_bytes: own.max_body_bytes,
+            cors: own.cors.map(|cors| Cors {
+                origins: cors.origins,
+                methods: cors.methods,
+                headers: cors.headers,
+                expose_headers: cors.expose_headers,
+                credentials: cors.credentials,
+                max_age_seconds: cors.max_age_seconds,
+            }),
+        },
     }
 }

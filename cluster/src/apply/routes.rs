@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use compose_spec::Route;
 
 use crate::apply::claims::Claims;
-use crate::apply::conflict::is_unaffected;
+use crate::apply::conflict::{check_subnets, is_unaffected};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::routes::{Action, Settings};
 use crate::{
@@ -113,7 +113,7 @@ impl State {
         new: Vec<(ServiceKey, &ServiceSpec)>,
         existing: impl Iterator<Item = (ServiceKey, &'a Service)>,
     ) -> Result<(), Refusal> {
-        let (http, https) = settings.ports();
+        let needed = settings.host_ports();
         let new = new
             .into_iter()
             .map(|(key, spec)| (key, Vec::from_iter(Claims::fixed_ports(spec))));
@@ -122,7 +122,7 @@ impl State {
         for (key, ports) in new.chain(existing).filter(|(key, _)| !key.is_proxy()) {
             if let Some(port) = ports
                 .iter()
-                .find(|own| own.protocol == "tcp" && [http, https].contains(&own.host_port))
+                .find(|own| own.protocol == "tcp" && needed.contains(&own.host_port))
             {
                 let message = format!(
                     "routes need host port {}, but {} publishes it",
@@ -158,6 +158,7 @@ impl Step<'_> {
             settings.constraints.len(),
             settings.trusted_proxies.len(),
             settings.acme.dns_domains.len(),
+            settings.front.proxy_protocol.len(),
         ];
         let (entries, bytes) = (limits::ROUTE_SETTINGS, limits::ROUTE_SETTINGS_BYTES);
         if lists.iter().any(|length| *length > entries) || crate::json(&settings).len() > bytes {
@@ -171,7 +172,27 @@ impl Step<'_> {
                 "HTTP and HTTPS need two different ports".to_owned(),
             ));
         }
-        self.state.proxy_spec(&settings).map_err(conflict)?;
+        if settings
+            .front
+            .health_port
+            .is_some_and(|port| [0, http, https].contains(&port))
+        {
+            return Err(conflict(
+                "health checks need a port of their own".to_owned(),
+            ));
+        }
+        if settings.acme.eab_key_id.is_empty() != settings.acme.eab_secret.is_empty() {
+            let message = "external account binding needs a key id and a secret".to_owned();
+            return Err(conflict_with_hint(
+                message,
+                "set both `--acme-eab-key-id` and `--acme-eab-secret`",
+            ));
+        }
+        let spec = self.state.proxy_spec(&settings).map_err(conflict)?;
+        if settings.subnet.is_some() {
+            let mut networks = spec.networks.values();
+            networks.try_for_each(|network| check_subnets(self.state, network))?;
+        }
         if !self.state.lookup.routes.is_empty() {
             self.state
                 .check_proxy_ports(&settings, Vec::new(), self.state.services())?;
@@ -246,11 +267,11 @@ impl Step<'_> {
             return;
         };
         let wanted = spec.services[&key.service].clone();
-        if self
-            .state
-            .service(&key)
-            .is_some_and(|own| !own.removing && own.spec == wanted)
-        {
+        let stack = self.state.stacks.get(&key.stack);
+        let has_other_subnet = self.state.cluster_version >= crate::ClusterVersion::ROUTE_OPTIONS
+            && stack.is_some_and(|stack| stack.networks != spec.networks);
+        let service = self.state.service(&key);
+        if !has_other_subnet && service.is_some_and(|own| !own.removing && own.spec == wanted) {
             return;
         }
         let new = || Stack::new(self.version, self.at);

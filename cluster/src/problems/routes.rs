@@ -20,7 +20,11 @@ pub fn route_faults(
 ) -> Vec<String> {
     let mut faults = forwarding_faults(id, route, proxies);
     let certificate = Survey::at(now).certificate_fault(&route.host, overview, proxies);
-    faults.extend(certificate.map(|(_, text)| text));
+    faults.extend(
+        certificate
+            .filter(|_| route.has_tls())
+            .map(|(_, text)| text),
+    );
     faults
 }
 

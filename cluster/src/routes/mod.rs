@@ -3,6 +3,7 @@
 //! The routes themselves are part of the specs. The state adds their settings, the certificates of their hosts, and the
 //! stack of the proxy, which exists while any route does.
 
+mod coverage;
 mod orders;
 mod proxy;
 mod view;
@@ -10,12 +11,13 @@ mod view;
 use std::collections::BTreeMap;
 
 use compose_spec::Route;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::coverage::wildcard_of;
 pub use self::orders::{Orders, Served, Target};
-pub use self::proxy::{HTTP_PORT, HTTPS_PORT, SOCKET};
+pub use self::proxy::{HEALTH_PORT, HTTP_PORT, HTTPS_PORT, SOCKET};
 pub use self::view::{Overview, ProxyStatus, RouteView, TargetView, Traffic};
 use crate::{ServiceSpec, Timestamp, Version};
 
@@ -51,6 +53,33 @@ pub struct Settings {
     pub access_log: bool,
     /// The way to certificates.
     pub acme: AcmeSettings,
+    /// The settings for a load balancer or a router in front of the nodes.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub front: Front,
+    /// The IPv4 subnet of the proxy's containers, which services must trust; `None` takes a free one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subnet: Option<Ipv4Net>,
+}
+
+/// The settings for a load balancer or a router in front of the nodes. `None` means the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Front {
+    /// The peers whose connections begin with a header of the PROXY protocol.
+    pub proxy_protocol: Vec<IpNet>,
+    /// The host port at which each node answers health checks while it runs a proxy.
+    pub health_port: Option<u16>,
+    /// The port at which clients reach HTTP.
+    pub public_http_port: Option<u16>,
+    /// The port at which clients reach HTTPS.
+    pub public_https_port: Option<u16>,
+    /// The time between two requests of a connection.
+    pub idle_timeout_ms: Option<u64>,
+    /// The time for which a request may transfer nothing.
+    pub request_timeout_ms: Option<u64>,
+    /// The same for a WebSocket.
+    pub websocket_timeout_ms: Option<u64>,
 }
 
 /// The authority, and the proofs that it gets. Empty texts mean the default.
@@ -62,12 +91,21 @@ pub struct AcmeSettings {
     pub directory: String,
     /// Further certificates to trust for that URL, as PEM.
     pub roots: String,
-    /// The contact of a new account.
+    /// The contact of the account.
     pub email: String,
     /// The program that sets DNS records.
     pub dns_program: String,
     /// The domains that it is used for; empty means all.
     pub dns_domains: Vec<String>,
+    /// The kind of certificate to order.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub profile: String,
+    /// The key id that binds a new account to one that the user has at the authority.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub eab_key_id: String,
+    /// The external secret with the HMAC key for that id.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub eab_secret: String,
 }
 
 /// The certificate of a host, and the attempts to get the next one. It outlives the host's routes until it expires.
@@ -131,12 +169,46 @@ impl Settings {
     /// Returns the URL at which clients reach a route.
     #[must_use]
     pub fn url(&self, route: &Route) -> String {
-        let (scheme, port) = match is_local(&route.host) {
-            true => ("http", Some(self.ports().0).filter(|port| *port != 80)),
-            false => ("https", Some(self.ports().1).filter(|port| *port != 443)),
+        let (http, https) = self.public_ports();
+        let (scheme, port, usual) = match (is_local(&route.host), route.is_plain) {
+            (true, _) => ("http", self.ports().0, 80),
+            (false, true) => ("http", http, 80),
+            (false, false) => ("https", https, 443),
         };
+        let port = Some(port).filter(|port| *port != usual);
         let port = port.map(|port| format!(":{port}")).unwrap_or_default();
         format!("{scheme}://{}{port}{}", route.host, route.path)
+    }
+
+    /// Returns the ports at which other machines reach HTTP and HTTPS.
+    fn public_ports(&self) -> (u16, u16) {
+        let ((http, https), front) = (self.ports(), &self.front);
+        (
+            front.public_http_port.unwrap_or(http),
+            front.public_https_port.unwrap_or(https),
+        )
+    }
+
+    /// Returns all host ports of the proxy.
+    #[must_use]
+    pub fn host_ports(&self) -> Vec<u16> {
+        let (http, https) = self.ports();
+        [http, https]
+            .into_iter()
+            .chain(self.front.health_port)
+            .collect()
+    }
+
+    /// Returns whether one of the settings needs [`crate::ClusterVersion::ROUTE_OPTIONS`].
+    pub(crate) fn has_options(&self) -> bool {
+        let acme = [
+            &self.acme.profile,
+            &self.acme.eab_key_id,
+            &self.acme.eab_secret,
+        ];
+        !crate::is_default(&self.front)
+            || self.subnet.is_some()
+            || acme.iter().any(|text| !text.is_empty())
     }
 }
 
@@ -216,6 +288,22 @@ impl ServiceSpec {
     pub fn has_routes(&self) -> bool {
         // A worker must not get the requests for a name, or a certificate, by bringing a stack.
         self.route_secrets().is_some() && self.one_off.is_none() && self.brought_by().is_none()
+    }
+
+    /// Returns whether a route has a key or a protocol that needs [`crate::ClusterVersion::ROUTE_OPTIONS`]. Earlier
+    /// releases refuse such a key even with its default value.
+    pub(crate) fn has_route_options(&self) -> bool {
+        let list = self
+            .compose
+            .extensions
+            .0
+            .get("x-routes")
+            .and_then(Value::as_array);
+        let has_option = |route: &Value| {
+            let keys = ["exact", "tls", "sticky", "max_body_size", "cors"];
+            keys.iter().any(|key| route.get(key).is_some()) || route["protocol"] == "https"
+        };
+        self.has_routes() && list.is_some_and(|routes| routes.iter().any(has_option))
     }
 
     /// Returns the routes, with digests or the keys of external secrets in place of the names of secrets.

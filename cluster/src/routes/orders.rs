@@ -18,8 +18,14 @@ pub struct Orders {
     pub trusted_proxies: Vec<IpNet>,
     /// See [`super::Settings::access_log`].
     pub access_log: bool,
-    /// The host port for HTTPS.
+    /// The port at which clients reach HTTPS.
     pub https_port: u16,
+    /// Whether a client can reach port 80 only through a router, which presumably forwards port 443, too.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub forwards_standard_ports: bool,
+    /// See [`super::Settings::front`].
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub front: super::Front,
     /// The routes, by [`Route::id`].
     pub routes: BTreeMap<String, Served>,
     /// The digest of each host's certificate.
@@ -37,6 +43,9 @@ pub struct Served {
     pub route: Route,
     /// The services that get its requests; none for a redirect.
     pub targets: Vec<Target>,
+    /// Those of them that speak HTTPS.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub https_targets: BTreeSet<ServiceKey>,
     /// Whether this is `SERVICE.STACK.localhost`. Any client can send that name, so it is only for those on the node.
     pub is_alias: bool,
 }
@@ -78,6 +87,7 @@ impl Served {
                 share: 100,
                 ..target.clone()
             }],
+            https_targets: self.https_targets.clone(),
             is_alias: true,
         })
     }
@@ -98,43 +108,23 @@ impl State {
         let (settings, routes) = (&self.routing.settings, self.served_routes());
         let hosts = || routes.values().map(|served| &served.route);
         let of_hosts = || hosts().filter_map(|route| self.certificates.get_key_value(&route.host));
-        let issued = of_hosts()
-            .filter_map(|(host, own)| Some((host.clone(), own.issued.as_ref()?.digest.clone())));
+        let issued = self.served_certificates().into_iter();
         let brought =
             hosts().filter_map(|route| Some((route.host.clone(), route.certificate.clone()?)));
         Orders {
             version: self.routing.version,
             trusted_proxies: settings.trusted_proxies.clone(),
             access_log: settings.access_log,
-            https_port: settings.ports().1,
+            https_port: settings.public_ports().1,
+            forwards_standard_ports: settings.ports().0 != 80
+                && settings.front.public_https_port.is_none(),
+            front: settings.front.clone(),
             certificates: issued.chain(brought).collect(),
             challenges: of_hosts()
                 .filter_map(|(_, own)| own.challenge.clone())
                 .collect(),
             routes,
         }
-    }
-
-    /// Returns the hosts that need a certificate from the authority.
-    #[must_use]
-    pub fn certified_hosts(&self) -> BTreeSet<String> {
-        let routes = || {
-            self.lookup
-                .routes
-                .all()
-                .map(|(_, route)| route)
-                .filter(|route| route.share.is_none())
-        };
-        let brought = BTreeSet::from_iter(
-            routes()
-                .filter(|route| route.certificate.is_some())
-                .map(|route| &route.host),
-        );
-        let hosts = routes().map(|route| &route.host);
-        hosts
-            .filter(|host| !super::is_local(host) && !brought.contains(host))
-            .cloned()
-            .collect()
     }
 
     /// Returns whether a node has a container of the proxy. Only those nodes get the orders and their secrets.
@@ -148,11 +138,9 @@ impl State {
     #[must_use]
     pub fn is_for_proxy(&self, digest: &str) -> bool {
         self.lookup.routes.all().any(|(_, route)| {
-            let issued = self
-                .certificates
-                .get(&route.host)
-                .and_then(|own| own.issued.as_ref());
-            issued.is_some_and(|own| own.digest == digest)
+            let has_digest = |host: &str| self.issued(host).is_some_and(|own| own.digest == digest);
+            has_digest(&route.host)
+                || super::wildcard_of(&route.host).is_some_and(|wildcard| has_digest(&wildcard))
                 || route.secrets().any(|file| self.digest_of(file) == digest)
         })
     }
@@ -182,6 +170,7 @@ impl State {
             all.entry(route.id()).or_insert(Served {
                 owner: key.clone(),
                 targets: Vec::from_iter(route.redirect.is_none().then(|| Target::of(key, &route))),
+                https_targets: route.is_https.then(|| key.clone()).into_iter().collect(),
                 route,
                 is_alias: false,
             });
@@ -191,10 +180,11 @@ impl State {
             let shared = all
                 .get_mut(&route.id())
                 .filter(|served| served.owner.stack == key.stack);
-            if let Some(targets) = shared
-                .map(|served| &mut served.targets)
-                .filter(|all| !all.is_empty())
-            {
+            if let Some(served) = shared.filter(|served| !served.targets.is_empty()) {
+                served
+                    .https_targets
+                    .extend(route.is_https.then(|| key.clone()));
+                let targets = &mut served.targets;
                 let mut target = Target::of(key, route);
                 target.share = target.share.min(targets[0].share);
                 targets[0].share -= target.share;

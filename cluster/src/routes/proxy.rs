@@ -10,6 +10,8 @@ use crate::{FileDigests, ServiceKey, StackName, StackSpec, State};
 pub const HTTP_PORT: u16 = 8080;
 /// The port for HTTPS there.
 pub const HTTPS_PORT: u16 = 8443;
+/// The port for the health checks of load balancers there.
+pub const HEALTH_PORT: u16 = 8081;
 /// The socket at which the proxy reaches the engine of its node.
 pub const SOCKET: &str = "/run/orc.sock";
 
@@ -47,6 +49,15 @@ impl State {
     pub(crate) fn proxy_spec(&self, settings: &super::Settings) -> Result<StackSpec, String> {
         let (http, https) = settings.ports();
         let port = |host: u16, target: u16| json!({"published": host.to_string(), "target": target, "protocol": "tcp"});
+        let mut ports = vec![port(http, HTTP_PORT), port(https, HTTPS_PORT)];
+        if let Some(number) = settings.front.health_port {
+            let mut health = port(number, HEALTH_PORT);
+            // A node without a proxy forwards the other ports to another node, but must fail its health check.
+            if self.nodes.len() > 1 {
+                health["mode"] = json!("host");
+            }
+            ports.push(health);
+        }
         // Each container runs the program of its own node. This label replaces them once, when the last node is upgraded.
         let numbers = |program: &&String| {
             Vec::from_iter(program.split('.').map(|part| part.parse::<u32>().ok()))
@@ -60,7 +71,7 @@ impl State {
         let service = json!({
             "image": "orc/demo", "command": ["demo", "proxy"], "labels": labels,
             "user": "65534:65534", "read_only": true, "cap_drop": ["ALL"], "security_opt": ["no-new-privileges:true"],
-            "ports": [port(http, HTTP_PORT), port(https, HTTPS_PORT)],
+            "ports": ports,
             "restart": "always", "stop_grace_period": "40s",
             // The proxy listens only when it has its routes.
             "x-probe": {"tcp": HTTP_PORT},
@@ -71,7 +82,11 @@ impl State {
             },
         });
         // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
-        let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": {"enable_ipv6": true}}});
+        let mut network = json!({"enable_ipv6": true});
+        if let Some(subnet) = settings.subnet {
+            network["ipam"] = json!({"config": [{"subnet": subnet}]});
+        }
+        let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": network}});
         // `from_value` would compile a second deserializer for every Compose type.
         let project =
             serde_json::from_slice(&crate::json(&project)).map_err(|error| error.to_string())?;

@@ -83,7 +83,22 @@ pub struct Traffic {
     pub errors: u64,
 }
 
+impl Overview {
+    /// Returns the record of a host's certificate, which may be that of its wildcard.
+    #[must_use]
+    pub fn certificate_of(&self, host: &str) -> Option<&Certificate> {
+        let of_wildcard = || self.certificates.get(&super::wildcard_of(host)?);
+        self.certificates.get(host).or_else(of_wildcard)
+    }
+}
+
 impl RouteView {
+    /// Returns whether clients reach the route over TLS.
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        self.url.starts_with("https:")
+    }
+
     /// Returns whether a service has the route, or a share of it.
     #[must_use]
     pub fn concerns(&self, key: &ServiceKey) -> bool {

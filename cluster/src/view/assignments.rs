@@ -212,6 +212,11 @@ impl State {
         let declared = &former.map_or(&service.spec, |former| &former.spec).networks;
         let declared = declared.iter().map(|(name, own)| (name, &own.aliases));
         let connected = service.connections.values().flatten();
+        let routed = self.lookup.routes.ports_of(key);
+        let periods = service
+            .specs()
+            .filter_map(|spec| spec.compose.stop_grace_period);
+        let periods = periods.filter_map(|period| u64::try_from(period.to_std().as_millis()).ok());
         ServiceEndpoints {
             aliases: connected
                 .chain(declared)
@@ -223,7 +228,8 @@ impl State {
             tasks: BTreeMap::new(),
             slots: service.wanted_slots().next_back().unwrap_or(0),
             volume_renewals: service.volume_renewals,
-            routed: self.lookup.routes.ports_of(key),
+            routed_grace_ms: periods.max().filter(|_| !routed.is_empty()),
+            routed,
         }
     }
 }

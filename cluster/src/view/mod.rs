@@ -131,6 +131,9 @@ pub struct ServiceEndpoints {
     /// The ports that the proxy connects to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub routed: BTreeSet<u16>,
+    /// The `stop_grace_period` of a service with such ports, for which the proxy awaits its responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routed_grace_ms: Option<u64>,
 }
 
 /// A host port that forwards to a service.

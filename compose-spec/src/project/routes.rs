@@ -13,27 +13,22 @@ use super::place::Place;
 use super::{RuleError, Service};
 use crate::limits;
 
+mod cors;
 mod fields;
+mod headers;
 
+pub use cors::Cors;
 pub(super) use fields::RouteFields;
 
 pub(crate) const ROUTES: &str = "x-routes";
 const HOST: &str = "an ASCII hostname, such as `shop.example.org` or `*.example.org`";
 const PATH: &str = "a path prefix, such as `/admin`, without patterns or escapes";
+const EXACT_PATH: &str = "a path, such as `/admin`, without patterns or escapes";
+const DESTINATION: &str =
+    "a hostname or a URL without a query; with `exact`, it can also be a path";
+const HEADER: &str = "the name of a header";
 const PORT: &str = "a port of the container";
 const SECRET: &str = "the name of a secret";
-/// A wrong value in one of these would let one message pass for two.
-const CONNECTION_HEADERS: [&str; 9] = [
-    "connection",
-    "content-length",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "transfer-encoding",
-    "upgrade",
-];
 
 /// An entry of `x-routes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,12 +39,18 @@ pub struct Route {
     pub host: String,
     /// The leading segments of the path, without a final slash. An empty path matches all.
     pub path: String,
+    /// Whether `path` is the whole path instead. It then keeps its final slash.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub is_exact: bool,
     /// Whether the service gets the path without those segments.
     pub strip_path: bool,
     /// The port in the container; 0 for a redirect.
     pub port: u16,
     /// Whether the service speaks HTTP/2 without TLS.
     pub is_h2c: bool,
+    /// Whether the service speaks HTTP/1.1 over TLS.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub is_https: bool,
     /// The percentage of requests that this service takes from another one with the same host and path.
     pub share: Option<u32>,
     /// The host or URL to which clients are sent instead.
@@ -66,6 +67,18 @@ pub struct Route {
     pub response_headers: BTreeMap<String, String>,
     /// The secret with the host's certificate and its key.
     pub certificate: Option<String>,
+    /// Whether clients use plain HTTP, so that the route needs no certificate.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub is_plain: bool,
+    /// Whether a cookie keeps each client with one replica.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub is_sticky: bool,
+    /// The largest body of a request.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub max_body_bytes: Option<u64>,
+    /// The access for scripts of other origins.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub cors: Option<Cors>,
 }
 
 /// The `auth` of a route with `forward`.
@@ -86,10 +99,12 @@ pub struct Login {
 }
 
 impl Route {
-    /// Returns the host and the path, which belong to one stack: `shop.example.org/admin`.
+    /// Returns the host and the path, which belong to one stack: `shop.example.org/admin`. An exact path has
+    /// `=` in front of that.
     #[must_use]
     pub fn id(&self) -> String {
-        format!("{}{}", self.host, self.path)
+        let mark = if self.is_exact { "=" } else { "" };
+        format!("{mark}{}{}", self.host, self.path)
     }
 
     /// Returns the secrets that the route needs.
@@ -134,61 +149,41 @@ impl Service {
             let share = text.strip_suffix('%')?.trim().parse().ok();
             share.filter(|share| *share <= 100)
         };
+        let is_exact = fields.exact.flag()?;
+        let protocol = (fields.protocol).optional("`http`, `https` or `h2c`", keyword)?;
         let mut route = Route {
             host: fields.host.read(HOST, host)?,
-            path: fields.path.or(String::new(), PATH, path)?,
+            path: match is_exact {
+                true => fields.path.or("/".to_owned(), EXACT_PATH, exact_path)?,
+                false => fields.path.or(String::new(), PATH, path)?,
+            },
+            is_exact,
             strip_path: fields.strip_path.flag()?,
-            is_h2c: fields.protocol.optional("`http` or `h2c`", keyword)? == Some(Protocol::H2c),
+            is_h2c: protocol == Some(Protocol::H2c),
+            is_https: protocol == Some(Protocol::Https),
             share: (fields.share).optional("a percentage from `0%` to `100%`", percentage)?,
-            redirect: (fields.redirect)
-                .optional("a hostname or a URL without a query", destination)?,
+            redirect: fields.redirect.optional(DESTINATION, |text| {
+                destination(text).or(exact_path(text).filter(|_| is_exact))
+            })?,
             allow: networks(&fields.allow)?,
             certificate: fields.certificate.optional(SECRET, text)?,
+            is_plain: fields.tls.value.is_some() && !fields.tls.flag()?,
+            is_sticky: fields.sticky.flag()?,
+            max_body_bytes: (fields.max_body_size)
+                .optional("a size, such as `10m`", |text| units::parse_size(text).ok())?,
+            cors: Cors::read(&fields.cors)?,
             ..Route::default()
         };
         (route.users, route.login) = auth(&fields.auth)?;
         if fields.headers.value.is_some() {
             let HeaderFields { request, response } = HeaderFields::of(&fields.headers)?;
-            route.request_headers = headers(&request)?;
-            route.response_headers = headers(&response)?;
+            route.request_headers = headers::edits(&request)?;
+            route.response_headers = headers::edits(&response)?;
         }
-        let exclude = |places: &[&Place<'_>], reason: &str| {
-            let present = places.iter().find(|place| place.value.is_some());
-            present.map_or(Ok(()), |place| Err(place.error(reason.to_owned())))
-        };
-        if route.share.is_some() {
-            let settings = [
-                &fields.strip_path,
-                &fields.redirect,
-                &fields.allow,
-                &fields.auth,
-                &fields.headers,
-                &fields.certificate,
-            ];
-            exclude(
-                &settings,
-                "belongs to the route without `share`, whose settings apply to all shares",
-            )?;
-        }
-        let is_loop = |to: &String| {
-            let to = to
-                .trim_start_matches("https://")
-                .trim_start_matches("http://");
-            to.trim_end_matches('/').eq_ignore_ascii_case(&route.host)
-        };
-        if route.redirect.as_ref().is_some_and(is_loop) && !route.strip_path {
-            exclude(
-                &[&fields.redirect],
-                "points to the route itself; HTTP is redirected to HTTPS anyway",
-            )?;
-        }
-        match (&route.redirect, fields.port.optional(PORT, port)?) {
-            (Some(_), _) => exclude(
-                &[&fields.port, &fields.protocol],
-                "has no effect beside `redirect`",
-            )?,
-            (None, Some(port)) => route.port = port,
-            (None, None) => route.port = self.only_port(entry)?,
+        check_combination(&route, &fields)?;
+        if route.redirect.is_none() {
+            let port = fields.port.optional(PORT, port)?;
+            route.port = port.map_or_else(|| self.only_port(entry), Ok)?;
         }
         Ok(route)
     }
@@ -209,6 +204,65 @@ impl Service {
             _ => Err(entry.error("needs a port, because the service has several".to_owned())),
         }
     }
+}
+
+/// Refuses keys that contradict each other or would have no effect.
+fn check_combination(route: &Route, fields: &RouteFields<'_>) -> Result<(), RuleError> {
+    let exclude = |applies: bool, places: &[&Place<'_>], reason: &str| {
+        let present = places.iter().find(|place| applies && place.value.is_some());
+        present.map_or(Ok(()), |place| Err(place.error(reason.to_owned())))
+    };
+    exclude(
+        route.share.is_some(),
+        &[
+            &fields.strip_path,
+            &fields.redirect,
+            &fields.allow,
+            &fields.auth,
+            &fields.headers,
+            &fields.certificate,
+            &fields.tls,
+            &fields.sticky,
+            &fields.max_body_size,
+            &fields.cors,
+        ],
+        "belongs to the route without `share`, whose settings apply to all shares",
+    )?;
+    exclude(
+        redirects_to_itself(route),
+        &[&fields.redirect],
+        "points to the route itself; HTTP is redirected to HTTPS anyway",
+    )?;
+    exclude(
+        route.redirect.is_some(),
+        &[
+            &fields.port,
+            &fields.protocol,
+            &fields.sticky,
+            &fields.max_body_size,
+        ],
+        "has no effect beside `redirect`",
+    )?;
+    exclude(
+        route.is_plain,
+        &[&fields.certificate],
+        "has no effect beside `tls: false`",
+    )
+}
+
+fn redirects_to_itself(route: &Route) -> bool {
+    let Some(to) = &route.redirect else {
+        return false;
+    };
+    let to = to
+        .trim_start_matches("https://")
+        .trim_start_matches("http://");
+    let (host, path) = to.split_at(to.find('/').unwrap_or(to.len()));
+    let is_same_path = match route.is_exact {
+        true => path == route.path || path.is_empty() && route.path == "/",
+        false => matches!(path, "" | "/") && !route.strip_path,
+    };
+    is_same_path && (host.is_empty() || host.eq_ignore_ascii_case(&route.host))
 }
 
 /// Returns whether a text is a DNS name in lower case, and not an IP address.
@@ -242,6 +296,12 @@ fn path(text: &str) -> Option<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'+,=:@".contains(&byte);
     let is_segment = |part: &str| !["", ".", ".."].contains(&part) && part.bytes().all(is_plain);
     (text.is_empty() || text.strip_prefix('/')?.split('/').all(is_segment)).then(|| text.to_owned())
+}
+
+fn exact_path(text: &str) -> Option<String> {
+    path(text)
+        .filter(|_| !text.is_empty())
+        .map(|_| text.to_owned())
 }
 
 fn destination(text: &str) -> Option<String> {
@@ -289,40 +349,8 @@ fn auth(place: &Place<'_>) -> Result<(Option<String>, Option<Login>), RuleError>
     login.stack = fields.stack.optional("the name of a stack", |name| {
         crate::is_project_name(name).then(|| name.to_owned())
     })?;
-    for item in fields.headers.items(limits::ROUTE_ENTRIES)? {
-        let name = |name: &str| is_header_name(name).then(|| name.to_owned());
-        login.headers.push(item.read("the name of a header", name)?);
-    }
+    login.headers = headers::names(&fields.headers, HEADER)?.unwrap_or_default();
     Ok((None, Some(login)))
-}
-
-fn is_header_name(name: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    (1..=128).contains(&name.len())
-        && name.bytes().all(is_allowed)
-        && !CONNECTION_HEADERS.contains(&name.to_ascii_lowercase().as_str())
-}
-
-fn headers(place: &Place<'_>) -> Result<BTreeMap<String, String>, RuleError> {
-    let Some(value) = place.value else {
-        return Ok(BTreeMap::new());
-    };
-    let most = limits::ROUTE_ENTRIES;
-    let names = value.as_object().filter(|all| all.len() <= most);
-    let names = names
-        .ok_or_else(|| place.error(format!("must be a mapping with at most {most} headers")))?;
-    let header = |name: &String| {
-        let entry = place.key(name);
-        if !is_header_name(name) {
-            return Err(entry.error("is not a header that a route can set".to_owned()));
-        }
-        let line = |text: &str| (!text.contains(char::is_control)).then(|| text.to_owned());
-        Ok((
-            name.clone(),
-            entry.read("one line of text; `\"\"` removes the header", line)?,
-        ))
-    };
-    names.keys().map(header).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::{Answer, Greeting, Lines, Request, VERSION, unknown_version};
+use super::{Answer, FIRST_VERSION, Greeting, Lines, Request, VERSION, unknown_version};
 use crate::limits::LINK_ANSWER;
 use crate::table::Change;
 use crate::{Counters, Problem, Table};
@@ -15,6 +15,7 @@ use crate::{Counters, Problem, Table};
 /// An engine's connection to one proxy. After an error or a cancelled call, drop it: the proxy will connect again.
 pub struct Link {
     lines: Lines,
+    version: u32,
     /// The table that the proxy has acknowledged.
     live: Option<Table>,
     /// Set during a call. If it stays set, the next answer would belong to the wrong request.
@@ -29,12 +30,14 @@ impl Link {
     pub async fn accept(stream: UnixStream) -> io::Result<Self> {
         let mut lines = Lines(BufReader::new(stream));
         let Greeting { version } = timeout(LINK_ANSWER, lines.receive()).await??;
-        if version < VERSION {
+        if version < FIRST_VERSION {
             return Err(unknown_version(version));
         }
-        lines.send(&Greeting { version: VERSION }).await?;
+        let version = version.min(VERSION);
+        lines.send(&Greeting { version }).await?;
         Ok(Self {
             lines,
+            version,
             live: None,
             is_waiting: false,
         })
@@ -46,14 +49,18 @@ impl Link {
     /// # Errors
     /// Fails if the proxy has exited, does not answer or refuses the message.
     pub async fn apply(&mut self, table: &Table) -> io::Result<Vec<Problem>> {
+        let table = match self.version {
+            FIRST_VERSION => table.for_version_1(),
+            _ => table.clone(),
+        };
         let request = match self.live.take() {
-            Some(live) => Request::Change(Change::between(&live, table)),
+            Some(live) => Request::Change(Change::between(&live, &table)),
             None => Request::Table(table.clone()),
         };
         let Answer::Live(problems) = self.call(&request).await? else {
             return Err(io::ErrorKind::InvalidData.into());
         };
-        self.live = Some(table.clone());
+        self.live = Some(table);
         Ok(problems)
     }
 

@@ -27,8 +27,9 @@ use crate::limits::TABLE_BYTES;
 use crate::table::Change;
 use crate::{Counters, Problem, Table};
 
-/// The version of the messages, and of the stored table.
-pub(crate) const VERSION: u32 = 1;
+/// The newest version of the messages. Each version includes the earlier ones.
+pub(crate) const VERSION: u32 = 2;
+const FIRST_VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Greeting {
@@ -77,6 +78,7 @@ impl Lines {
 }
 
 pub(crate) fn unknown_version(version: u32) -> io::Error {
-    let message = format!("version {version} is not supported, only version {VERSION}");
+    let message =
+        format!("version {version} is not supported, only versions {FIRST_VERSION} to {VERSION}");
     io::Error::new(io::ErrorKind::Unsupported, message)
 }

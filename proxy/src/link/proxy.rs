@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
-use super::{Answer, Greeting, Lines, Request, VERSION, unknown_version};
+use super::{Answer, FIRST_VERSION, Greeting, Lines, Request, VERSION, unknown_version};
 use crate::limits::LINK_PAUSE;
 use crate::server::Server;
 
@@ -30,7 +30,7 @@ async fn answer(socket: &Path, server: &Server, pause: &mut Duration) -> io::Res
     let mut lines = Lines(BufReader::new(UnixStream::connect(socket).await?));
     lines.send(&Greeting { version: VERSION }).await?;
     let Greeting { version } = lines.receive().await?;
-    if version != VERSION {
+    if !(FIRST_VERSION..=VERSION).contains(&version) {
         return Err(unknown_version(version));
     }
     // A change refers to the table of this engine, never to that of an earlier one.

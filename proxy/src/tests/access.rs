@@ -163,6 +163,32 @@ async fn the_login_service_sees_the_host_of_the_route_behind_a_trusted_proxy() {
 }
 
 #[tokio::test]
+async fn the_login_service_gets_proxy_credentials_and_can_renew_its_cookie() {
+    let login = Service::new();
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let auth = json!({"forward": {"service": "web", "port": login.port, "path": "/", "headers": ["Set-Cookie"]}});
+    proxy
+        .route(
+            "app",
+            json!({"auth": auth, "action": to(echo("app"), "http1")}),
+        )
+        .await;
+    let mut client = proxy.send("GET /|proxy-authorization: secret").await;
+    let mut login = login.accept().await;
+    assert_has(&login.head().await, &["proxy-authorization: secret"]);
+    login
+        .write("HTTP/1.1 204 \r\nset-cookie: a=1\r\nset-cookie: b=2\r\n\r\n")
+        .await;
+    let expect = [
+        "app got",
+        "\nset-cookie: a=1",
+        "\nset-cookie: b=2",
+        "!secret",
+    ];
+    assert_has(&client.message().await, &expect);
+}
+
+#[tokio::test]
 async fn a_route_without_its_login_service_admits_no_request() {
     let mut proxy = Proxy::start(limited(crate::limits::Limits {
         hold: SHORT,

@@ -84,6 +84,23 @@ async fn unused_connections_close_before_a_service_would_close_them() {
 }
 
 #[tokio::test]
+async fn only_a_request_that_can_be_repeated_takes_a_connection_that_may_be_closing() {
+    let service = Service::new();
+    let limits = Limits {
+        backend_fresh: std::time::Duration::ZERO,
+        ..LIMITS
+    };
+    let proxy = Proxy::to(service.port, limits).await;
+    let (mut client, mut first) = (proxy.send("GET /").await, service.accept().await);
+    for next in ["GET /", "POST /"] {
+        first.answer().await;
+        client.message().await;
+        client.write(&request(next)).await;
+    }
+    assert_has(&service.accept().await.answer().await, &["POST /"]);
+}
+
+#[tokio::test]
 async fn connections_to_a_leaving_backend_close_once_they_are_idle() {
     let service = Service::new();
     let mut proxy = Proxy::to(service.port, LIMITS).await;

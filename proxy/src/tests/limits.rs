@@ -98,6 +98,25 @@ async fn a_backend_that_has_left_the_table_may_be_silent_only_briefly() {
 }
 
 #[tokio::test]
+async fn the_table_says_how_long_a_leaving_backend_may_be_silent() {
+    let service = Service::new();
+    let limits = Limits {
+        leaving_silence: SHORT / 10,
+        ..LIMITS
+    };
+    let mut proxy = Proxy::to(service.port, limits).await;
+    let mut backend = proxy.table.services["web"][0].clone();
+    backend.replica.stop_time = Some(3 * SHORT);
+    proxy.table.services.insert("web".into(), [backend].into());
+    proxy.apply().await;
+    let (mut client, _backend) = (proxy.send("GET /").await, service.accept().await);
+    let started = Instant::now();
+    proxy.set_ready("web", false).await;
+    assert_has(&client.message().await, &[" 504 "]);
+    assert!(started.elapsed() >= 3 * SHORT);
+}
+
+#[tokio::test]
 async fn a_request_that_makes_progress_outlasts_every_limit() {
     let (service, limit) = (Service::new(), 5 * SHORT);
     let limits = Limits {

@@ -2,8 +2,11 @@
 
 mod access;
 mod backends;
+mod failures;
+mod front;
 mod lifecycle;
 mod limits;
+mod options;
 mod protocols;
 mod routes;
 pub(crate) mod support;

@@ -151,10 +151,42 @@ async fn a_websocket_survives_any_change_of_the_table() {
 }
 
 #[tokio::test]
-async fn only_websockets_over_http1_are_upgraded() {
+async fn a_connection_can_switch_to_any_other_protocol() {
     let service = Service::new();
     let proxy = Proxy::to(service.port, LIMITS).await;
-    let mut client = proxy.send("GET /|connection: upgrade|upgrade: h2c").await;
+    let mut client = proxy
+        .send("POST /|connection: upgrade|upgrade: chat/2")
+        .await;
+    let mut backend = service.accept().await;
+    assert_has(&backend.head().await, &["upgrade: chat/2"]);
+    backend
+        .write("HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: chat/2\r\n\r\nfirst")
+        .await;
+    assert_has(&client.until("first").await, &[" 101 ", "upgrade: chat/2"]);
+    client.write("second").await;
+    backend.until("second").await;
+}
+
+#[tokio::test]
+async fn a_response_can_have_hundreds_of_headers() {
+    let service = Service::new();
+    let proxy = Proxy::to(service.port, LIMITS).await;
+    let (mut client, mut backend) = (proxy.send("GET /").await, service.accept().await);
+    backend.head().await;
+    let cookies = "set-cookie: a=b\r\n".repeat(300);
+    backend
+        .write(&format!("HTTP/1.1 204 \r\n{cookies}\r\n"))
+        .await;
+    assert_eq!(client.head().await.matches("set-cookie").count(), 300);
+}
+
+#[tokio::test]
+async fn no_connection_switches_to_another_version_of_http() {
+    let service = Service::new();
+    let proxy = Proxy::to(service.port, LIMITS).await;
+    let mut client = proxy
+        .send("GET /|connection: upgrade|upgrade: chat, H2C")
+        .await;
     let mut backend = service.accept().await;
     assert_has(&backend.head().await, &["!upgrade"]);
     backend

@@ -29,7 +29,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::limits::Limits;
-use crate::table::{Backend, Certificate};
+use crate::table::{Backend, Certificate, Replica};
 use crate::{Config, Link, Problem, Table};
 
 const ANY_PORT: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 0);
@@ -39,6 +39,7 @@ pub(crate) const LIMITS: Limits = Limits {
     workers: 1,
     first_request: Duration::from_secs(60),
     backend_idle: Duration::from_secs(60),
+    backend_fresh: Duration::from_secs(60),
     linger: Duration::from_secs(60),
     ..Limits::DEFAULT
 };
@@ -80,6 +81,7 @@ impl<F: FnOnce(Config, oneshot::Receiver<()>) -> io::Result<()> + Send + 'static
 pub(crate) struct Process {
     pub(crate) http: SocketAddr,
     pub(crate) https: SocketAddr,
+    pub(crate) health: SocketAddr,
     pub(crate) log: Wire<pipe::Receiver>,
     pub(crate) stop: Option<oneshot::Sender<()>>,
     pub(crate) exit: oneshot::Receiver<io::Result<()>>,
@@ -92,6 +94,7 @@ impl Process {
         let config = Config {
             http: bind(),
             https: bind(),
+            health: bind(),
             engine_socket: directory.join("engine.sock"),
             access_log: Box::new(writer),
         };
@@ -99,6 +102,7 @@ impl Process {
         let process = Self {
             http: config.http.local_addr().unwrap(),
             https: config.https.local_addr().unwrap(),
+            health: config.health.local_addr().unwrap(),
             log: Wire::new(pipe::Receiver::from_owned_fd(OwnedFd::from(reader)).unwrap()),
             stop: Some(stop),
             exit,
@@ -175,7 +179,15 @@ impl Proxy {
 
     pub(crate) async fn set_ready(&mut self, service: &str, is_ready: bool) {
         let (address, weight) = (ANY_PORT.0.into(), 1);
-        let backends = is_ready.then_some(Backend { address, weight });
+        let replica = Replica {
+            name: format!("{service}-1"),
+            stop_time: None,
+        };
+        let backends = is_ready.then_some(Backend {
+            address,
+            weight,
+            replica,
+        });
         let backends = backends.into_iter().collect();
         self.table.services.insert(service.into(), backends);
         self.apply().await;
@@ -426,7 +438,7 @@ async fn describe(
     Ok(response.body(body).unwrap())
 }
 
-pub(crate) const UPGRADE: &str = "GET /|connection: keep-alive, Upgrade|upgrade: WebSocket";
+pub(crate) const UPGRADE: &str = "GET /|connection: keep-alive, Upgrade|upgrade: websocket";
 
 /// Opens a WebSocket through the proxy. Returns the client's end and the service's end.
 pub(crate) async fn websocket(proxy: &Proxy, service: &Service) -> (Wire, Wire) {

@@ -72,7 +72,10 @@ pub(super) fn steps(before: &State, after: &State) -> Vec<Step> {
 fn changed_keys(old: &Route, new: &Route) -> String {
     let keys = [
         ("port", old.port != new.port),
-        ("protocol", old.is_h2c != new.is_h2c),
+        (
+            "protocol",
+            (old.is_h2c, old.is_https) != (new.is_h2c, new.is_https),
+        ),
         ("strip_path", old.strip_path != new.strip_path),
         ("redirect", old.redirect != new.redirect),
         ("share", old.share != new.share),
@@ -84,6 +87,10 @@ fn changed_keys(old: &Route, new: &Route) -> String {
                 != (&new.request_headers, &new.response_headers),
         ),
         ("certificate", old.certificate != new.certificate),
+        ("tls", old.is_plain != new.is_plain),
+        ("sticky", old.is_sticky != new.is_sticky),
+        ("max_body_size", old.max_body_bytes != new.max_body_bytes),
+        ("cors", old.cors != new.cors),
     ];
     let changed = Vec::from_iter(
         keys.iter()

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ::core::net::{IpAddr, SocketAddr};
+use ::core::time::Duration;
 use cluster::ServiceKey;
 use cluster::load::TOP_WEIGHT;
 use cluster::routes::Orders;
 use cluster::view::{Assignments, ServiceEndpoints, TaskEndpoint};
 use ipnet::IpNet;
 use overlay_net::BalancerSpec;
+use proxy::table::Replica;
 
 use super::NodeView;
+use crate::limits::{ROUTED_DRAIN_MS, STOP_GRACE_MS};
 
 /// The orders for the proxy, and the addresses of their services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +25,13 @@ pub struct RoutePlan {
     pub local_clients: Vec<IpNet>,
     /// The ready replicas of each service, with their weights.
     pub backends: BTreeMap<ServiceKey, Vec<(IpAddr, u8)>>,
+    /// The container at each of these addresses.
+    pub replicas: BTreeMap<IpAddr, Replica>,
+}
+
+/// Returns the time that a leaving replica with this grace period gets for its open requests, before its stop signal.
+pub(crate) fn drain_ms(grace_ms: Option<u64>) -> u64 {
+    ROUTED_DRAIN_MS.max(grace_ms.unwrap_or_default())
 }
 
 /// Returns the addresses of the proxy's containers on all nodes, or on one.
@@ -60,7 +70,7 @@ impl NodeView<'_> {
 
     pub(super) fn route_plan(&self) -> RoutePlan {
         let orders = self.assigned.routes.clone();
-        let services = self.routed_services().filter(|_| !orders.routes.is_empty());
+        let services = || self.routed_services().filter(|_| !orders.routes.is_empty());
         let own = self
             .assigned
             .networks
@@ -73,12 +83,27 @@ impl NodeView<'_> {
             ]
         });
         RoutePlan {
-            backends: services
+            replicas: services()
+                .flat_map(|(_, service)| self.replicas(service))
+                .collect(),
+            backends: services()
                 .map(|(key, service)| (key.clone(), self.backends(service)))
                 .collect(),
             local_clients: gateways.flatten().map(IpNet::from).collect(),
             orders,
         }
+    }
+
+    fn replicas(&self, service: &ServiceEndpoints) -> impl Iterator<Item = (IpAddr, Replica)> {
+        let grace_ms = service.routed_grace_ms;
+        let stop_ms = drain_ms(grace_ms).saturating_add(grace_ms.unwrap_or(STOP_GRACE_MS));
+        service.tasks.values().filter_map(move |task| {
+            let replica = Replica {
+                name: task.container_name.clone(),
+                stop_time: Some(Duration::from_millis(stop_ms)),
+            };
+            Some((self.routed_address(task)?, replica))
+        })
     }
 
     fn routed_services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceEndpoints)> {

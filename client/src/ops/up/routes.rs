@@ -60,8 +60,8 @@ impl Client {
 
     async fn check_ports_from(&mut self, lowest: u16, settings: &Settings) -> Outcome {
         let hint = "choose others with `orc route set --http-port PORT --https-port PORT`";
-        let (http, https) = settings.ports();
-        if let port @ 1.. = http.min(https)
+        let ports = settings.host_ports();
+        if let Some(port @ 1..) = ports.iter().copied().min()
             && port < lowest
         {
             return Err(Failure::new(format!("routes need port {port}, which only root may publish"))
@@ -72,7 +72,10 @@ impl Client {
             protocol: "tcp".to_owned(),
             ..Port::default()
         };
-        let taken = self.check_ports(vec![port(http), port(https)]).await?.taken;
+        let taken = self
+            .check_ports(ports.into_iter().map(port).collect())
+            .await?
+            .taken;
         let Some(first) = taken.first() else {
             return Ok(());
         };
@@ -147,14 +150,13 @@ pub(super) async fn wait(
             .routes
             .values()
             .filter(|route| keys.iter().any(|key| route.concerns(key)));
-        let is_open = |host| {
+        let is_open = |host: &str| {
             overview
-                .certificates
-                .get(host)
+                .certificate_of(host)
                 .is_some_and(|own| own.issued.is_none() && own.error.is_empty())
         };
         let Some(route) = own
-            .find(|route| is_open(&route.host))
+            .find(|route| route.has_tls() && is_open(&route.host))
             .filter(|_| !overview.proxies.is_empty())
         else {
             break;

@@ -234,3 +234,58 @@ fn a_host_has_one_certificate_in_all_stacks() {
     assert!(refusal(&mut state, stack("blog", "1")).contains("already has a certificate"));
     up(&mut state, stack("blog", "2")).unwrap();
 }
+
+#[test]
+fn the_certificate_of_a_wildcard_saves_the_orders_of_its_hosts() {
+    let mut state = site();
+    let ordered = |state: &State| Vec::from_iter(state.certified_hosts()).join(" ");
+    let in_use =
+        |state: &State| Vec::from_iter(state.proxy_orders().certificates.into_keys()).join(" ");
+    let change = |state: &mut State, action| {
+        let action = ResourceAction::Routes(Box::new(action));
+        apply(state, ChangeKind::SetResource(action)).unwrap();
+    };
+    let issue = |host: &str| {
+        let record = Certificate {
+            issued: Some(Issued::default()),
+            ..Certificate::default()
+        };
+        Action::Certificate(host.to_owned(), Some(record))
+    };
+    let hosts = json!(["new.a.test", "old.a.test", {"host": "plain.test", "tls": false}]);
+    up(&mut state, one_service("shop", routed(hosts))).unwrap();
+    up(&mut state, one_service("rest", routed(json!(["*.a.test"])))).unwrap();
+    change(&mut state, issue("old.a.test"));
+    assert_eq!(ordered(&state), "*.a.test new.a.test old.a.test");
+
+    let mut settings = state.routing.settings.clone();
+    settings.acme.dns_program = "/dns".to_owned();
+    change(&mut state, Action::Set(settings));
+    assert_eq!(ordered(&state), "*.a.test old.a.test");
+    change(&mut state, issue("*.a.test"));
+    assert_eq!([ordered(&state), in_use(&state)], ["*.a.test", "*.a.test"]);
+
+    down(&mut state, "rest").unwrap();
+    assert_eq!(ordered(&state), "new.a.test old.a.test");
+    assert_eq!(in_use(&state), "*.a.test old.a.test");
+}
+
+#[test]
+fn options_of_routes_wait_for_their_release() {
+    let needed = |route: Value| {
+        let request = one_service("shop", routed(json!([route])));
+        request
+            .spec
+            .services
+            .values()
+            .map(|spec| spec.needed_version())
+            .max()
+    };
+    assert_eq!(needed(json!("a.test")), Some(ClusterVersion::ROUTES));
+    for option in [
+        json!({"host": "a.test", "tls": true}),
+        json!({"host": "a.test", "protocol": "https"}),
+    ] {
+        assert_eq!(needed(option), Some(ClusterVersion::ROUTE_OPTIONS));
+    }
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 
-use crate::project::fields::{Flag, Keyword, Percentage, PortNumber, Scalar, fields};
+use crate::project::fields::{Flag, Keyword, Percentage, Period, PortNumber, Scalar, fields};
 
 fields! {
     #[schemars(transform = require_host)]
@@ -16,10 +16,13 @@ fields! {
         /// A path prefix, such as `/admin`. By default, the route matches all paths.
         #[schemars(with = "String")]
         path,
+        /// Match only this path itself, and not the paths below it.
+        #[schemars(with = "Flag")]
+        exact,
         /// The container port. Defaults to the only port in `ports` and `expose`, or to 80 if there is none.
         #[schemars(with = "PortNumber")]
         port,
-        /// The protocol of the service: `http` (default), or `h2c` for HTTP/2 without TLS, as used by gRPC.
+        /// The protocol of the service: `http` (default), `https`, or `h2c` for HTTP/2 without TLS, as used by gRPC.
         #[schemars(with = "Keyword<Protocol>")]
         protocol,
         /// Remove the path prefix before passing the request to the service.
@@ -43,6 +46,18 @@ fields! {
         /// The secret that holds your own TLS certificate and its private key. By default, orc obtains one with ACME.
         #[schemars(with = "String")]
         certificate,
+        /// Set to `false` to serve plain HTTP, without a certificate or a redirect to HTTPS.
+        #[schemars(with = "Flag")]
+        tls,
+        /// Send each client to the same replica, using a cookie.
+        #[schemars(with = "Flag")]
+        sticky,
+        /// The largest request body, such as `10m`. By default, there is no limit.
+        #[schemars(with = "Scalar")]
+        max_body_size,
+        /// Answer CORS preflight requests, and let scripts from other origins read the responses.
+        #[schemars(with = "CorsFields<'static>")]
+        cors,
     }
 }
 
@@ -79,9 +94,33 @@ fields! {
     }
 }
 
+fields! {
+    pub(super) struct CorsFields {
+        /// The allowed origins, such as `https://app.example.org`, or `*` for all.
+        #[schemars(with = "Vec<String>")]
+        origins,
+        /// The allowed HTTP methods. By default, all are allowed.
+        #[schemars(with = "Vec<String>")]
+        methods,
+        /// The allowed request headers. By default, all are allowed.
+        #[schemars(with = "Vec<String>")]
+        headers,
+        /// Further response headers that scripts may read.
+        #[schemars(with = "Vec<String>")]
+        expose_headers,
+        /// Allow requests with cookies or HTTP authentication.
+        #[schemars(with = "Flag")]
+        credentials,
+        /// How long browsers may cache the answer to a preflight request.
+        #[schemars(with = "Period")]
+        max_age,
+    }
+}
+
 #[derive(Deserialize, JsonSchema, PartialEq)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Protocol {
     Http,
+    Https,
     H2c,
 }

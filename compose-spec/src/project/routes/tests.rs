@@ -34,6 +34,16 @@ fn a_route_has_a_host_a_path_and_a_port() {
             &["1", "2"],
             ("a.test", 0),
         ),
+        (
+            json!({"host": "a.test", "exact": true}),
+            &[],
+            ("=a.test/", 80),
+        ),
+        (
+            json!({"host": "a.test", "path": "/b", "exact": true, "redirect": "/b/"}),
+            &[],
+            ("=a.test/b", 0),
+        ),
     ] {
         let route = read(entry, expose).unwrap();
         assert_eq!((route.id().as_str(), route.port), expect);
@@ -76,7 +86,7 @@ fn a_mistake_is_named_with_its_path() {
         ),
         (
             json!({"protocol": "grpc"}),
-            "protocol` must be `http` or `h2c`",
+            "protocol` must be `http`, `https` or `h2c`",
         ),
         (json!({"share": 5}), "share` must be a percentage"),
         (json!({"share": "101%"}), "share` must be a percentage"),
@@ -122,6 +132,54 @@ fn a_mistake_is_named_with_its_path() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn a_mistake_in_an_option_is_named_with_its_path() {
+    for (mut entry, expect) in [
+        (json!({"redirect": "/b"}), "redirect` must be"),
+        (
+            json!({"exact": true, "redirect": "//b.test"}),
+            "redirect` must be",
+        ),
+        (
+            json!({"exact": true, "redirect": "/"}),
+            "redirect` points to",
+        ),
+        (json!({"tls": "no"}), "tls` must be"),
+        (
+            json!({"tls": false, "certificate": "a"}),
+            "certificate` has no effect",
+        ),
+        (json!({"max_body_size": "-1"}), "max_body_size` must be"),
+        (json!({"share": "5%", "sticky": true}), "sticky` belongs to"),
+        (json!({"cors": {}}), "cors.origins` must list"),
+        (
+            json!({"cors": {"origins": ["b.test"]}}),
+            "cors.origins.0` must be",
+        ),
+        (
+            json!({"cors": {"origins": ["*"], "credentials": true}}),
+            "cors.credentials` would",
+        ),
+    ] {
+        entry["host"] = json!("a.test");
+        let error = read(entry, &[]).unwrap_err();
+        assert!(
+            error.starts_with(&format!("`x-routes.0.{expect}")),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn origins_get_the_form_in_which_browsers_send_them() {
+    let cors = json!({"origins": ["HTTPS://B.test:443/", "http://localhost:3000"]});
+    let route = read(json!({"host": "a.test", "cors": cors}), &[]).unwrap();
+    assert_eq!(
+        route.cors.unwrap().origins,
+        ["https://b.test", "http://localhost:3000"]
+    );
 }
 
 #[test]

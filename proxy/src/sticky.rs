@@ -1,0 +1,51 @@
+//! Keeps a client with one backend by a cookie. The cookie depends only on the table, so it works on every node.
+
+use http::{HeaderMap, HeaderValue, header};
+use ring::digest::SHA256;
+
+use crate::pool::Pool;
+
+/// The cookie of a route.
+pub(crate) struct Sticky {
+    name: String,
+}
+
+impl Sticky {
+    pub(crate) fn new(route_id: &str) -> Self {
+        Self {
+            name: format!("orc_replica_{}", &digest(route_id)[..8]),
+        }
+    }
+
+    /// Returns the [`Pool::tag`] that a request asks for.
+    pub(crate) fn wanted(&self, request: &HeaderMap) -> Option<String> {
+        // Another cookie may have bytes that are not ASCII.
+        let cookies = String::from_utf8_lossy(request.get(header::COOKIE)?.as_bytes());
+        let mut pairs = cookies
+            .split(';')
+            .filter_map(|pair| pair.trim().split_once('='));
+        let (_, tag) = pairs.find(|(name, _)| *name == self.name)?;
+        Some(tag.to_owned())
+    }
+
+    /// Tells the client to return to this backend.
+    pub(crate) fn set(&self, backend: &Pool, is_https: bool, response: &mut HeaderMap) {
+        let secure = if is_https { "; Secure" } else { "" };
+        let cookie = format!(
+            "{}={}; Path=/; HttpOnly; SameSite=Lax{secure}",
+            self.name, backend.tag
+        );
+        let cookie = HeaderValue::try_from(cookie).expect("digests are printable");
+        response.append(header::SET_COOKIE, cookie);
+    }
+}
+
+/// Returns 16 hexadecimal digits that identify a text.
+pub(crate) fn digest(text: &str) -> String {
+    let digest = ring::digest::digest(&SHA256, text.as_bytes());
+    let start = digest
+        .as_ref()
+        .first_chunk()
+        .expect("a digest has 32 bytes");
+    format!("{:016x}", u64::from_be_bytes(*start))
+}

@@ -1,0 +1,45 @@
+//! Tests how the proxy explains its own errors.
+
+use super::support::*;
+use crate::limits::Limits;
+
+#[tokio::test]
+async fn a_broken_response_is_logged_and_counted_until_its_replica_leaves() {
+    let service = Service::new();
+    let mut proxy = Proxy::to(service.port, LIMITS).await;
+    for _ in 0..3 {
+        let mut client = proxy.send("POST /").await;
+        service.accept().await.head().await;
+        assert_has(&client.message().await, &[" 502 ", "!web-1"]);
+    }
+    let expect = r#"error route="app" status="502" replica="web-1" cause="the service has not sent a valid response: connection closed"#;
+    assert_has(&proxy.process.log.until("\n").await, &[expect]);
+    let recent = proxy.link.counters().await.unwrap()["app"]
+        .failures
+        .clone()
+        .unwrap();
+    assert_eq!(
+        (recent.count, recent.status, &*recent.replica),
+        (3, 502, "web-1")
+    );
+
+    proxy.set_ready("web", false).await;
+    assert_eq!(proxy.link.counters().await.unwrap()["app"].failures, None);
+}
+
+#[tokio::test]
+async fn the_access_log_names_the_replica_that_refuses_connections() {
+    let (_socket, port) = refusing();
+    let limits = Limits {
+        hold: SHORT,
+        ..LIMITS
+    };
+    let mut proxy = Proxy::to(port, limits).await;
+    proxy.table.settings.access_log = true;
+    proxy.apply().await;
+    proxy.ask("GET /").await;
+    for start in ["error ", "client="] {
+        let line = proxy.process.log.until("\n").await;
+        assert_has(&line, &[start, r#"replica="web-1""#, "Connection refused"]);
+    }
+}

@@ -1,0 +1,143 @@
+//! Tests the optional features of a route.
+
+use serde_json::{Value, json};
+
+use super::support::*;
+
+async fn with(options: Value, port: u16) -> Proxy {
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let route = json!({"options": options, "action": to(port, "http1")});
+    assert_eq!(proxy.route("app", route).await, []);
+    proxy
+}
+
+#[tokio::test]
+async fn a_route_without_tls_serves_plain_http() {
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let route = json!({"host": "nas.lan", "options": {"is_plain": true}, "action": to(echo("nas"), "http1")});
+    proxy.route("nas", route).await;
+    assert_has(&proxy.ask("GET /|host: nas.lan").await, &["nas got"]);
+}
+
+#[tokio::test]
+async fn a_service_with_https_may_have_any_certificate() {
+    let service = Service::new();
+    let key = crate::tls::parse(&certificate("other.test")).unwrap();
+    let resolver = std::sync::Arc::new(rustls::sign::SingleCertAndKey::from(key));
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = std::sync::Arc::new(config.with_cert_resolver(resolver));
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    proxy
+        .route("app", json!({"action": to(service.port, "https")}))
+        .await;
+
+    let mut client = proxy.send("GET /a").await;
+    let (stream, _) = soon(service.listener.accept()).await.unwrap();
+    let stream = tokio_rustls::TlsAcceptor::from(config).accept(stream).await;
+    assert_has(&Wire::new(stream.unwrap()).answer().await, &["GET /a "]);
+    assert_has(&client.message().await, &[" 200 "]);
+}
+
+#[tokio::test]
+async fn the_redirect_of_an_exact_path_keeps_only_the_query() {
+    let mut proxy = Proxy::to(echo("app"), LIMITS).await;
+    let route =
+        json!({"path": "/admin", "options": {"is_exact": true}, "action": {"redirect": "/admin/"}});
+    assert_eq!(proxy.route("admin", route).await, []);
+    assert_has(
+        &proxy.ask("GET /admin?a").await,
+        &["location: /admin/?a\r\n"],
+    );
+    assert_has(&proxy.ask("GET /admin/").await, &["app got"]);
+}
+
+#[tokio::test]
+async fn a_body_beyond_the_limit_never_arrives_whole() {
+    let service = Service::new();
+    let proxy = with(json!({"max_body_bytes": 4}), service.port).await;
+    assert_has(&proxy.ask("POST /|content-length: 5").await, &[" 413 "]);
+
+    let mut client = proxy.send("POST /|content-length: 4").await;
+    client.write("four").await;
+    let mut backend = service.accept().await;
+    backend.answer().await;
+    assert_has(&client.message().await, &[" 200 "]);
+
+    client
+        .write(&(request("POST /|transfer-encoding: chunked") + "4\r\nfour\r\n"))
+        .await;
+    backend.until("four\r\n").await;
+    client.write("1\r\n!\r\n0\r\n\r\n").await;
+    assert_has(&client.message().await, &[" 413 "]);
+    backend.closed().await;
+}
+
+#[tokio::test]
+async fn a_cookie_keeps_a_client_with_its_replica_while_that_is_ready() {
+    let target = |service: &'static str| json!({"service": service, "port": echo(service), "protocol": "http1", "share": 1});
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    proxy.set_ready("other", true).await;
+    let action = json!({"forward": [target("web"), target("other")]});
+    proxy
+        .route(
+            "app",
+            json!({"options": {"is_sticky": true}, "action": action}),
+        )
+        .await;
+    let first = proxy.ask("GET /").await;
+    assert_has(&first, &["web got", "HttpOnly", "!Secure"]);
+    let cookie = first
+        .split_once("set-cookie: ")
+        .unwrap()
+        .1
+        .split_once(';')
+        .unwrap()
+        .0;
+    let again = format!("GET /|cookie: a=b; {cookie}");
+    for _ in 0..5 {
+        assert_has(&proxy.ask(&again).await, &["web got", "!set-cookie"]);
+    }
+    proxy.set_ready("web", false).await;
+    assert_has(&proxy.ask(&again).await, &["other got", "set-cookie"]);
+}
+
+#[tokio::test]
+async fn a_preflight_needs_no_login_and_only_listed_origins_may_read() {
+    let cors = json!({"origins": ["https://a.test"], "credentials": true, "max_age_seconds": 60});
+    let auth = json!({"basic": {"ann": bcrypt::hash("secret", 4).unwrap()}});
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    proxy
+        .route("app", json!({"options": {"cors": cors}, "auth": auth}))
+        .await;
+    let preflight =
+        "OPTIONS /|access-control-request-method: PUT|access-control-request-headers: token";
+    let allowed = "allow-origin: https://a.test";
+    for (request, origin, expect) in [
+        (
+            preflight,
+            "a.test",
+            &[
+                " 204 ",
+                allowed,
+                "methods: PUT",
+                "headers: token",
+                "age: 60",
+                "credentials: true",
+            ][..],
+        ),
+        (
+            preflight,
+            "b.test",
+            &[" 204 ", "!allow-origin", "!credentials"],
+        ),
+        ("GET /", "a.test", &[" 401 ", allowed, "vary: Origin"]),
+        (
+            "OPTIONS /",
+            "a.test.b.test",
+            &[" 401 ", "!allow-origin", "vary: Origin"],
+        ),
+    ] {
+        let request = format!("{request}|origin: https://{origin}");
+        assert_has(&proxy.ask(&request).await, expect);
+    }
+}
