@@ -16,6 +16,16 @@ pub fn base64(bytes: &[u8]) -> String {
     data_encoding::BASE64.encode(bytes)
 }
 
+/// Decodes the Base64 encoding for URLs. The standard alphabet and padding are accepted, too.
+#[must_use]
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+    let text = text
+        .trim_end_matches('=')
+        .replace('+', "-")
+        .replace('/', "_");
+    data_encoding::BASE64URL_NOPAD.decode(text.as_bytes()).ok()
+}
+
 /// Returns the SHA-256 digest of bytes in such digits.
 #[must_use]
 pub fn sha256(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {

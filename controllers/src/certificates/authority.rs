@@ -56,6 +56,9 @@ impl Authority {
                 causes(&*cause)
             )
             .into(),
+            Error::Unsupported(feature) => {
+                format!("the certificate authority does not support {feature}").into()
+            }
             other => {
                 format!("the certificate authority has not finished the order: {other}").into()
             }

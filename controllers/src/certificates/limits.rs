@@ -28,3 +28,5 @@ pub(crate) const PROGRAM_TIME: Duration = Duration::from_secs(600);
 pub(crate) const LOOKUP_TIME: Duration = Duration::from_secs(10);
 /// Characters of an error in the state.
 pub(crate) const ERROR_CHARS: usize = 600;
+/// The life below which Let's Encrypt asks for a renewal at half of it.
+pub(crate) const SHORT_LIFE_MS: u64 = 10 * 24 * HOUR_MS;

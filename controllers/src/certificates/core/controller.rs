@@ -44,13 +44,13 @@ impl Controller for CertificateController {
         self.refresh(input.state);
         // An order is no longer due once it has recorded its attempt, and it may have a DNS record to remove.
         agenda.keep(|_| true);
-        let mut busy_hosts =
-            BTreeSet::from_iter(agenda.running().iter().map(|(host, _)| host.clone()));
+        // A domain and its wildcard have the same DNS record, and some providers keep only one value for it.
+        let domain = |host: &str| host.trim_start_matches("*.").to_owned();
+        let mut busy = BTreeSet::from_iter(agenda.running().iter().map(|(host, _)| domain(host)));
         for (due_at, host, work) in self.schedule(input.state) {
             if due_at > input.now {
                 agenda.wake_by(Some(due_at));
-            } else if busy_hosts.len() < ORDERS_AT_ONCE && !busy_hosts.contains(host) {
-                busy_hosts.insert(host.clone());
+            } else if busy.len() < ORDERS_AT_ONCE && busy.insert(domain(host)) {
                 let record = input
                     .state
                     .certificates

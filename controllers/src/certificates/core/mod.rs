@@ -11,6 +11,7 @@ use cluster::routes::{AcmeSettings, Certificate, Issued, is_within};
 pub(super) use self::controller::{Assignment, CertificateController};
 use super::limits::{
     ATTEMPTS_PER_HOUR, ERROR_CHARS, FIRST_PAUSE_MS, HOUR_MS, LONGEST_LIMIT_MS, LONGEST_PAUSE_MS,
+    SHORT_LIFE_MS,
 };
 
 /// Domains that are not on the internet.
@@ -93,7 +94,7 @@ pub(crate) fn obstacle(host: &str, settings: &AcmeSettings) -> Option<&'static s
     let is_private = !host.contains('.') || PRIVATE.iter().any(|domain| is_within(host, domain));
     if is_private && settings.directory.is_empty() {
         return Some(
-            "no public certificate authority issues certificates for this name; give the route a `certificate`, or use a name in `.localhost`",
+            "no public certificate authority issues certificates for this name; give the route a `certificate` or `tls: false`, or use a name in `.localhost`",
         );
     }
     (host.starts_with('*') && !settings.uses_dns(host))
@@ -131,7 +132,8 @@ pub(crate) fn fail(record: &mut Certificate, failure: &Failure, now: Timestamp) 
     }
 }
 
-/// Returns the record for a new certificate. Without advice, it is renewed after two thirds of its life.
+/// Returns the record for a new certificate. Without advice, it is renewed after two thirds of its life, or after half
+/// of a short one.
 pub(crate) fn issued(
     digest: String,
     directory: &str,
@@ -142,7 +144,12 @@ pub(crate) fn issued(
     let issued = record.issued.insert(Issued::default());
     (issued.digest, issued.directory) = (digest, directory.to_owned());
     (issued.at, issued.expires_at) = (at, expires_at);
-    issued.renew_at = at.plus_ms(expires_at.ms_since(at) / 3 * 2);
+    let life = expires_at.ms_since(at);
+    issued.renew_at = at.plus_ms(if life < SHORT_LIFE_MS {
+        life / 2
+    } else {
+        life / 3 * 2
+    });
     record
 }
 
@@ -164,6 +171,9 @@ pub(crate) fn refusal(kind: &str, detail: &str, retry_after_ms: Option<u64>) -> 
         "dns" => "the certificate authority cannot resolve the name",
         "unauthorized" | "incorrectResponse" => {
             "the certificate authority could not verify the challenge"
+        }
+        "externalAccountRequired" => {
+            "the certificate authority requires external account binding; see `orc route set --acme-eab-key-id`"
         }
         "rateLimited" => "the certificate authority's rate limit is reached",
         "caa" => "a CAA record of the domain forbids this certificate authority",

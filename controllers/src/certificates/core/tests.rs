@@ -20,6 +20,10 @@ fn next_order(record: &Certificate, directory: &str) -> Timestamp {
 
 #[test]
 fn a_certificate_is_renewed_after_two_thirds_or_for_another_authority() {
+    assert_eq!(
+        next_order(&certified(6 * DAY), DIRECTORY),
+        Timestamp(4 * DAY)
+    );
     let record = certified(90 * DAY);
     assert_eq!(next_order(&record, DIRECTORY), Timestamp(61 * DAY));
     assert_eq!(next_order(&record, "https://other.test"), Timestamp(0));

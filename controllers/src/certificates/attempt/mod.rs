@@ -1,5 +1,7 @@
 //! Performs the work for one host, and writes each step of it into the state.
 
+mod account;
+
 use std::sync::Arc;
 
 use api::now;
@@ -9,7 +11,7 @@ use cluster::routes::{AcmeSettings, Action, Certificate, Issued};
 use cluster::{State, Timestamp};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::sync::Mutex;
@@ -26,8 +28,9 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(VALIDATION_
 pub(crate) struct Shared {
     state: manager::StateHandle,
     client: Client,
-    /// Held while an account is looked up, so that only one is created.
-    accounts: Arc<Mutex<()>>,
+    /// Held while an account is looked up, so that only one is created. It has the directory and the email address
+    /// that were last sent.
+    accounts: Arc<Mutex<Option<(String, String)>>>,
 }
 
 impl Shared {
@@ -177,7 +180,7 @@ impl Attempt {
         let mut order = Err(Error::Unsupported("the first certificate replaces none"));
         if let Some(old) = self.name_of_current().await {
             order = account
-                .new_order(&NewOrder::new(&names).replaces(old))
+                .new_order(&request(&names, &self.settings).replaces(old))
                 .await;
         }
         let mut order = match order {
@@ -216,7 +219,7 @@ impl Attempt {
         account: &Account,
         names: &[Identifier],
     ) -> Result<Order, Failure> {
-        let order = account.new_order(&NewOrder::new(names)).await;
+        let order = account.new_order(&request(names, &self.settings)).await;
         if let Err(Error::Api(problem)) = &order
             && problem.r#type.as_ref().is_some_and(|kind| {
                 kind.ends_with(":accountDoesNotExist") || kind.ends_with(":unauthorized")
@@ -227,49 +230,6 @@ impl Attempt {
                 .await?;
         }
         order.map_err(|error| authority.explain(error))
-    }
-
-    async fn account(&mut self, authority: &Authority) -> Result<Account, Failure> {
-        let _one_at_a_time = self.shared.accounts.clone().lock_owned().await;
-        let (failed, directory) = (
-            |error| authority.explain(error),
-            self.settings.directory().to_owned(),
-        );
-        let key = directory.clone();
-        if let Some(digest) = self
-            .shared
-            .read(move |state| state.routing.accounts.get(&key).cloned())
-            .await?
-        {
-            let stored = serde_json::from_slice(&self.shared.blob(&digest).await?)
-                .map_err(|_| "the ACME account is damaged")?;
-            return authority
-                .account()
-                .from_credentials(stored)
-                .await
-                .map_err(failed);
-        }
-        let contact = format!("mailto:{}", self.settings.email);
-        let new = NewAccount {
-            contact: &Vec::from_iter((!self.settings.email.is_empty()).then_some(contact.as_str())),
-            terms_of_service_agreed: true,
-            only_return_existing: false,
-        };
-        let (account, credentials) = authority
-            .account()
-            .create(&new, directory.clone(), None)
-            .await
-            .map_err(failed)?;
-        let digest = self
-            .shared
-            .client
-            .put_blob(&api::convert::to_json(&credentials))
-            .await
-            .map_err(of_client)?;
-        self.shared
-            .change(Action::Account(directory, Some(digest)))
-            .await?;
-        Ok(account)
     }
 
     /// Answers the challenge of an order, and waits for the verdict.
@@ -363,6 +323,13 @@ impl Attempt {
                 .saturating_mul(1_000)
                 .clamp(*ADVICE_PAUSE_MS.start(), *ADVICE_PAUSE_MS.end()),
         )
+    }
+}
+
+fn request<'a>(names: &'a [Identifier], settings: &'a AcmeSettings) -> NewOrder<'a> {
+    match settings.profile.as_str() {
+        "" => NewOrder::new(names),
+        profile => NewOrder::new(names).profile(profile),
     }
 }
 
