@@ -2,7 +2,7 @@
 
 use std::process::Child;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::clients::{Wrk, spawn};
 use super::{WEB, certify, curl, expect, route, set_hosts};
@@ -22,15 +22,28 @@ impl<'a> Pebble<'a> {
         (target, port): (&str, u16),
         seconds: u32,
     ) -> Self {
+        Self::with_settings(machine, address, (target, port), seconds, json!({}))
+    }
+
+    fn with_settings(
+        machine: &'a Machine,
+        address: &str,
+        (target, port): (&str, u16),
+        seconds: u32,
+        more: Value,
+    ) -> Self {
         skip::unless_installed(&["pebble", "pebble-challtestsrv"]);
         certify(machine, "pebble", &format!("IP:{address}"));
-        let settings = json!({"pebble": {
+        let mut settings = json!({"pebble": {
             "listenAddress": format!("{address}:14000"), "managementListenAddress": format!("{address}:15000"),
             "certificate": "pebble.crt", "privateKey": "pebble.key",
             "httpPort": port, "tlsPort": 1, "certificateValidityPeriod": seconds,
             // Later versions take the period from here.
             "profiles": {"default": {"validityPeriod": seconds}},
         }});
+        for (name, value) in more.as_object().into_iter().flatten() {
+            settings["pebble"][name] = value.clone();
+        }
         machine.file("pebble.json", &settings.to_string());
         let unused = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''";
         let script = format!(
@@ -254,4 +267,33 @@ curl -fs -d "{\"host\": \"$2\", \"value\": \"$3\"}" "127.0.0.1:8055/$action""#;
         )
         .starts_with("000")
     );
+}
+
+#[test]
+fn an_authority_that_requires_an_external_account_gets_its_key_from_a_secret() {
+    let machine = Machine::new("acme-eab");
+    set_hosts(&machine, "127.0.0.1 shop.test");
+    let key = "A-_z".repeat(11);
+    let more = json!({"externalAccountBindingRequired": true, "externalAccountMACKeys": {"customer": key}});
+    let pebble = Pebble::with_settings(&machine, "127.0.0.1", ("127.0.0.1", 80), 86_400, more);
+    machine
+        .run(&format!("route set {}", pebble.flags("127.0.0.1")))
+        .ok();
+    machine
+        .compose(&file("shop.test"))
+        .run("up -d --wait")
+        .says("requires external account binding");
+
+    machine
+        .file("key", &format!("{key}\n"))
+        .run("secret create eab key")
+        .ok();
+    machine.run("route set --acme-eab-key-id customer").exits(1);
+    machine
+        .run("route set --acme-eab-key-id customer --acme-eab-secret eab")
+        .never_says(&key)
+        .ok();
+    eventually("the certificate arrives", || {
+        curl(&machine, "--cacert root.crt https://shop.test").contains("hello from")
+    });
 }

@@ -21,7 +21,7 @@ pub(super) fn spawn(machine: &Machine, script: &str) -> Child {
     shell.spawn().expect("a shell starts")
 }
 
-fn output(child: Child) -> String {
+pub(super) fn output(child: Child) -> String {
     String::from_utf8_lossy(&child.wait_with_output().expect("it ends").stdout).into_owned()
 }
 

@@ -9,7 +9,7 @@ const HOSTS: &str = "10.0.0.11 n1.shop.test
 10.0.0.13 n3.shop.test api.shop.test";
 
 /// Returns a cluster with three managers, a machine outside of it, and a certificate for all names in `site.pem`.
-fn site(name: &str) -> (Cluster, Machine) {
+pub(super) fn site(name: &str) -> (Cluster, Machine) {
     let mut cluster = Cluster::machines(name, 4);
     let outside = cluster.take_last();
     needs_websockets(&outside);

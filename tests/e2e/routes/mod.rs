@@ -3,7 +3,9 @@
 mod certificates;
 mod clients;
 mod cluster;
+mod load_balancers;
 mod one_machine;
+mod options;
 
 use serde_json::Value;
 
