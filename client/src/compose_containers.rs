@@ -158,7 +158,9 @@ fn set_runs(service: &mut ServiceView, runs: BTreeMap<u32, RunState>) {
     service.run = common.unwrap_or(RunState::Absent);
     service.replicas = runs.keys().next_back().copied().unwrap_or(0);
     let run_of = |slot| (slot, runs.get(&slot).cloned().unwrap_or(RunState::Absent));
-    let slots = (1..=service.replicas).map(run_of);
+    // A container that is being removed may be beyond the last replica.
+    let occupied = service.tasks.values().map(|view| view.task.slot);
+    let slots = (1..=service.replicas).chain(occupied).map(run_of);
     service.stopped_slots = slots.filter(|(_, run)| *run != service.run).collect();
 }
 

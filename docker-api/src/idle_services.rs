@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::ServiceView;
-use cluster::{ApplyStack, RunState, ServiceSpec, StackName, StackSpec, StopOptions};
+use cluster::{ApplyStack, Phase, RunState, ServiceSpec, StackName, StackSpec, StopOptions};
 
 use crate::call::Call;
 use crate::error::Result;
@@ -15,7 +15,10 @@ use crate::model::View;
 fn is_idle(service: &ServiceView) -> bool {
     // `orc run` stores its service without replicas. So does a scheduled job, which must stay.
     let has_no_replicas = service.replicas == 0 && !service.spec.has_jobs();
-    service.tasks.is_empty() && (service.run == RunState::Absent || has_no_replicas)
+    // A task is stored for a moment after its container is gone.
+    let mut tasks = service.tasks.values();
+    tasks.all(|view| view.task.status.phase == Phase::Removed)
+        && (service.run == RunState::Absent || has_no_replicas)
 }
 
 /// Returns the stacks with services that use an object, each with its other services. Returns none unless all of the

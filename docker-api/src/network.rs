@@ -117,9 +117,15 @@ pub(crate) async fn list(call: Call) -> Answer {
 pub(crate) async fn inspect(call: Call) -> Answer {
     let view = call.view();
     let name = find(&view, &call.name)?;
-    let members = view
+    let mut endpoints = view
         .containers(call.node)
         .filter(|found| found.status.is_alive())
+        .flat_map(|found| &found.view.task.endpoints);
+    // The stopped containers of a stack keep a network from being removed. Docker Compose looks here before it tries.
+    let is_idle = !endpoints.any(|endpoint| endpoint.network.0 == name);
+    let members = view
+        .containers(call.node)
+        .filter(|found| found.status.is_alive() || is_idle && !found.is_standalone())
         .filter_map(|found| {
             let endpoint = found
                 .view

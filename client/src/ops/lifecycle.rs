@@ -334,12 +334,12 @@ impl Target {
             let mut left = false;
             for name in &self.services {
                 let service = self.watch.view().and_then(|view| view.services.get(name));
+                let service = service.filter(|service| !service.tasks.is_empty());
                 if service.is_some_and(|service| service.run == RunState::Started) {
                     return Err(Failure::new(format!(
                         "service `{name}` was started again by another command"
                     )));
                 }
-                let service = service.filter(|service| !service.tasks.is_empty());
                 left |= service.is_some();
                 renderer.update(name, wait::removal_step(name, service));
             }

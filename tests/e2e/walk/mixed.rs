@@ -127,7 +127,7 @@ impl Mixed<'_> {
             !self.before.networks.contains_key(network)
         });
         // Compose creates a renamed network only if the old one has its own checksum as a label.
-        let misses_rename = self.file.applied(command).into_iter().any(|index| {
+        let misses_rename = (0..SERVICES.len()).any(|index| {
             let config = self.file.config(index, command);
             let network = network_of(&config);
             !self.before.networks.contains_key(network)
@@ -135,6 +135,7 @@ impl Mixed<'_> {
         });
         let is_explained = is_name_taken
             || !is_by_orc(command) && misses_rename
+            || command.has("--no-recreate") && says("cannot keep container")
             || command.verb == "start" && lacks_container
             || command.verb == "unpause" && says("is not paused")
             || has_paused && says("paused")
@@ -246,7 +247,9 @@ impl Mixed<'_> {
             let config = self.file.config(index, command);
             let network = network_of(&config);
             let has_network = network.starts_with("work_") && state.networks.contains_key(network);
-            check(!has_network, || {
+            // Compose finds a network by its key in the file, which orc can only tell from a default name.
+            let is_unknown = !by_orc && network.ends_with("_b");
+            check(!has_network || is_unknown, || {
                 format!("`down` has left the network {network}")
             })?;
             let volume = config.volume;

@@ -68,9 +68,15 @@ impl super::Up {
             .filter(|(name, _)| put.selects(name))
         {
             let size = put.scale.get(name).copied();
+            let stored = view.services.get(name).map(|service| &service.spec);
+            // The hash omits the names of volumes and networks.
+            let is_renamed = stored.is_some_and(|old| {
+                old.volumes != spec.volumes || !old.networks.keys().eq(spec.networks.keys())
+            });
             let stays = |view: &TaskView| {
-                let is_same =
-                    view.task.spec.hash == spec.hash && !put.force_recreate.contains(name);
+                let is_same = view.task.spec.hash == spec.hash
+                    && !is_renamed
+                    && !put.force_recreate.contains(name);
                 let has_slot =
                     spec.is_global() || view.task.slot <= size.unwrap_or(spec.replicas());
                 put.no_recreate || is_same && has_slot
