@@ -8,6 +8,8 @@ pub(super) struct RenamedServer<'a> {
     pub(super) service: String,
     pub(super) task: &'a Task,
     pub(super) is_removing: bool,
+    /// Whether the last applied file had its service.
+    pub(super) is_declared: bool,
 }
 
 impl State {
@@ -45,23 +47,33 @@ impl State {
             .into_iter()
             .filter(|(name, ..)| *name != key.service);
         others.filter_map(move |(name, other, service)| {
-            let is_rival = |task: &&Task| may_run(task) && is_same_server(spec, &task.spec);
+            let is_rival = |task: &&Task| {
+                // Waiting for a container that is about to end does no harm, whatever it runs.
+                let is_server = service.removing || runs_same_server(spec, &task.spec);
+                may_run(task) && files(spec) == files(&task.spec) && is_server
+            };
             let task = self.tasks_of(&other).find(is_rival)?;
             Some(RenamedServer {
                 service: name,
                 task,
                 is_removing: service.removing,
+                is_declared: !service.orphan && !other.stack.is_standalone(),
             })
         })
     }
 }
 
-/// Returns whether two specs run the same command of the same image, in any version, on the same database files. A backup
-/// tool that mounts these files differs in one of them.
-fn is_same_server(first: &ServiceSpec, second: &ServiceSpec) -> bool {
-    let files = |spec: &ServiceSpec| Some(spec.describe_source(spec.database_mount()?));
-    files(first) == files(second)
-        && first.image_name() == second.image_name()
-        && first.compose.entrypoint == second.compose.entrypoint
-        && first.compose.command == second.compose.command
+fn files(spec: &ServiceSpec) -> Option<String> {
+    Some(spec.describe_source(spec.database_mount()?))
+}
+
+/// Returns whether two specs start the server of the same image, in any version. A backup tool that mounts the same
+/// files has another image or command.
+fn runs_same_server(first: &ServiceSpec, second: &ServiceSpec) -> bool {
+    let is_server = |spec: &ServiceSpec, other: &ServiceSpec| {
+        spec.runs_server_of(&other.compose) || spec.runs_server_of(&Default::default())
+    };
+    first.image_name() == second.image_name()
+        && is_server(first, second)
+        && is_server(second, first)
 }

@@ -3,8 +3,8 @@
 use super::renamed_server::RenamedServer;
 use super::run::{may_run, needs_container};
 use crate::{
-    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, Refusal, RevisionOrigin, ServiceKey,
-    ServiceSpec, State,
+    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, Refusal, RevisionOrigin, Service,
+    ServiceKey, ServiceSpec, State,
 };
 
 impl ApplyStack {
@@ -49,6 +49,7 @@ impl State {
                 grown.map_or(Ok(()), |old| {
                     old.spec.check_writers(&key.service, *size)?;
                     self.check_no_compose_server(key, &old.spec, |labels| labels.is_one_off)?;
+                    self.check_no_renamed_server(key, old)?;
                     self.check_no_one_off(key, &old.spec)
                 })
             }),
@@ -70,11 +71,13 @@ impl State {
 
     /// Checks the start of an existing container. The same request starts the containers in `together`.
     fn check_start(&self, key: &ServiceKey, together: &[ServiceKey]) -> Result<(), Refusal> {
-        let Some(spec) = self.service(key).map(|service| &*service.spec) else {
+        let Some(service) = self.service(key) else {
             return Ok(());
         };
+        let spec = &*service.spec;
         let Some(labels) = spec.compose_labels().filter(|_| self.has_one_owner()) else {
             self.check_no_compose_server(key, spec, |_| true)?;
+            self.check_no_renamed_server(key, service)?;
             return self.check_no_one_off(key, spec);
         };
         let rival = self
@@ -87,6 +90,16 @@ impl State {
             Some(name) => refuse_beside(&labels.service, spec, &name),
             None => Ok(()),
         }
+    }
+
+    /// Refuses to start a stored database that runs under another name. A file may declare both, as `up` allows.
+    fn check_no_renamed_server(&self, key: &ServiceKey, service: &Service) -> Result<(), Refusal> {
+        let mut servers = self.renamed_servers(key, &service.spec);
+        let rival =
+            servers.find(|other| !other.is_removing && (service.orphan || !other.is_declared));
+        rival.map_or(Ok(()), |rival| {
+            refuse_beside(key, &service.spec, &rival.task.container_name())
+        })
     }
 
     /// Refuses to start a database while an orphan that the request keeps is running it under its former name.

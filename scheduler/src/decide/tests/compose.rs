@@ -238,7 +238,7 @@ fn compose_can_replace_a_container_that_has_a_fixed_name() {
 #[test]
 fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
     let renamed = |remove_orphans| {
-        let mut request = project("data", json!({}));
+        let mut request = project("data", json!({"command": ["-c", "fsync=on"]}));
         let spec = request.spec.services.remove("db").unwrap();
         request.spec.services.insert("pg".to_owned(), spec);
         request.declared_services = ["pg".to_owned()].into();
@@ -250,9 +250,27 @@ fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
     bench.converge();
     assert!(refusal(bench.up(renamed(false))).contains("a second container would corrupt"));
 
+    let only_created = ApplyStack {
+        no_start: true,
+        ..renamed(false)
+    };
+    bench.up(only_created).unwrap();
+    bench.converge();
+    let start = bench.apply(ChangeKind::SetRun {
+        services: vec![key("pg")],
+        action: RunAction::Start,
+    });
+    assert!(refusal(start).contains("a second container would corrupt"));
+
     bench.up(renamed(true)).unwrap();
     bench.decide();
-    assert!(bench.state.tasks_of(&key("pg")).next().is_none());
+    assert!(
+        bench
+            .state
+            .tasks_of(&key("pg"))
+            .all(|task| task.gate == cluster::Gate::Held
+                || task.desired != cluster::DesiredState::Run)
+    );
     bench.converge();
     assert_eq!(running(&bench), ["hello/hello-pg-1"]);
 
