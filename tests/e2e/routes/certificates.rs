@@ -25,6 +25,7 @@ impl<'a> Pebble<'a> {
         Self::with_settings(machine, address, (target, port), seconds, json!({}))
     }
 
+    /// `more` has further settings of Pebble, and under `resolver` the address of another DNS server.
     fn with_settings(
         machine: &'a Machine,
         address: &str,
@@ -45,10 +46,11 @@ impl<'a> Pebble<'a> {
             settings["pebble"][name] = value.clone();
         }
         machine.file("pebble.json", &settings.to_string());
+        let resolver = more["resolver"].as_str().unwrap_or("127.0.0.1:8053");
         let unused = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''";
         let script = format!(
             "pebble-challtestsrv -dns01 127.0.0.1:8053 -management 127.0.0.1:8055 {unused} -defaultIPv4 {target} >dns.log 2>&1 &
-            PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver 127.0.0.1:8053 >pebble.log 2>&1"
+            PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {resolver} >pebble.log 2>&1"
         );
         let _servers = spawn(machine, &script);
         let ready = format!(
@@ -296,4 +298,66 @@ fn an_authority_that_requires_an_external_account_gets_its_key_from_a_secret() {
     eventually("the certificate arrives", || {
         curl(&machine, "--cacert root.crt https://shop.test").contains("hello from")
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_example_program_proves_a_domain_and_its_wildcard_at_a_real_dns_server() {
+    skip::unless_installed(&["knotd", "nsupdate", "dig"]);
+    let machine = Machine::new("acme-rfc2136");
+    let (work, secret) = (machine.work().display().to_string(), "AAAA".repeat(8));
+    machine.file(
+        "zone",
+        "@ 60 SOA ns admin 1 60 60 60 60\n@ 60 NS ns\nns 60 A 127.0.0.1\n",
+    );
+    machine.file(
+        "key",
+        &format!("key \"acme\" {{ algorithm hmac-sha256; secret \"{secret}\"; }};\n"),
+    );
+    machine.file(
+        "knot.conf",
+        &format!(
+            "server:\n  rundir: {work}\n  listen: 127.0.0.1@5300
+database:\n  storage: {work}
+key:\n  - id: acme\n    algorithm: hmac-sha256\n    secret: {secret}
+acl:\n  - id: acme\n    key: acme\n    action: update
+zone:\n  - domain: shop.test\n    file: {work}/zone\n    acl: acme\n"
+        ),
+    );
+    let knot = spawn(
+        &machine,
+        "knotd -c knot.conf >knot.log 2>&1 & read _; kill $!",
+    );
+    let records = |question: &str| {
+        machine
+            .shell(&format!("dig +short -p 5300 @127.0.0.1 {question}"))
+            .stdout
+    };
+    eventually("the DNS server answers", || {
+        records("A ns.shop.test") == "127.0.0.1\n"
+    });
+    let program = include_str!("../../../examples/acme-dns/rfc2136.sh")
+        .replace("ns1.example.org", "127.0.0.1")
+        .replace("ns2.example.org", "127.0.0.1")
+        .replace("port=53", "port=5300")
+        .replace("/etc/orc/acme.key", &format!("{work}/key"));
+    machine.file("dns", &program).shell("chmod +x dns").ok();
+    let more = json!({"resolver": "127.0.0.1:5300"});
+    let pebble = Pebble::with_settings(&machine, "127.0.0.1", ("127.0.0.1", 80), 86_400, more);
+    let flags = pebble.flags("127.0.0.1");
+    machine
+        .run(&format!("route set {flags} --dns-program {work}/dns"))
+        .ok();
+
+    machine.compose(&file("shop.test, '*.shop.test', api.shop.test"));
+    machine.run("up -d --wait").never_says("warning").ok();
+    for host in ["shop.test", "api.shop.test"] {
+        let arguments = format!("--cacert root.crt --resolve {host}:443:127.0.0.1 https://{host}");
+        expect(&machine, &arguments, &["hello from"]);
+    }
+    assert_eq!(pebble.count("Issued certificate"), 2);
+    eventually("the records are removed", || {
+        records("TXT _acme-challenge.shop.test").is_empty()
+    });
+    super::clients::output(knot);
 }
