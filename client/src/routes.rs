@@ -243,7 +243,7 @@ impl Routes {
             .routes
             .values()
             .filter(|route| route.host == host);
-        !cluster::routes::is_local(host) && !routes.any(RouteView::has_tls)
+        !routes.any(RouteView::can_use_tls)
     }
 
     /// Returns the state of a host's certificate in a few words: `61d left`. It is empty for plain HTTP.

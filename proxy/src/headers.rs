@@ -21,13 +21,15 @@ const TARGET_CLAIMS: [&str; 4] = ["forwarded", "x-forwarded-", "x-original-", "x
 
 /// The claims that a trusted proxy may make. They describe the connection and the URL, but never a user: most load
 /// balancers pass unknown headers on from any client. Even a trusted proxy may not notice another spelling.
-const RELAYED_CLAIMS: [&str; 7] = [
+const RELAYED_CLAIMS: [&str; 9] = [
     "forwarded",
     "x-forwarded-for",
     "x-forwarded-host",
     "x-forwarded-port",
     "x-forwarded-prefix",
     "x-forwarded-proto",
+    "x-forwarded-scheme",
+    "x-forwarded-ssl",
     "x-real-ip",
 ];
 /// The protocols to which no connection may switch. They would carry further requests past the routes.

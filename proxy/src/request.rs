@@ -136,8 +136,8 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
     if let Some(answer) = token.and_then(|token| routing.table.challenges.get(token)) {
         return Ok(Break(text(StatusCode::OK, answer.to_string())));
     }
-    let (host, site, rest) = match routing.find(&name, &path).ok_or(NO_ROUTE)? {
-        (host, Match::Rule(index, rest)) => (host, view.sites[index].clone(), rest),
+    let (login_headers, site, rest) = match routing.find(&name, &path).ok_or(NO_ROUTE)? {
+        (names, Match::Rule(index, rest)) => (names, view.sites[index].clone(), rest),
         (_, Match::Ambiguous) => return Err(BAD_PATH.into()),
     };
     site.state.counters.borrow_mut().requests += 1;
@@ -160,7 +160,7 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
     let credentials = full_uri
         .as_ref()
         .and_then(|_| head.headers.remove(header::PROXY_AUTHORIZATION));
-    headers::clean_request(&mut head.headers, origin, &host.login_headers);
+    headers::clean_request(&mut head.headers, origin, &login_headers);
     headers::describe_client(&mut head.headers, &client.peer, origin, (authority, port));
     Ok(Continue(Routed {
         site,

@@ -1,5 +1,6 @@
 //! Compiles a table for lookups. Only changed routes and certificates are parsed.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::HostMap;
 use crate::rule::Rule;
+use crate::table::Route;
 use crate::{Table, tls};
 
 /// An entry of a table that the proxy cannot use.
@@ -35,11 +37,11 @@ pub(crate) struct Routing {
 
 /// The routes of a host name.
 #[derive(Default)]
-pub(crate) struct Host {
+struct Host {
     /// Indexes into [`Routing::rules`], with the longest prefix first.
     rules: Vec<usize>,
     /// The headers of all logins of the host. A service behind an open and a restricted route cannot tell which one a request took.
-    pub(crate) login_headers: Vec<HeaderName>,
+    login_headers: Vec<HeaderName>,
 }
 
 /// The result of parsing a certificate.
@@ -109,25 +111,52 @@ impl Routing {
         rule.policy.as_ref().map(drop).map_err(String::clone)
     }
 
-    /// Finds the rule for a name and a resolved path, and the host that has it. The rules of a wildcard get the paths
-    /// for which the name itself has none.
-    pub(crate) fn find<'a>(&self, name: &str, path: &'a str) -> Option<(&Host, Match<'a>)> {
-        let mut hosts = self.hosts.matches(name);
-        hosts.find_map(|host| Some((host, self.find_in(host, path)?)))
-    }
-
-    fn find_in<'a>(&self, host: &Host, path: &'a str) -> Option<Match<'a>> {
-        for &index in &host.rules {
-            let rule = &self.rules[index];
-            match rule.prefix.strip(path) {
-                Some(rest) => return Some(Match::Rule(index, rest)),
-                None if rule.is_restricted() && rule.prefix.resembles(path) => {
-                    return Some(Match::Ambiguous);
-                }
-                None => {}
+    /// Finds the rule for a name and a resolved path. The rules of a wildcard get the paths for which the name itself has
+    /// none. Also returns the [`Host::login_headers`] of the hosts that were asked.
+    pub(crate) fn find<'a>(
+        &self,
+        name: &str,
+        path: &'a str,
+    ) -> Option<(Cow<'_, [HeaderName]>, Match<'a>)> {
+        let mut login_headers = Cow::Borrowed(&[][..]);
+        for host in self.hosts.matches(name) {
+            match login_headers.is_empty() {
+                true => login_headers = Cow::Borrowed(&host.login_headers[..]),
+                false => login_headers
+                    .to_mut()
+                    .extend_from_slice(&host.login_headers),
+            }
+            if let Some(found) = self.find_in(host, path) {
+                return Some((login_headers, found));
             }
         }
         None
+    }
+
+    fn find_in<'a>(&self, host: &Host, path: &'a str) -> Option<Match<'a>> {
+        // `/admin/` resembles the exact path `/admin`. That is harmless if its own route has the same restrictions.
+        let mut similar = Vec::new();
+        for &index in &host.rules {
+            let rule = &self.rules[index];
+            if let Some(rest) = rule.prefix.strip(path) {
+                let is_alike = |other: &&Arc<Route>| {
+                    other.allow == rule.route.allow && other.auth == rule.route.auth
+                };
+                let is_safe = similar.iter().all(is_alike);
+                return Some(if is_safe {
+                    Match::Rule(index, rest)
+                } else {
+                    Match::Ambiguous
+                });
+            }
+            if rule.is_restricted() && rule.prefix.resembles(path) {
+                if !rule.route.options.is_exact {
+                    return Some(Match::Ambiguous);
+                }
+                similar.push(&rule.route);
+            }
+        }
+        (!similar.is_empty()).then_some(Match::Ambiguous)
     }
 }
 
@@ -146,9 +175,10 @@ mod tests {
         let routing = compile(
             r#"{"0":{"host":"a"}, "1":{"host":"a","path":"/api/v2"}, "2":{"host":"a","path":"/api"},
                 "3":{"host":"a","path":"/admin","allow":[]}, "4":{"host":"b","path":"/b"},
-                "5":{"host":"*.c"}, "6":{"host":"www.c","path":"/b"},
+                "5":{"host":"*.c"}, "6":{"host":"www.c","path":"/b","auth":{"forward":{"service":"a","port":1,"path":"/","headers":["user"]}}},
                 "7":{"host":"a","path":"/api","options":{"is_exact":true}},
-                "8":{"host":"a","path":"/key/","allow":[],"options":{"is_exact":true}}}"#,
+                "8":{"host":"a","path":"/key/","allow":[],"options":{"is_exact":true}},
+                "9":{"host":"d","allow":[]}, "a":{"host":"d","path":"/e","allow":[],"options":{"is_exact":true}}}"#,
         );
         for (host, path, expect) in [
             ("a", "/api/v2/x", Match::Rule(1, "/x")),
@@ -163,12 +193,14 @@ mod tests {
             ("a", "/api", Match::Rule(7, "")),
             ("a", "/api/", Match::Rule(2, "/")),
             ("a", "/key/", Match::Rule(8, "/")),
+            ("d", "/e/", Match::Rule(9, "/e/")),
             ("a", "/key", Match::Ambiguous),
             ("a", "/key/x", Match::Rule(0, "/key/x")),
         ] {
             assert_eq!(routing.find(host, path).unwrap().1, expect, "{path}");
         }
         assert!(routing.find("b", "/").is_none());
+        assert_eq!(routing.find("www.c", "/").unwrap().0[..], ["user"]);
     }
 
     #[test]

@@ -217,6 +217,10 @@ impl Table {
             };
             *backends = backends.iter().map(plain).collect();
         }
+        // As a prefix, an exact path would close the paths below it, too.
+        let is_dispensable =
+            |route: &Route| route.options.is_exact && route.allow.is_none() && route.auth.is_none();
+        table.routes.retain(|_, route| !is_dispensable(route));
         for route in table.routes.values_mut() {
             let uses_https = matches!(&route.action, Action::Forward(targets)
                 if targets.iter().any(|target| target.protocol == Protocol::Https));

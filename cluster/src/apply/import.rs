@@ -307,13 +307,14 @@ fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
     let ids = BTreeSet::from_iter(
         specs()
             .flat_map(|spec| spec.routes())
-            .map(|route| route.id()),
+            .map(|route| crate::routes::claim_of(&route)),
     );
     if ids.is_empty() {
         return conflicts;
     }
     let taken = state.claimed_routes();
-    conflicts.extend(ids.iter().filter_map(|id| match taken.get(id) {
+    let owner = |id| taken.get(id)?.keys().next_back();
+    conflicts.extend(ids.iter().filter_map(|id| match owner(id) {
         Some(owner) => Some(format!("the route `{id}` belongs to `{owner}`")),
         None => {
             (role == Role::Worker).then(|| format!("only a manager can bring the route `{id}`"))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Problem, Subject, Survey};
 use crate::limits::CERTIFICATE_URGENT_MS;
-use crate::routes::{Overview, ProxyStatus, RouteView};
+use crate::routes::{Overview, ProxyStatus, RouteView, wildcard_of};
 use crate::{NodeId, ServiceKey, Timestamp, age};
 
 type Proxies = BTreeMap<NodeId, ProxyStatus>;
@@ -22,7 +22,7 @@ pub fn route_faults(
     let certificate = Survey::at(now).certificate_fault(&route.host, overview, proxies);
     faults.extend(
         certificate
-            .filter(|_| route.has_tls())
+            .filter(|_| route.can_use_tls())
             .map(|(_, text)| text),
     );
     faults
@@ -58,8 +58,10 @@ impl Survey {
             if !services.contains(&route.owner) {
                 services.push(route.owner.clone());
             }
-            let (_, host_services) = hosts.entry(&route.host).or_insert((&route.url, Vec::new()));
-            host_services.extend(services.iter().cloned());
+            if route.can_use_tls() {
+                let (_, of_host) = hosts.entry(&route.host).or_insert((&route.url, Vec::new()));
+                of_host.extend(services.iter().cloned());
+            }
 
             let mut faults = forwarding_faults(id, route, proxies);
             // A server that exits with 0 looks like a completed job, and only its route shows that it is missed.
@@ -94,8 +96,7 @@ impl Survey {
                 continue;
             };
             let issued = overview
-                .certificates
-                .get(host)
+                .certificate_of(host)
                 .and_then(|record| record.issued.as_ref());
             let urgent_at = issued
                 .map(|issued| Timestamp(issued.expires_at.0.saturating_sub(CERTIFICATE_URGENT_MS)));
@@ -115,12 +116,16 @@ impl Survey {
         overview: &Overview,
         proxies: &Proxies,
     ) -> Option<(Kind, String)> {
-        let Some(record) = overview.certificates.get(host) else {
-            // The certificate comes from a secret, which only the proxies read.
-            let expiry = proxies
+        let expiry_of = |name: &str| {
+            proxies
                 .values()
-                .filter_map(|proxy| proxy.expiries.get(host))
-                .min()?;
+                .filter_map(|proxy| proxy.expiries.get(name))
+                .min()
+        };
+        let is_brought = !overview.certificates.contains_key(host) && expiry_of(host).is_some();
+        let Some(record) = overview.certificate_of(host).filter(|_| !is_brought) else {
+            // The certificate comes from a secret, which only the proxies read.
+            let expiry = expiry_of(host).or_else(|| expiry_of(&wildcard_of(host)?))?;
             let text = "its certificate has expired; replace the secret".to_owned();
             return self
                 .has_passed(*expiry)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose_spec::Route;
 
 use super::Issued;
-use crate::State;
+use crate::{ClusterVersion, State};
 
 /// Returns the wildcard whose certificate is valid for a host.
 #[must_use]
@@ -24,13 +24,19 @@ impl State {
         let brought = BTreeSet::from_iter(brought.map(|route| &route.host));
         let hosts = BTreeSet::from_iter(self.secure_routes().map(|route| &route.host));
         let is_covered = |host: &str| {
-            let Some(wildcard) = wildcard_of(host).filter(|name| hosts.contains(name)) else {
+            let wildcard = wildcard_of(host).filter(|name| hosts.contains(name));
+            // An earlier manager would order the certificates that this one skips.
+            let is_known = self.cluster_version >= ClusterVersion::ROUTE_OPTIONS;
+            let Some(wildcard) = wildcard.filter(|_| is_known) else {
                 return false;
             };
-            // A host with a certificate keeps renewing it until the wildcard has one.
-            let is_coming =
-                self.routing.settings.acme.uses_dns(&wildcard) && self.issued(host).is_none();
-            brought.contains(&wildcard) || self.issued(&wildcard).is_some() || is_coming
+            // A host keeps renewing its certificate until the same authority has issued the wildcard's.
+            let is_new = self.issued(host).is_none();
+            let is_ordered = self.routing.settings.acme.uses_dns(&wildcard);
+            match brought.contains(&wildcard) {
+                true => is_new,
+                false => is_ordered && (is_new || self.issued(&wildcard).is_some()),
+            }
         };
         let is_needed = |host: &&&String| {
             !super::is_local(host) && !brought.contains(**host) && !is_covered(host)

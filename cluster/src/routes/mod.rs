@@ -239,6 +239,12 @@ impl Certificate {
     }
 }
 
+/// Returns the host and path that a route takes from other stacks. An exact path and the same prefix are one claim,
+/// because the exact one would get requests past the restrictions of the other.
+pub(crate) fn claim_of(route: &Route) -> String {
+    format!("{}{}", route.host, route.path.trim_end_matches('/'))
+}
+
 /// Returns whether a host is a domain, or a name in it.
 #[must_use]
 pub fn is_within(host: &str, domain: &str) -> bool {
@@ -300,7 +306,14 @@ impl ServiceSpec {
             .get("x-routes")
             .and_then(Value::as_array);
         let has_option = |route: &Value| {
-            let keys = ["exact", "tls", "sticky", "max_body_size", "cors"];
+            let keys = [
+                "exact",
+                "tls",
+                "sticky",
+                "max_body_size",
+                "cors",
+                "takeover",
+            ];
             keys.iter().any(|key| route.get(key).is_some()) || route["protocol"] == "https"
         };
         self.has_routes() && list.is_some_and(|routes| routes.iter().any(has_option))

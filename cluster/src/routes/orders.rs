@@ -6,6 +6,7 @@ use compose_spec::Route;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::claim_of;
 use crate::{NodeId, ServiceKey, State, Version};
 
 /// Everything that a proxy needs, except the addresses of services and the contents of secrets.
@@ -159,8 +160,20 @@ impl State {
     }
 
     pub(super) fn served_routes(&self) -> BTreeMap<String, Served> {
-        let (shares, whole): (Vec<_>, Vec<_>) =
-            (self.lookup.routes.all()).partition(|(_, route)| route.share.is_some());
+        let successors = self
+            .lookup
+            .routes
+            .all()
+            .filter(|(_, route)| route.takes_over);
+        let successors =
+            BTreeMap::from_iter(successors.map(|(key, route)| (claim_of(route), &key.stack)));
+        let is_kept = |(key, route): &(&ServiceKey, &Route)| {
+            successors
+                .get(&claim_of(route))
+                .is_none_or(|stack| **stack == key.stack)
+        };
+        let kept = self.lookup.routes.all().filter(is_kept);
+        let (shares, whole): (Vec<_>, Vec<_>) = kept.partition(|(_, route)| route.share.is_some());
         let mut all = BTreeMap::new();
         for (key, route) in whole {
             let mut route = route.clone();

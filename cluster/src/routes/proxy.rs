@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::{FileDigests, ServiceKey, StackName, StackSpec, State};
+use crate::{FileDigests, NetworkName, ServiceKey, StackName, StackSpec, State};
 
 /// The port for plain HTTP in the proxy's container.
 pub const HTTP_PORT: u16 = 8080;
@@ -24,6 +24,14 @@ impl StackName {
     #[must_use]
     pub fn is_proxy(&self) -> bool {
         self.0 == STACK
+    }
+}
+
+impl NetworkName {
+    /// Returns whether this is the network of the proxy.
+    #[must_use]
+    pub fn is_of_proxy(&self) -> bool {
+        self.0.strip_prefix(STACK) == Some("_default")
     }
 }
 

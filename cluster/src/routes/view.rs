@@ -93,10 +93,10 @@ impl Overview {
 }
 
 impl RouteView {
-    /// Returns whether clients reach the route over TLS.
+    /// Returns whether a certificate matters to the route. A name in `.localhost` needs none, but can bring one.
     #[must_use]
-    pub fn has_tls(&self) -> bool {
-        self.url.starts_with("https:")
+    pub fn can_use_tls(&self) -> bool {
+        self.url.starts_with("https:") || super::is_local(&self.host)
     }
 
     /// Returns whether a service has the route, or a share of it.

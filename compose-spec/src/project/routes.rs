@@ -76,6 +76,9 @@ pub struct Route {
     /// The largest body of a request.
     #[serde(skip_serializing_if = "super::is_default")]
     pub max_body_bytes: Option<u64>,
+    /// Whether the route replaces that of another stack with the same host and path.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub takes_over: bool,
     /// The access for scripts of other origins.
     #[serde(skip_serializing_if = "super::is_default")]
     pub cors: Option<Cors>,
@@ -169,6 +172,7 @@ impl Service {
             certificate: fields.certificate.optional(SECRET, text)?,
             is_plain: fields.tls.value.is_some() && !fields.tls.flag()?,
             is_sticky: fields.sticky.flag()?,
+            takes_over: fields.takeover.flag()?,
             max_body_bytes: (fields.max_body_size)
                 .optional("a size, such as `10m`", |text| units::parse_size(text).ok())?,
             cors: Cors::read(&fields.cors)?,
@@ -225,6 +229,7 @@ fn check_combination(route: &Route, fields: &RouteFields<'_>) -> Result<(), Rule
             &fields.sticky,
             &fields.max_body_size,
             &fields.cors,
+            &fields.takeover,
         ],
         "belongs to the route without `share`, whose settings apply to all shares",
     )?;

@@ -180,6 +180,7 @@ fn taken(round: &Round<'_>, spec: &NetworkSpec) -> Vec<IpNet> {
     }
     let cluster = round.state.cluster.as_ref();
     taken.extend(cluster.map(|cluster| IpNet::from(cluster.node_subnet)));
+    taken.extend(round.state.routing.settings.subnet.map(IpNet::V4));
     taken
 }
 

@@ -90,6 +90,7 @@ fn changed_keys(old: &Route, new: &Route) -> String {
         ("tls", old.is_plain != new.is_plain),
         ("sticky", old.is_sticky != new.is_sticky),
         ("max_body_size", old.max_body_bytes != new.max_body_bytes),
+        ("takeover", old.takes_over != new.takes_over),
         ("cors", old.cors != new.cors),
     ];
     let changed = Vec::from_iter(

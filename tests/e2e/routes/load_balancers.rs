@@ -161,13 +161,13 @@ fn a_websocket_works_behind_traefik() {
     ));
     machine.run("up -d --wait").ok();
     machine.file(
-        "traefik.yaml",
+        "routers.yaml",
         "http:
   routers: {all: {rule: 'Host(`chat.test`)', service: orc, tls: {}}}
   services: {orc: {loadBalancer: {servers: [{url: 'http://127.0.0.1:8080'}]}}}
 tls: {stores: {default: {defaultCertificate: {certFile: site.crt, keyFile: site.key}}}}",
     );
-    let flags = "--entrypoints.https.address=127.0.0.1:9443 --providers.file.filename=traefik.yaml";
+    let flags = "--entrypoints.https.address=127.0.0.1:9443 --providers.file.filename=routers.yaml";
     let quiet = "--global.checknewversion=false >traefik.log 2>&1";
     let script = format!(
         "{}/traefik {flags} {quiet} & read _; kill $!",

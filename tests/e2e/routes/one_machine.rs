@@ -154,7 +154,7 @@ secrets: {{site: {{external: true}}}}")
     }
     expect(
         &machine,
-        "-H 'Host: a.shop.test' 127.0.0.1:8080/a",
+        "-H 'Host: a.shop.test:8080' 127.0.0.1:8080/a",
         &["location: https://a.shop.test:8443/a"],
     );
     let from_outside = |host: &str| {

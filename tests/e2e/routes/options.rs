@@ -1,5 +1,6 @@
 //! The way of options and settings to the proxy, and of its errors to the user.
 
+use super::clients::Wrk;
 use super::{WEB, curl, expect, route};
 use crate::support::{Machine, eventually};
 
@@ -58,4 +59,30 @@ services:
             && curl(&machine, &ask("nas.lan", "")).contains("hello from")
     });
     machine.leaves_nothing();
+}
+
+#[test]
+fn no_request_fails_while_a_host_moves_to_another_stack() {
+    let machine = Machine::new("routes-takeover");
+    super::set_hosts(&machine, "127.0.0.1 shop.localhost");
+    machine
+        .run("route set --http-port 8080 --https-port 8443")
+        .ok();
+    let up = |stack: &str, more: &str| {
+        let route =
+            format!("{{host: shop.localhost, headers: {{response: {{Stack: {stack}}}}}, {more}}}");
+        let file = format!("name: {stack}\nservices:\n  web: {WEB}\n    x-routes: [{route}]");
+        machine.compose(&file).run("up -d --wait")
+    };
+    up("blue", "").ok();
+    let load = Wrk::start(&machine, "http://shop.localhost:8080/");
+    up("green", "").exits(1).says("takeover: true");
+    up("green", "takeover: true").ok();
+    expect(&machine, "shop.localhost:8080", &["stack: green"]);
+    machine.run("-p blue down").ok();
+    up("green", "").ok();
+    eventually("enough requests were sent", || {
+        route(&machine, "shop.localhost")["Requests"].as_u64() > Some(50)
+    });
+    load.has_no_failures();
 }

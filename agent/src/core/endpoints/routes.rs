@@ -29,11 +29,6 @@ pub struct RoutePlan {
     pub replicas: BTreeMap<IpAddr, Replica>,
 }
 
-/// Returns the time that a leaving replica with this grace period gets for its open requests, before its stop signal.
-pub(crate) fn drain_ms(grace_ms: Option<u64>) -> u64 {
-    ROUTED_DRAIN_MS.max(grace_ms.unwrap_or_default())
-}
-
 /// Returns the addresses of the proxy's containers on all nodes, or on one.
 pub(crate) fn proxy_addresses(
     assigned: &Assignments,
@@ -95,8 +90,8 @@ impl NodeView<'_> {
     }
 
     fn replicas(&self, service: &ServiceEndpoints) -> impl Iterator<Item = (IpAddr, Replica)> {
-        let grace_ms = service.routed_grace_ms;
-        let stop_ms = drain_ms(grace_ms).saturating_add(grace_ms.unwrap_or(STOP_GRACE_MS));
+        let grace_ms = service.routed_grace_ms.unwrap_or(STOP_GRACE_MS);
+        let stop_ms = ROUTED_DRAIN_MS.saturating_add(grace_ms);
         service.tasks.values().filter_map(move |task| {
             let replica = Replica {
                 name: task.container_name.clone(),

@@ -8,9 +8,9 @@ use super::stop::{Next, SIGKILL, Stop};
 use super::{Container, FinishedRun, LocalTask, NetnsState, Pending, Step, Todo};
 use crate::core::action::Action;
 use crate::core::context::TaskContext;
-use crate::core::endpoints::routes::{self, proxy_addresses};
+use crate::core::endpoints::routes::proxy_addresses;
 use crate::core::translate;
-use crate::limits::{CLUSTER_DRAIN_MS, DRAIN_MS, SHORT_ROUTED_DRAIN_MS};
+use crate::limits::{CLUSTER_DRAIN_MS, DRAIN_MS, ROUTED_DRAIN_MS, SHORT_ROUTED_DRAIN_MS};
 
 impl LocalTask {
     /// Returns what the restart policy says about the finished run. It is evaluated once, because
@@ -35,9 +35,7 @@ impl LocalTask {
         let is_leaving = task.desired != DesiredState::Run;
         match assigned.services.get(&task.service) {
             Some(service) if service.routed.is_empty() => 0,
-            Some(service) if is_leaving && context.has_ready_peers => {
-                routes::drain_ms(service.routed_grace_ms)
-            }
+            Some(_) if is_leaving && context.has_ready_peers => ROUTED_DRAIN_MS,
             Some(_) => SHORT_ROUTED_DRAIN_MS,
             None => 0,
         }

@@ -156,7 +156,7 @@ pub(super) async fn wait(
                 .is_some_and(|own| own.issued.is_none() && own.error.is_empty())
         };
         let Some(route) = own
-            .find(|route| route.has_tls() && is_open(&route.host))
+            .find(|route| route.can_use_tls() && is_open(&route.host))
             .filter(|_| !overview.proxies.is_empty())
         else {
             break;

@@ -29,6 +29,19 @@ pub(in crate::apply) fn check_subnets(state: &State, spec: &NetworkSpec) -> Resu
             ipnet::IpNet::V6(_) if !spec.has_ipv6() => continue,
             _ => {}
         }
+        let reserved = state
+            .routing
+            .settings
+            .subnet
+            .filter(|_| !name.is_of_proxy());
+        if let Some(reserved) = reserved.filter(|own| crate::overlap(subnet, (*own).into())) {
+            return Err(conflict_with_hint(
+                format!(
+                    "network `{name}`: subnet {subnet} overlaps with {reserved} of the reverse proxy"
+                ),
+                "choose another subnet here, or with `orc route set --subnet`",
+            ));
+        }
         let mut others = state
             .networks
             .values()

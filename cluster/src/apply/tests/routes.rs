@@ -289,3 +289,30 @@ fn options_of_routes_wait_for_their_release() {
         assert_eq!(needed(option), Some(ClusterVersion::ROUTE_OPTIONS));
     }
 }
+
+#[test]
+fn a_route_moves_to_the_one_stack_that_takes_it_over() {
+    let mut state = site();
+    let owner = |state: &State| state.proxy_orders().routes["a.test"].owner.stack.0.clone();
+    let with = |stack, mut route: Value| {
+        route["host"] = json!("a.test");
+        one_service(stack, routed(json!([route])))
+    };
+    let (usual, takeover) = (|| json!({}), || json!({"takeover": true}));
+    up(&mut state, with("old", usual())).unwrap();
+    let exact = with("young", json!({"exact": true}));
+    assert!(refusal(&mut state, exact).contains("stack `old`"));
+
+    up(&mut state, with("young", takeover())).unwrap();
+    up(&mut state, with("old", usual())).unwrap();
+    assert_eq!(owner(&state), "young");
+    for request in [
+        with("third", usual()),
+        with("third", takeover()),
+        with("young", usual()),
+    ] {
+        assert!(refusal(&mut state, request).contains("belongs to"));
+    }
+    down(&mut state, "young").unwrap();
+    assert_eq!(owner(&state), "old");
+}

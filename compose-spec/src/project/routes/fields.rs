@@ -58,6 +58,9 @@ fields! {
         /// Answer CORS preflight requests, and let scripts from other origins read the responses.
         #[schemars(with = "CorsFields<'static>")]
         cors,
+        /// Take this hostname and path over from the stack that has them now.
+        #[schemars(with = "Flag")]
+        takeover,
     }
 }
 

@@ -1,5 +1,7 @@
 //! Checks the routes of a request, stores their settings and certificates, and keeps the proxy's stack.
 
+mod claims;
+
 use std::collections::BTreeMap;
 
 use compose_spec::Route;
@@ -30,23 +32,7 @@ impl State {
         if routes.is_empty() {
             return Ok(());
         }
-        let mut taken = self.claimed_routes();
-        taken.retain(|_, owner| owner.stack != *stack);
-        if taken.len() + routes.len() > limits::ROUTES {
-            return Err(conflict(format!(
-                "there would be more than {} routes, which is the limit",
-                limits::ROUTES
-            )));
-        }
-        if let Some((id, owner)) = routes
-            .iter()
-            .find_map(|route| taken.get_key_value(&route.id()))
-        {
-            return Err(conflict_with_hint(
-                format!("the route `{id}` belongs to {}", owner.describe()),
-                "remove it there first, or choose another host or `path`",
-            ));
-        }
+        self.check_claims(stack, &routes)?;
         self.check_certificates(stack, &routes)?;
         let mut external = routes
             .iter()
@@ -94,16 +80,6 @@ impl State {
         };
         new.any(|(name, spec)| request.selects(name) && spec.has_routes())
             || self.lookup.routes.all().any(|(key, _)| stays(key))
-    }
-
-    /// Returns the owner of each route that runs, or that an update or a rollback may bring back.
-    pub(super) fn claimed_routes(&self) -> BTreeMap<String, ServiceKey> {
-        let services = self.services().filter(|(_, service)| !service.removing);
-        let claims = services.flat_map(|(key, service)| {
-            let routes = service.specs().flat_map(|spec| spec.routes());
-            routes.map(move |route| (route.id(), key.clone()))
-        });
-        claims.collect()
     }
 
     /// Refuses the ports of these settings if a new or an existing service publishes one of them.
