@@ -97,7 +97,8 @@ pub(crate) fn finish(mut line: String, fields: &[(&str, &str)]) -> String {
 /// Appends a text as printable ASCII in quotes. It can neither end its field or line, nor control a terminal.
 fn push_text(line: &mut String, key: &str, text: &[u8]) {
     let text = &text[..text.len().min(LOG_TEXT_BYTES)];
-    let _ = write!(line, " {key}=\"{}\"", text.escape_ascii());
+    let escaped = text.escape_ascii().to_string().replace("\\'", "'");
+    let _ = write!(line, " {key}=\"{escaped}\"");
 }
 
 #[cfg(test)]

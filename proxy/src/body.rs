@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::error::Error;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use crate::connection::{Client, Exchange};
+use crate::limits::DISCARD;
 use crate::pool::{Lease, Pool};
 
 type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
@@ -48,12 +50,17 @@ impl Body for Upload {
         let Some((body, client)) = &mut self.0 else {
             return Poll::Ready(None);
         };
-        let frame = ready!(Pin::new(body).poll_frame(context)?);
+        let polled = Pin::new(body).poll_frame(context)?;
+        client.owes_body.set(polled.is_pending());
+        let frame = ready!(polled);
         client.note_progress();
         let data = frame.as_ref().and_then(Frame::data_ref);
         if let Some((limit, data)) = self.1.as_ref().zip(data) {
             limit.0.update(|left| left?.checked_sub(data.len() as u64));
             if limit.is_exceeded() {
+                if let Some((body, _)) = self.0.take() {
+                    discard(body);
+                }
                 return Poll::Ready(Some(Err("the body is too large".into())));
             }
         }
@@ -68,6 +75,14 @@ impl Body for Upload {
         let body = self.0.as_ref();
         body.map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
     }
+}
+
+/// Reads the rest of a refused body for a while. Many clients look for the response only when they have sent everything.
+pub(crate) fn discard(mut body: Incoming) {
+    let read = async move {
+        while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {}
+    };
+    tokio::task::spawn_local(tokio::time::timeout(DISCARD, read));
 }
 
 /// The source of a response's body.

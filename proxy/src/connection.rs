@@ -30,6 +30,8 @@ pub(crate) struct Client {
     pub(crate) worker: Rc<Worker>,
     pub(crate) peer: Peer,
     pub(crate) port: Port,
+    /// Whether a backend is waiting for more of a request's body.
+    pub(crate) owes_body: Cell<bool>,
     /// Is `None` before the first request.
     open_requests: Cell<Option<u32>>,
     /// The last time at which a request began, ended or moved a part of a body. Pings and parts of headers do not count.
@@ -126,6 +128,7 @@ fn start(worker: Rc<Worker>, stream: TcpStream, address: IpAddr, port: Port, slo
         worker,
         peer: Peer::new(address, port == Port::Https),
         port,
+        owes_body: Cell::new(false),
         open_requests: Cell::new(None),
         last_progress: Cell::new(Instant::now()),
         _slot: slot,

@@ -20,6 +20,7 @@ pub(crate) struct Failure {
     pub(crate) refusal: Refusal,
     pub(crate) backend: Option<Rc<Pool>>,
     detail: Option<String>,
+    is_of_login: bool,
 }
 
 impl From<Refusal> for Failure {
@@ -28,6 +29,7 @@ impl From<Refusal> for Failure {
             refusal,
             backend: None,
             detail: None,
+            is_of_login: false,
         }
     }
 }
@@ -46,12 +48,22 @@ impl Failure {
         Self { backend, ..self }
     }
 
+    /// Notes that the route's login service has failed, and not its own.
+    pub(crate) fn of_login(self) -> Self {
+        Self {
+            is_of_login: true,
+            ..self
+        }
+    }
+
     pub(crate) fn cause(&self) -> String {
         let summary = self.refusal.1.trim_end();
-        match &self.detail {
-            Some(detail) => format!("{summary}: {detail}"),
-            None => summary.to_owned(),
-        }
+        let step = self.is_of_login.then_some("`auth.forward` failed");
+        let parts = step
+            .into_iter()
+            .chain([summary])
+            .chain(self.detail.as_deref());
+        Vec::from_iter(parts).join(": ")
     }
 }
 

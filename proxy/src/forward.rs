@@ -12,7 +12,7 @@ use crate::body::{Content, Upload};
 use crate::connection::Client;
 use crate::failures::{self, Failure, Refusal};
 use crate::limits::{CONNECT_PAUSE, RETRIES, expiry};
-use crate::pool::Pool;
+use crate::pool::{Lease, Pool};
 use crate::request::NO_ROUTE;
 use crate::table::Protocol;
 use crate::worker::RouteState;
@@ -36,6 +36,14 @@ pub(crate) const BROKEN: Refusal = Refusal(
 const SILENT: Refusal = Refusal(
     StatusCode::GATEWAY_TIMEOUT,
     "the service did not respond in time\n",
+);
+const NO_TLS: Refusal = Refusal(
+    StatusCode::BAD_GATEWAY,
+    "the TLS handshake with the service failed; check `protocol`\n",
+);
+const STALLED: Refusal = Refusal(
+    StatusCode::REQUEST_TIMEOUT,
+    "the body did not arrive in time\n",
 );
 const INCOMPLETE: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is incomplete\n");
 
@@ -77,7 +85,7 @@ pub(crate) async fn forward(
         let is_new = reused.is_none();
         let lease = match reused {
             // Boxing the rare steps keeps the future of every request small.
-            None => Box::pin(pool.connect(protocol)).await,
+            None => Box::pin(connect(&pool, protocol)).await?,
             lease => lease,
         };
         if let Some(mut lease) = lease {
@@ -85,7 +93,10 @@ pub(crate) async fn forward(
             let result = tokio::select! {
                 biased;
                 result = lease.send(request) => result,
-                () = silence(client, &pool, now, has_body) => return Err(Failure::from(SILENT).at(Some(pool.clone()))),
+                () = silence(client, &pool, now, has_body) => return Err(match has_body && client.owes_body.get() {
+                    true => STALLED.into(),
+                    false => Failure::from(SILENT).at(Some(pool.clone())),
+                }),
             };
             request = match result {
                 Ok(response) => return Ok(response.map(|body| Content::Backend { body, lease })),
@@ -108,6 +119,16 @@ pub(crate) async fn forward(
             };
         }
         (now, failed) = (Instant::now(), Some(pool));
+    }
+}
+
+/// Opens a connection. Returns `None` if a later attempt may succeed.
+async fn connect(pool: &Rc<Pool>, protocol: Protocol) -> Result<Option<Lease>, Failure> {
+    match pool.connect(protocol).await {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            Err(NO_TLS.because(error.to_string()).at(Some(pool.clone())))
+        }
+        result => Ok(result.ok()),
     }
 }
 

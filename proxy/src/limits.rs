@@ -9,6 +9,8 @@ use crate::table::Front;
 
 /// Bytes of the headers of a request.
 pub(crate) const HEADER_BYTES: u32 = 64 << 10;
+/// The time for which the body of a request is still read after its refusal.
+pub(crate) const DISCARD: Duration = Duration::from_secs(10);
 /// Headers of a response. hyper's default is 100.
 pub(crate) const RESPONSE_HEADERS: usize = 512;
 /// Bytes of the addresses and extensions in a header of the PROXY protocol, version 2.

@@ -121,17 +121,17 @@ impl Pool {
     }
 
     /// Opens a connection. A failure pauses the backend.
-    pub(crate) async fn connect(self: &Rc<Self>, protocol: Protocol) -> Option<Lease> {
+    pub(crate) async fn connect(self: &Rc<Self>, protocol: Protocol) -> io::Result<Lease> {
         let started = Instant::now();
         let opened = timeout(CONNECT, self.open(protocol)).await;
         match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(sender) => {
                 self.paused_until.set(None);
-                Some(self.lease(sender))
+                Ok(self.lease(sender))
             }
             Err(error) => {
                 self.pause(started, &error);
-                None
+                Err(error)
             }
         }
     }

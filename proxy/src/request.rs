@@ -11,7 +11,7 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use tokio::time::timeout;
 
-use crate::body::{Allowance, Content, Download, Upload};
+use crate::body::{Allowance, Content, Download, Upload, discard};
 use crate::connection::{Client, Exchange};
 use crate::failures::{Failure, Refusal};
 use crate::forward::{BROKEN, forward};
@@ -75,8 +75,9 @@ pub(crate) async fn answer(
     let has_cors = |site: &Rc<Site>| site.rule.route.options.cors.is_some();
     let site_with_cors = exchange.site.as_ref().filter(|site| has_cors(site));
     let origin = site_with_cors.and_then(|_| head.headers.get(header::ORIGIN).cloned());
+    let mut cookies = Vec::new();
     let result = match step {
-        Ok(Continue(routed)) => serve(&exchange.client, routed, head, body).await,
+        Ok(Continue(routed)) => serve(&exchange.client, routed, (head, body), &mut cookies).await,
         Ok(Break(response)) => Ok(response),
         Err(failure) => Err(failure),
     };
@@ -95,6 +96,9 @@ pub(crate) async fn answer(
             cors.apply(origin, response.headers_mut());
         }
         policy.response_headers.apply(response.headers_mut());
+    }
+    for cookie in cookies {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
     }
     // Otherwise a service that speaks HTTP/1.0 would end the client's connection.
     *response.version_mut() = Version::HTTP_11;
@@ -194,11 +198,12 @@ fn with_path(uri: &Uri, path: &str) -> Result<Uri, Refusal> {
     target.map(Uri::from).map_err(|_| BAD_PATH)
 }
 
+/// Checks the client, and performs the route's action. `cookies` gets those that any response must have.
 async fn serve(
     client: &Rc<Client>,
     routed: Routed,
-    mut head: Parts,
-    body: Incoming,
+    (mut head, body): (Parts, Incoming),
+    cookies: &mut Vec<HeaderValue>,
 ) -> Result<Response<Content>, Failure> {
     let site = routed.site.clone();
     let (route, policy) = (&site.rule.route, site.rule.policy.as_ref());
@@ -209,22 +214,23 @@ async fn serve(
         *response.headers_mut() = headers;
         return Ok(response);
     }
-    let mut cookies = Vec::new();
     if let Some(uri) = &routed.full_uri {
         match Box::pin(authenticate(client, &routed, policy, &mut head, uri)).await? {
             Break(response) => return Ok(response),
-            Continue(renewed) => cookies = renewed,
+            Continue(renewed) => *cookies = renewed,
         }
     }
-    let mut response = match &route.action {
-        Action::Redirect(to) => {
-            redirect::to_destination(route, to, (routed.scheme, routed.port), &head.uri)
-                .ok_or(BAD_PATH)?
-        }
-        Action::Forward(_) => pass_on(client, routed, policy, head, body).await?,
-    };
-    for cookie in cookies {
-        response.headers_mut().append(header::SET_COOKIE, cookie);
+    if let Action::Redirect(to) = &route.action {
+        let response = redirect::to_destination(route, to, (routed.scheme, routed.port), &head.uri);
+        return Ok(response.ok_or(BAD_PATH)?);
+    }
+    let (sticky, is_https) = (policy.sticky.as_ref(), routed.scheme == "https");
+    let wanted = sticky.and_then(|sticky| sticky.wanted(&head.headers));
+    let response = pass_on(client, routed, policy, wanted.as_deref(), (head, body)).await?;
+    if let Some((sticky, backend)) = sticky.zip(response.body().backend())
+        && wanted.as_ref() != Some(&backend.tag)
+    {
+        cookies.push(sticky.cookie(backend, is_https));
     }
     Ok(response)
 }
@@ -234,18 +240,17 @@ async fn pass_on(
     client: &Rc<Client>,
     routed: Routed,
     policy: &Policy,
-    mut head: Parts,
-    body: Incoming,
+    wanted: Option<&str>,
+    (mut head, body): (Parts, Incoming),
 ) -> Result<Response<Content>, Failure> {
     let (state, limit) = (
         &routed.site.state,
         routed.site.rule.route.options.max_body_bytes,
     );
     if limit.is_some_and(|limit| body.size_hint().lower() > limit) {
+        discard(body);
         return Err(TOO_LARGE.into());
     }
-    let sticky = policy.sticky.as_ref();
-    let wanted = sticky.and_then(|sticky| sticky.wanted(&head.headers));
     if let Some(prefix) = &policy.stripped {
         head.headers.insert(headers::PREFIX, prefix.clone());
     }
@@ -255,7 +260,7 @@ async fn pass_on(
     }
     let allowance = limit.map(Allowance::new);
     let request = Request::from_parts(head, Upload::new(body, client, allowance.clone()));
-    let result = forward(client, state, &state.backends, wanted.as_deref(), request).await;
+    let result = forward(client, state, &state.backends, wanted, request).await;
     if allowance.is_some_and(|allowance| allowance.is_exceeded()) {
         return Err(TOO_LARGE.into());
     }
@@ -269,12 +274,6 @@ async fn pass_on(
         let back = hyper::upgrade::on(&mut response);
         headers::set_upgrade(response.headers_mut(), protocols);
         tokio::task::spawn_local(tunnel::carry(client.clone(), front, back));
-    }
-    if let Some(sticky) = sticky
-        && let Some(backend) = response.body().backend().cloned()
-        && wanted.as_ref() != Some(&backend.tag)
-    {
-        sticky.set(&backend, routed.scheme == "https", response.headers_mut());
     }
     Ok(response)
 }
@@ -310,10 +309,11 @@ async fn authenticate(
             .insert(header::PROXY_AUTHORIZATION, credentials);
     }
     let state = &routed.site.state;
-    let mut answer = forward(client, state, &state.logins, None, question).await?;
+    let answer = forward(client, state, &state.logins, None, question).await;
+    let mut answer = answer.map_err(Failure::of_login)?;
     headers::clean_response(answer.headers_mut());
     match answer.status().as_u16() {
-        ..200 => Err(unexpected_switch(&answer)),
+        ..200 => Err(unexpected_switch(&answer).of_login()),
         200..300 => Ok(Continue(
             login.copy_headers(answer.headers(), &mut head.headers),
         )),
@@ -322,7 +322,7 @@ async fn authenticate(
 }
 
 fn unexpected_switch(response: &Response<Content>) -> Failure {
-    let failure = BROKEN.because("it switched to a protocol that is not allowed here");
+    let failure = BROKEN.because("status 101 needs a request for that upgrade, and the headers `Upgrade` and `Connection: upgrade`");
     failure.at(response.body().backend().cloned())
 }
 

@@ -28,15 +28,14 @@ impl Sticky {
         Some(tag.to_owned())
     }
 
-    /// Tells the client to return to this backend.
-    pub(crate) fn set(&self, backend: &Pool, is_https: bool, response: &mut HeaderMap) {
+    /// Returns the `Set-Cookie` that brings the client back to this backend.
+    pub(crate) fn cookie(&self, backend: &Pool, is_https: bool) -> HeaderValue {
         let secure = if is_https { "; Secure" } else { "" };
         let cookie = format!(
             "{}={}; Path=/; HttpOnly; SameSite=Lax{secure}",
             self.name, backend.tag
         );
-        let cookie = HeaderValue::try_from(cookie).expect("digests are printable");
-        response.append(header::SET_COOKIE, cookie);
+        HeaderValue::try_from(cookie).expect("digests are printable")
     }
 }
 

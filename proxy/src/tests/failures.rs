@@ -43,3 +43,28 @@ async fn the_access_log_names_the_replica_that_refuses_connections() {
         assert_has(&line, &[start, r#"replica="web-1""#, "Connection refused"]);
     }
 }
+
+#[tokio::test]
+async fn a_stalled_upload_is_the_fault_of_its_client() {
+    let service = Service::new();
+    let limits = Limits {
+        silence: SHORT,
+        ..LIMITS
+    };
+    let mut proxy = Proxy::to(service.port, limits).await;
+    let mut client = proxy.send("POST /|content-length: 1").await;
+    let _backend = service.accept().await;
+    assert_has(&client.message().await, &[" 408 "]);
+    assert_eq!(proxy.link.counters().await.unwrap()["app"].failures, None);
+}
+
+#[tokio::test]
+async fn a_service_without_tls_fails_its_requests_at_once() {
+    let service = Service::new();
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let route = serde_json::json!({"action": to(service.port, "https")});
+    proxy.route("app", route).await;
+    let (mut client, mut backend) = (proxy.send("GET /").await, service.accept().await);
+    backend.write(OK).await;
+    assert_has(&client.message().await, &[" 502 ", "TLS handshake"]);
+}

@@ -55,7 +55,10 @@ async fn the_redirect_of_an_exact_path_keeps_only_the_query() {
 async fn a_body_beyond_the_limit_never_arrives_whole() {
     let service = Service::new();
     let proxy = with(json!({"max_body_bytes": 4}), service.port).await;
-    assert_has(&proxy.ask("POST /|content-length: 5").await, &[" 413 "]);
+    let large = 8 << 20;
+    let mut client = proxy.send(&format!("POST /|content-length: {large}")).await;
+    client.write(&"a".repeat(large)).await;
+    assert_has(&client.message().await, &[" 413 "]);
 
     let mut client = proxy.send("POST /|content-length: 4").await;
     client.write("four").await;

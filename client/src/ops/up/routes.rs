@@ -83,6 +83,10 @@ impl Client {
             first.port.as_ref().map_or(0, |own| own.port),
             crate::stack_request::owner_text(first),
         );
+        let hint = match settings.front.health_port.map(u32::from) == Some(number) {
+            true => "choose another with `orc route set --health-port PORT`",
+            false => hint,
+        };
         Err(Failure::new(format!(
             "routes need port {number}, which is already used by {owner}"
         ))

@@ -5,6 +5,7 @@ mod claims;
 use std::collections::BTreeMap;
 
 use compose_spec::Route;
+use ipnet::IpNet;
 
 use crate::apply::claims::Claims;
 use crate::apply::conflict::{check_subnets, is_unaffected};
@@ -80,6 +81,28 @@ impl State {
         };
         new.any(|(name, spec)| request.selects(name) && spec.has_routes())
             || self.lookup.routes.all().any(|(key, _)| stays(key))
+    }
+
+    /// Refuses a new subnet for the proxy if a node reaches other machines in it.
+    fn check_unrouted(&self, subnet: IpNet) -> Result<(), Refusal> {
+        let mut own = self
+            .networks
+            .values()
+            .filter(|network| network.spec.name.is_of_proxy());
+        if own.any(|network| network.overlap(subnet).is_some()) {
+            return Ok(());
+        }
+        let mut routes = self
+            .nodes
+            .values()
+            .flat_map(|node| &node.description.routes);
+        match routes.find(|route| route.prefix_len() > 0 && crate::overlap(**route, subnet)) {
+            Some(route) => Err(conflict_with_hint(
+                format!("subnet {subnet} overlaps with {route}, which a node already routes"),
+                "choose a subnet that your machines do not use",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Refuses the ports of these settings if a new or an existing service publishes one of them.
@@ -165,7 +188,8 @@ impl Step<'_> {
             ));
         }
         let spec = self.state.proxy_spec(&settings).map_err(conflict)?;
-        if settings.subnet.is_some() {
+        if let Some(subnet) = settings.subnet {
+            self.state.check_unrouted(subnet.into())?;
             let mut networks = spec.networks.values();
             networks.try_for_each(|network| check_subnets(self.state, network))?;
         }

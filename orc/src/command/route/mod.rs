@@ -121,8 +121,9 @@ fn list(routes: &Routes, format: &Form, all: bool, output: &Output) -> Outcome {
             "ExpiresAt": routes.expiry(&route.host).map(client::docker::rfc3339), "Problem": problem,
         }));
         let counts = [traffic.requests, traffic.errors].map(|count| count.to_string());
+        let exact = if id.starts_with('=') { " (exact)" } else { "" };
         table.row(
-            [route.url.clone(), stack.clone(), to]
+            [format!("{}{exact}", route.url), stack.clone(), to]
                 .into_iter()
                 .chain(counts)
                 .chain([certificate, problem]),
