@@ -67,11 +67,11 @@ impl Cors {
     pub(crate) fn apply(&self, origin: Option<HeaderValue>, response: &mut HeaderMap) {
         response.remove(ACCESS_CONTROL_ALLOW_ORIGIN);
         response.remove(ACCESS_CONTROL_ALLOW_CREDENTIALS);
-        let allowed = if self.origins.iter().any(|own| own == "*") {
+        let allowed = if self.origins.iter().any(|listed| listed == "*") {
             Some(HeaderValue::from_static("*"))
         } else {
             response.append(VARY, HeaderValue::from_static("Origin"));
-            origin.filter(|origin| self.origins.iter().any(|own| origin == own))
+            origin.filter(|origin| self.origins.iter().any(|listed| origin == listed))
         };
         let Some(allowed) = allowed else {
             return;

@@ -17,9 +17,9 @@ pub(crate) fn host_config(task: &Task, mounted: &[Value]) -> Object {
         let text = |field: &str| found[field].as_str().unwrap_or_default();
         let (target, is_read_only) = (text("Destination"), found["RW"] == false);
         let source = found["Name"].as_str().unwrap_or(text("Source"));
-        let declared = compose.volumes.iter().find(|own| own.target == target);
-        match declared.filter(|own| !fits_in_binds(own, source)) {
-            Some(own) => mounts.push(long_mount(own, source)),
+        let declared = compose.volumes.iter().find(|mount| mount.target == target);
+        match declared.filter(|mount| !fits_in_binds(mount, source)) {
+            Some(mount) => mounts.push(long_mount(mount, source)),
             None => {
                 let mode = if is_read_only { "ro" } else { "rw" };
                 binds.push(format!("{source}:{target}:{mode}"));
@@ -29,12 +29,12 @@ pub(crate) fn host_config(task: &Task, mounted: &[Value]) -> Object {
     let tmpfs = compose.tmpfs.iter();
     let tmpfs = tmpfs.map(|entry| entry.split_once(':').unwrap_or((entry, "")));
     let ulimits = compose.ulimits.iter();
-    let ulimits =
-        ulimits.map(|(name, own)| json!({"Name": name, "Soft": own.soft(), "Hard": own.hard()}));
-    let devices = compose.devices.iter().map(|own| {
+    let ulimits = ulimits
+        .map(|(name, limit)| json!({"Name": name, "Soft": limit.soft(), "Hard": limit.hard()}));
+    let devices = compose.devices.iter().map(|device| {
         json!({
-            "PathOnHost": own.source, "PathInContainer": own.target.as_ref().unwrap_or(&own.source),
-            "CgroupPermissions": own.permissions.as_deref().unwrap_or("rwm"),
+            "PathOnHost": device.source, "PathInContainer": device.target.as_ref().unwrap_or(&device.source),
+            "CgroupPermissions": device.permissions.as_deref().unwrap_or("rwm"),
         })
     });
     let mut fields = object(json!({
@@ -49,8 +49,11 @@ pub(crate) fn host_config(task: &Task, mounted: &[Value]) -> Object {
 
 /// Returns whether `SOURCE:TARGET:MODE` says everything about a mount.
 fn fits_in_binds(mount: &Mount, source: &str) -> bool {
-    let has_subpath = mount.volume.iter().any(|own| own.subpath.is_some());
-    let has_propagation = mount.bind.iter().any(|own| own.propagation.is_some());
+    let has_subpath = mount.volume.iter().any(|options| options.subpath.is_some());
+    let has_propagation = mount
+        .bind
+        .iter()
+        .any(|options| options.propagation.is_some());
     matches!(mount.kind, MountKind::Bind | MountKind::Volume)
         && !(has_subpath || has_propagation || source.contains(':') || mount.target.contains(':'))
 }
@@ -61,8 +64,8 @@ fn long_mount(mount: &Mount, source: &str) -> Value {
     let (bind, tmpfs) = (mount.bind.as_ref(), mount.tmpfs.as_ref());
     without_zeros(json!({
         "Type": mount.kind, "Source": source, "Target": mount.target, "ReadOnly": mount.read_only,
-        "BindOptions": bind.map(|own| json!({"Propagation": own.propagation})),
-        "VolumeOptions": volume.map(|own| json!({"NoCopy": own.nocopy, "Subpath": own.subpath})),
-        "TmpfsOptions": tmpfs.map(|own| json!({"SizeBytes": own.size.map(|size| size.0), "Mode": own.mode})),
+        "BindOptions": bind.map(|options| json!({"Propagation": options.propagation})),
+        "VolumeOptions": volume.map(|options| json!({"NoCopy": options.nocopy, "Subpath": options.subpath})),
+        "TmpfsOptions": tmpfs.map(|options| json!({"SizeBytes": options.size.map(|size| size.0), "Mode": options.mode})),
     }))
 }
