@@ -3,9 +3,10 @@
 //!
 //! As in Docker, a name matches only with the same port, and a subnet matches every port of every host with an address in it.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
+use ipnet::IpNet;
 use reqwest::Url;
 use serde_json::Value;
 
@@ -19,8 +20,7 @@ const KEY: &str = "insecure-registries";
 #[must_use]
 pub fn insecure_registries(docker_daemon: &Path) -> Vec<String> {
     let list = InsecureRegistries::read(docker_daemon);
-    let subnets = list.subnets.iter();
-    let subnets = subnets.map(|subnet| format!("{}/{}", subnet.network, subnet.prefix));
+    let subnets = list.subnets.iter().map(IpNet::to_string);
     list.names.into_iter().chain(subnets).collect()
 }
 
@@ -29,7 +29,7 @@ pub fn insecure_registries(docker_daemon: &Path) -> Vec<String> {
 pub(super) struct InsecureRegistries {
     /// `HOST` or `HOST:PORT`.
     names: Vec<String>,
-    subnets: Vec<Subnet>,
+    subnets: Vec<IpNet>,
     /// One message for each entry that is ignored.
     pub(super) warnings: Vec<String>,
     /// Why the whole file is ignored.
@@ -96,7 +96,7 @@ impl InsecureRegistries {
             _ => entry,
         };
         if entry.contains('/') {
-            self.subnets.push(Subnet::parse(entry)?);
+            self.subnets.push(entry.parse::<IpNet>().ok()?.trunc());
         } else {
             check_registry(entry).ok()?;
             Url::parse(&format!("https://{entry}")).ok()?;
@@ -127,7 +127,7 @@ impl InsecureRegistries {
         };
         addresses.retain(|address| {
             let mut subnets = self.subnets.iter();
-            subnets.any(|subnet| subnet.contains(address.ip()))
+            subnets.any(|subnet| subnet.contains(&address.ip().to_canonical()))
         });
         (!addresses.is_empty()).then_some(Listed::BySubnet { addresses })
     }
@@ -154,39 +154,6 @@ pub(super) fn localhost(port: u16) -> [SocketAddr; 2] {
         (Ipv4Addr::LOCALHOST, port).into(),
         (Ipv6Addr::LOCALHOST, port).into(),
     ]
-}
-
-/// A range of IP addresses in CIDR notation.
-struct Subnet {
-    network: IpAddr,
-    prefix: u32,
-}
-
-impl Subnet {
-    fn parse(text: &str) -> Option<Subnet> {
-        let (address, prefix) = text.split_once('/')?;
-        let prefix = prefix.parse().ok()?;
-        let network = network_of(address.parse().ok()?, prefix)?;
-        Some(Subnet { network, prefix })
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        network_of(address.to_canonical(), self.prefix) == Some(self.network)
-    }
-}
-
-/// Clears all bits after the prefix. Returns `None` if the prefix is longer than the address.
-fn network_of(address: IpAddr, prefix: u32) -> Option<IpAddr> {
-    Some(match address {
-        IpAddr::V4(address) => {
-            let mask = u32::MAX.checked_shl(Ipv4Addr::BITS.checked_sub(prefix)?);
-            Ipv4Addr::from_bits(address.to_bits() & mask.unwrap_or(0)).into()
-        }
-        IpAddr::V6(address) => {
-            let mask = u128::MAX.checked_shl(Ipv6Addr::BITS.checked_sub(prefix)?);
-            Ipv6Addr::from_bits(address.to_bits() & mask.unwrap_or(0)).into()
-        }
-    })
 }
 
 #[cfg(test)]
