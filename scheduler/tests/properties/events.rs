@@ -75,7 +75,7 @@ pub(crate) struct ServiceShape {
     /// Selects its `update_config`, or that it runs once on each node.
     pub(crate) update: u8,
     /// For each earlier service, selects the condition of a dependency on it, or none. The last value selects its
-    /// `placement`.
+    /// `placement`, or a route that both stacks want.
     pub(crate) depends: [u8; 4],
 }
 
@@ -155,6 +155,10 @@ pub(crate) fn project(stack: u8, shapes: &[ServiceShape]) -> Project {
             ..Default::default()
         }));
         service.scale = service.scale.filter(|_| shape.update != 4);
+        if index == 0 && shape.depends[3] == 1 {
+            let routes = json!([{"host": "shared.test", "port": 80, "takeover": shape.vip}]);
+            service.extensions.0.insert("x-routes".into(), routes);
+        }
         if shape.extra {
             service.networks = [("default".to_owned(), None), ("extra".to_owned(), None)].into();
             let extra = Network {

@@ -13,6 +13,24 @@ pub(crate) fn check_allocations(state: &State) {
     check_ports(state);
     check_volumes(state);
     check_subnets(state);
+    check_routes(state);
+}
+
+/// At most one stack takes a route over, and that stack gets its requests.
+fn check_routes(state: &State) {
+    let orders = state.proxy_orders();
+    // During an update, the routes of the former version apply.
+    let is_settled = |service: &cluster::Service| !service.removing && service.former.is_none();
+    for (key, service) in state.services().filter(|(_, service)| is_settled(service)) {
+        for route in service
+            .spec
+            .routes()
+            .iter()
+            .filter(|route| route.takes_over)
+        {
+            assert_eq!(orders.routes[&route.id()].owner, key);
+        }
+    }
 }
 
 /// A slot has at most two tasks, one of them outdated, and they do not share addresses.

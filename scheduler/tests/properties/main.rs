@@ -51,8 +51,10 @@ proptest! {
         simulation.handle(&Event::NodeUp(1));
         simulation.handle(&Event::NodeUp(2));
         (0..3).for_each(|node| simulation.handle(&Event::SetNode(node, 0)));
+        // A stack may join another stack's `macvlan` network only if it declares that driver, too.
+        let has_lan = simulation.state.networks.values().any(|network| network.spec.is_lan());
         for stack in 0..2 {
-            let first = ServiceShape { replicas: 2, image: 0, port: 0, vip: true, volume: true, extra: true, update: 0, depends: [0; 4] };
+            let first = ServiceShape { replicas: 2, image: has_lan.into(), port: 0, vip: true, volume: true, extra: true, update: 0, depends: [0; 4] };
             let second = ServiceShape { port: 4, depends: [2; 4], ..first.clone() };
             simulation.handle(&Event::Up { stack, shape: vec![first, second], force: false, orphans: true });
         }
