@@ -44,6 +44,16 @@ pub(crate) const RULE_TEXT_BYTES: usize = 4_096;
 pub(crate) const ROUTES: usize = 1_000;
 /// Entries of a list or a mapping in a route.
 pub(crate) const ROUTE_ENTRIES: usize = 256;
+/// Rules in the `rewrite` of a route.
+pub(crate) const REWRITES: usize = 32;
+/// Bytes of the compiled pattern of a `rewrite` rule.
+pub(crate) const PATTERN_BYTES: usize = 128 << 10;
+/// The `requests` and the `burst` of a route's rate limit.
+pub(crate) const RATE_LIMIT_REQUESTS: u32 = 1_000_000;
+/// The `period` of a route's rate limit.
+pub(crate) const RATE_LIMIT_PERIOD_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+/// The time in which a client earns a whole `burst`. The proxy counts it in nanoseconds, which must not overflow.
+pub(crate) const RATE_LIMIT_REFILL_MS: u64 = 30 * 86_400_000;
 /// Jobs of one service.
 pub(crate) const JOBS: usize = 32;
 /// Words in the command of a job.

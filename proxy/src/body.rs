@@ -10,11 +10,13 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
+use crate::compress::Compressor;
 use crate::connection::{Client, Exchange};
 use crate::limits::DISCARD;
 use crate::pool::{Lease, Pool};
 
-type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
+pub(crate) type BodyError = Box<dyn Error + Send + Sync>;
+pub(crate) type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
 /// The body of a request on its way to a backend. The default is empty.
 #[derive(Default)]
@@ -44,7 +46,7 @@ impl Upload {
 
 impl Body for Upload {
     type Data = Bytes;
-    type Error = Box<dyn Error + Send + Sync>;
+    type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
         let Some((body, client)) = &mut self.0 else {
@@ -108,18 +110,23 @@ impl Content {
 /// The body of a response on its way to the client. The request ends when hyper drops it.
 pub(crate) struct Download {
     pub(crate) content: Content,
+    pub(crate) compressor: Option<Box<Compressor>>,
     pub(crate) exchange: Exchange,
 }
 
 impl Body for Download {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
-        let frame = match &mut self.content {
+        let download = &mut *self;
+        let frame = match &mut download.content {
             Content::Text(text) if text.is_empty() => None,
             Content::Text(text) => Some(Ok(Frame::data(std::mem::take(text)))),
-            Content::Backend { body, .. } => ready!(Pin::new(body).poll_frame(context)),
+            Content::Backend { body, .. } => ready!(match &mut download.compressor {
+                Some(compressor) => compressor.poll_frame(body, context),
+                None => Pin::new(body).poll_frame(context).map_err(Into::into),
+            }),
         };
         if let Some(Ok(frame)) = &frame {
             self.exchange
@@ -131,13 +138,14 @@ impl Body for Download {
     fn is_end_stream(&self) -> bool {
         match &self.content {
             Content::Text(text) => text.is_empty(),
-            Content::Backend { body, .. } => body.is_end_stream(),
+            Content::Backend { body, .. } => self.compressor.is_none() && body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.content {
             Content::Text(text) => SizeHint::with_exact(text.len() as u64),
+            Content::Backend { .. } if self.compressor.is_some() => SizeHint::new(),
             Content::Backend { body, .. } => body.size_hint(),
         }
     }

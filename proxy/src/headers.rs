@@ -104,13 +104,16 @@ fn parse_hop(hop: &[u8]) -> IpAddr {
 }
 
 /// Returns the items of all headers with a name.
-fn list(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
+pub(crate) fn list(
+    headers: &HeaderMap,
+    name: HeaderName,
+) -> impl DoubleEndedIterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     let items = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     items.map(<[u8]>::trim_ascii)
 }
 
-fn has_item(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
+pub(crate) fn has_item(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
     list(headers, name).any(|found| found.eq_ignore_ascii_case(item.as_bytes()))
 }
 

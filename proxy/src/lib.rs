@@ -10,7 +10,7 @@
 //! The engine describes all routes in a [`Table`], and sends it through a [`Link`]. The proxy's process calls [`run`].
 //!
 //! Invariant: a connection stays on one thread, which has its own counters and its own connections to services. Workers share
-//! only the compiled table, which they read without a lock.
+//! the compiled table, which they read without a lock. Only routes with a rate limit or compression share more.
 //! Invariant: a new table closes no connection that is in use.
 //! Invariant: a route with an invalid setting refuses its requests. They do not reach a route with a shorter path.
 
@@ -18,6 +18,7 @@ mod access_log;
 mod auth;
 mod balance;
 mod body;
+mod compress;
 mod connection;
 mod cors;
 mod counters;
@@ -33,8 +34,10 @@ mod link;
 mod path;
 mod pool;
 mod proxy_protocol;
+mod rate_limit;
 mod redirect;
 mod request;
+mod rewrite;
 mod routing;
 mod rule;
 mod server;

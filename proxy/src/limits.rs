@@ -1,5 +1,6 @@
 //! The limits of the proxy. By default, none of them restricts the duration or the size of a request that makes progress.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -15,6 +16,14 @@ pub(crate) const DISCARD: Duration = Duration::from_secs(10);
 pub(crate) const RESPONSE_HEADERS: usize = 512;
 /// Bytes of the addresses and extensions in a header of the PROXY protocol, version 2.
 pub(crate) const PROXY_HEADER_BYTES: usize = 4 << 10;
+/// Responses that the whole proxy compresses at once. Further ones stay uncompressed.
+pub(crate) const COMPRESSED_RESPONSES: usize = 256;
+/// A smaller response fits into one packet anyway.
+pub(crate) const SMALLEST_COMPRESSED_BYTES: u64 = 1_024;
+/// Pairs of a route and a client whose request rate the proxy remembers. Each takes about 150 bytes.
+pub(crate) const RATE_LIMITED_CLIENTS: NonZeroUsize = NonZeroUsize::new(100_000).unwrap();
+/// Bytes of a compiled pattern, and of its cache in each worker. Compose files have a lower limit.
+pub(crate) const PATTERN_BYTES: usize = 256 << 10;
 /// The least time between two lines of a worker about the errors of a route.
 pub(crate) const ERROR_LOG_PAUSE: Duration = Duration::from_secs(1);
 /// The time without an error after which the earlier errors of a route no longer count.

@@ -1,8 +1,8 @@
 //! Resolves and matches paths.
 //!
 //! Services disagree on what a path means: some decode `%2F`, take `\` for `/`, cut `;parameters` or ignore case. The proxy matches
-//! by the standard, and refuses a path whose lenient reading would get past a restriction. It rewrites nothing but dot segments,
-//! because signed URLs depend on their exact bytes.
+//! by the standard, and refuses a path whose lenient reading would get past a restriction. Resolving changes nothing but dot
+//! segments, because signed URLs depend on their exact bytes.
 
 use std::borrow::Cow;
 

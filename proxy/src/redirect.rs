@@ -48,8 +48,12 @@ fn with_scheme<'a>(to: &'a str, scheme: &str, port: Option<u16>) -> Cow<'a, str>
 
 /// Redirects with the status 308, after which a client keeps its method and body.
 fn respond(location: String) -> Option<Response<Content>> {
+    with_status(StatusCode::PERMANENT_REDIRECT, location)
+}
+
+pub(crate) fn with_status(status: StatusCode, location: String) -> Option<Response<Content>> {
     let mut response = Response::new(Content::Text(Bytes::new()));
-    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    *response.status_mut() = status;
     let location = location.try_into().ok()?;
     response.headers_mut().insert(header::LOCATION, location);
     Some(response)

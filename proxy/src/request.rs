@@ -1,7 +1,9 @@
 //! Answers a request: finds its route, checks the client, and redirects or forwards it.
 
+use std::net::IpAddr;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -12,10 +14,12 @@ use hyper::upgrade::OnUpgrade;
 use tokio::time::timeout;
 
 use crate::body::{Allowance, Content, Download, Upload, discard};
+use crate::compress::Negotiation;
 use crate::connection::{Client, Exchange};
 use crate::failures::{Failure, Refusal};
 use crate::forward::{BROKEN, forward};
 use crate::headers::{self, Origin};
+use crate::rewrite::Rewritten;
 use crate::routing::Match;
 use crate::rule::Policy;
 use crate::server::Port;
@@ -54,6 +58,8 @@ type Step<T> = Result<ControlFlow<Response<Content>, T>, Failure>;
 /// A request that has found its route.
 struct Routed {
     site: Rc<Site>,
+    /// The client's address, which a trusted proxy may have reported.
+    address: IpAddr,
     /// The resolved path with its prefix, for the login service. The request itself has the path for the route's action.
     full_uri: Option<Uri>,
     /// The scheme and port that a redirect keeps.
@@ -75,6 +81,9 @@ pub(crate) async fn answer(
     let has_cors = |site: &Rc<Site>| site.rule.route.options.cors.is_some();
     let site_with_cors = exchange.site.as_ref().filter(|site| has_cors(site));
     let origin = site_with_cors.and_then(|_| head.headers.get(header::ORIGIN).cloned());
+    let compresses =
+        (exchange.site.as_ref()).is_some_and(|site| site.rule.route.options.compresses);
+    let negotiation = compresses.then(|| Negotiation::of(&head.headers));
     let mut cookies = Vec::new();
     let result = match step {
         Ok(Continue(routed)) => serve(&exchange.client, routed, (head, body), &mut cookies).await,
@@ -111,10 +120,15 @@ pub(crate) async fn answer(
         text.clear();
     }
     exchange.note_status(response.status().as_u16());
-    response.map(|content| Download { content, exchange })
+    let compressor = negotiation.and_then(|negotiation| negotiation.apply(&mut response));
+    response.map(|content| Download {
+        content,
+        compressor,
+        exchange,
+    })
 }
 
-/// Finds the route, and rewrites the request for it. Only this step reads the table, so an open request keeps no old table alive.
+/// Finds the route, and rewrites the request for it. Only this step borrows from the table, so an open request keeps no old table alive.
 fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Routed> {
     let client = &exchange.client;
     if client.port == Port::Health {
@@ -168,6 +182,7 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
     headers::describe_client(&mut head.headers, &client.peer, origin, (authority, port));
     Ok(Continue(Routed {
         site,
+        address: origin.address,
         full_uri,
         scheme: origin.scheme(),
         port,
@@ -214,11 +229,25 @@ async fn serve(
         *response.headers_mut() = headers;
         return Ok(response);
     }
+    if let Some(limit) = &policy.rate_limit
+        && let Err(wait) =
+            (client.worker.view.borrow().routing.buckets).admit(limit, routed.address)
+    {
+        return Ok(rate_limited(wait));
+    }
     if let Some(uri) = &routed.full_uri {
         match Box::pin(authenticate(client, &routed, policy, &mut head, uri)).await? {
             Break(response) => return Ok(response),
             Continue(renewed) => *cookies = renewed,
         }
+    }
+    match policy.rewrites.apply(&head.uri) {
+        None => {}
+        Some(Rewritten::Uri(uri)) => head.uri = uri,
+        Some(Rewritten::Redirect { location, status }) => {
+            return Ok(redirect::with_status(status, location).ok_or(BAD_PATH)?);
+        }
+        Some(Rewritten::Invalid) => return Err(BAD_PATH.into()),
     }
     if let Action::Redirect(to) = &route.action {
         let response = redirect::to_destination(route, to, (routed.scheme, routed.port), &head.uri);
@@ -319,6 +348,13 @@ async fn authenticate(
         )),
         _ => Ok(Break(answer)),
     }
+}
+
+fn rate_limited(wait: Duration) -> Response<Content> {
+    let mut response = text(StatusCode::TOO_MANY_REQUESTS, "too many requests\n");
+    let seconds = HeaderValue::from(wait.as_secs() + 1);
+    response.headers_mut().insert(header::RETRY_AFTER, seconds);
+    response
 }
 
 fn unexpected_switch(response: &Response<Content>) -> Failure {

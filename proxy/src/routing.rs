@@ -9,8 +9,8 @@ use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 
 use crate::host::HostMap;
+use crate::rate_limit::Buckets;
 use crate::rule::Rule;
-use crate::table::Route;
 use crate::{Table, tls};
 
 /// An entry of a table that the proxy cannot use.
@@ -33,6 +33,8 @@ pub(crate) struct Routing {
     pub(crate) keys: HostMap<Option<Arc<CertifiedKey>>>,
     pub(crate) problems: Vec<Problem>,
     parsed: HashMap<String, Parsed>,
+    /// All tables share these, so that a change of a route gives no client new requests.
+    pub(crate) buckets: Arc<Buckets>,
 }
 
 /// The routes of a host name.
@@ -66,6 +68,7 @@ impl Routing {
         let table = Arc::new(table);
         let mut next = Self {
             table: table.clone(),
+            buckets: self.buckets.clone(),
             ..Self::default()
         };
         for (id, route) in &table.routes {
@@ -139,9 +142,7 @@ impl Routing {
         for &index in &host.rules {
             let rule = &self.rules[index];
             if let Some(rest) = rule.prefix.strip(path) {
-                let is_alike = |other: &&Arc<Route>| {
-                    other.allow == rule.route.allow && other.auth == rule.route.auth
-                };
+                let is_alike = |other: &&Arc<Rule>| other.restrictions() == rule.restrictions();
                 let is_safe = similar.iter().all(is_alike);
                 return Some(if is_safe {
                     Match::Rule(index, rest)
@@ -153,7 +154,7 @@ impl Routing {
                 if !rule.route.options.is_exact {
                     return Some(Match::Ambiguous);
                 }
-                similar.push(&rule.route);
+                similar.push(rule);
             }
         }
         (!similar.is_empty()).then_some(Match::Ambiguous)

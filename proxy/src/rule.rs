@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use ipnet::IpNet;
 
 use crate::auth::{Basic, Login};
 use crate::cors::Cors;
 use crate::headers;
 use crate::path::Prefix;
+use crate::rate_limit::RateLimit;
+use crate::rewrite::Rewrites;
 use crate::sticky::Sticky;
-use crate::table::{Action, Auth, Route};
+use crate::table::{self, Action, Auth, Route};
 
 /// A compiled route. Tables share it for as long as the route is unchanged.
 pub(crate) struct Rule {
@@ -32,6 +35,8 @@ pub(crate) struct Policy {
     pub(crate) response_headers: Edits,
     pub(crate) cors: Option<Cors>,
     pub(crate) sticky: Option<Sticky>,
+    pub(crate) rate_limit: Option<RateLimit>,
+    pub(crate) rewrites: Rewrites,
 }
 
 impl Rule {
@@ -48,7 +53,19 @@ impl Rule {
     }
 
     pub(crate) fn is_restricted(&self) -> bool {
-        self.route.allow.is_some() || self.route.auth.is_some()
+        self.restrictions() != (None, None, None)
+    }
+
+    /// Returns the settings that another spelling of the path must not get around.
+    pub(crate) fn restrictions(
+        &self,
+    ) -> (Option<&[IpNet]>, Option<&Auth>, Option<&table::RateLimit>) {
+        let route = &self.route;
+        (
+            route.allow.as_deref(),
+            route.auth.as_ref(),
+            route.options.rate_limit.as_ref(),
+        )
     }
 
     pub(crate) fn allows(&self, client: IpAddr) -> bool {
@@ -86,6 +103,8 @@ impl Policy {
         }
         let path = route.path.trim_end_matches('/');
         let stripped = (route.strip_path && !path.is_empty()).then(|| path.parse());
+        let rate_limit = route.options.rate_limit.as_ref();
+        let rate_limit = rate_limit.map(|limit| RateLimit::new(id, limit));
         Ok(Self {
             basic,
             login,
@@ -94,6 +113,8 @@ impl Policy {
             response_headers: Edits::new(&route.response_headers)?,
             cors: route.options.cors.as_ref().map(Cors::new).transpose()?,
             sticky: route.options.is_sticky.then(|| Sticky::new(id)),
+            rate_limit: rate_limit.transpose()?,
+            rewrites: Rewrites::new(&route.options.rewrites)?,
         })
     }
 }

@@ -95,6 +95,34 @@ pub struct Options {
     pub is_sticky: bool,
     pub max_body_bytes: Option<u64>,
     pub cors: Option<Cors>,
+    /// Whether text responses are compressed for clients that accept it.
+    pub compresses: bool,
+    pub rate_limit: Option<RateLimit>,
+    /// The first rule that matches applies, after authentication and before the action.
+    pub rewrites: Vec<Rewrite>,
+}
+
+/// The rate at which each client may send requests.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RateLimit {
+    /// The average number of requests per period.
+    pub requests: u32,
+    pub period: Duration,
+    /// The number of requests that may arrive at once.
+    pub burst: u32,
+}
+
+/// A rule that replaces the paths that match a pattern.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rewrite {
+    /// A regular expression for the path, with its percent-escapes.
+    pub pattern: String,
+    /// The new path with an optional query, or the URL of a redirect. `${1}` stands for the first capture group.
+    pub to: String,
+    /// The status, if the rule redirects the client.
+    pub redirect_status: Option<u16>,
 }
 
 /// The access that scripts of other origins get.

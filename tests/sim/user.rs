@@ -305,8 +305,12 @@ fn project(stack: usize, web: u32, image: u8, has_routes: bool) -> Project {
     let update =
         json!({"order": order, "delay": delay, "monitor": "1s", "failure_action": "continue"});
     // Routes, and with them the proxy, come and go with the versions.
-    let routes =
-        Vec::from_iter((has_routes && image != 2).then(|| format!("{}.test:80", STACKS[stack])));
+    let host = format!("{}.test", STACKS[stack]);
+    let route = match image {
+        1 => json!({"host": host, "port": 80, "compress": true, "rate_limit": {"requests": 10}}),
+        _ => json!(format!("{host}:80")),
+    };
+    let routes = Vec::from_iter((has_routes && image != 2).then_some(route));
     let services = json!({
         "store": {
             "image": "store", "restart": "always",

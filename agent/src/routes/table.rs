@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::routes::{self, Orders, Served};
-use cluster::{Timestamp, Version};
+use cluster::{Timestamp, Version, compose_spec};
 use proxy::table::{
-    Action, Auth, Backend, Certificate, Cors, Front, Options, Protocol, Route, Settings, Table,
-    Target,
+    Action, Auth, Backend, Certificate, Cors, Front, Options, Protocol, RateLimit, Rewrite, Route,
+    Settings, Table, Target,
 };
 
 use super::secrets::Secrets;
@@ -183,19 +183,35 @@ fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
         auth: users.map(Auth::Basic).or(login),
         request_headers: own.request_headers,
         response_headers: own.response_headers,
-        options: Options {
-            is_plain: own.is_plain,
-            is_exact: own.is_exact,
-            is_sticky: own.is_sticky,
-            max_body_bytes: own.max_body_bytes,
-            cors: own.cors.map(|cors| Cors {
-                origins: cors.origins,
-                methods: cors.methods,
-                headers: cors.headers,
-                expose_headers: cors.expose_headers,
-                credentials: cors.credentials,
-                max_age_seconds: cors.max_age_seconds,
-            }),
-        },
+        options: options(&served.route),
+    }
+}
+
+fn options(route: &compose_spec::Route) -> Options {
+    let rewrite = |rule: &compose_spec::Rewrite| Rewrite {
+        pattern: rule.pattern.clone(),
+        to: rule.to.clone(),
+        redirect_status: rule.redirect_status,
+    };
+    Options {
+        is_plain: route.is_plain,
+        is_exact: route.is_exact,
+        is_sticky: route.is_sticky,
+        max_body_bytes: route.max_body_bytes,
+        cors: route.cors.clone().map(|cors| Cors {
+            origins: cors.origins,
+            methods: cors.methods,
+            headers: cors.headers,
+            expose_headers: cors.expose_headers,
+            credentials: cors.credentials,
+            max_age_seconds: cors.max_age_seconds,
+        }),
+        compresses: route.compresses,
+        rate_limit: route.rate_limit.as_ref().map(|limit| RateLimit {
+            requests: limit.requests,
+            period: Duration::from_millis(limit.period_ms),
+            burst: limit.burst,
+        }),
+        rewrites: route.rewrites.iter().map(rewrite).collect(),
     }
 }

@@ -312,6 +312,9 @@ impl ServiceSpec {
                 "sticky",
                 "max_body_size",
                 "cors",
+                "compress",
+                "rate_limit",
+                "rewrite",
                 "takeover",
             ];
             keys.iter().any(|key| route.get(key).is_some()) || route["protocol"] == "https"

@@ -63,7 +63,7 @@ pub use pull::PullPolicy;
 #[doc(hidden)]
 pub use pull::PullPolicy as PullWhen;
 pub(crate) use routes::ROUTES;
-pub use routes::{Cors, Login, Route, is_host_name};
+pub use routes::{Cors, Login, RateLimit, Rewrite, Route, is_host_name};
 pub use run::{
     Condition, CredentialSpec, Dependency, EnvFile, Extends, Healthcheck, Logging, Provider,
 };

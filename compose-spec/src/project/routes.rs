@@ -13,12 +13,17 @@ use super::place::Place;
 use super::{RuleError, Service};
 use crate::limits;
 
+mod combinations;
 mod cors;
 mod fields;
 mod headers;
+mod rate_limit;
+mod rewrite;
 
 pub use cors::Cors;
 pub(super) use fields::RouteFields;
+pub use rate_limit::RateLimit;
+pub use rewrite::Rewrite;
 
 pub(crate) const ROUTES: &str = "x-routes";
 const HOST: &str = "an ASCII hostname, such as `shop.example.org` or `*.example.org`";
@@ -82,6 +87,15 @@ pub struct Route {
     /// The access for scripts of other origins.
     #[serde(skip_serializing_if = "super::is_default")]
     pub cors: Option<Cors>,
+    /// Whether text responses are compressed.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub compresses: bool,
+    /// The rate at which each client may send requests.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub rate_limit: Option<RateLimit>,
+    /// The rules that replace or redirect paths. The first one that matches applies.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub rewrites: Vec<Rewrite>,
 }
 
 /// The `auth` of a route with `forward`.
@@ -176,6 +190,9 @@ impl Service {
             max_body_bytes: (fields.max_body_size)
                 .optional("a size, such as `10m`", |text| units::parse_size(text).ok())?,
             cors: Cors::read(&fields.cors)?,
+            compresses: fields.compress.flag()?,
+            rate_limit: RateLimit::read(&fields.rate_limit)?,
+            rewrites: Rewrite::read_list(&fields.rewrite)?,
             ..Route::default()
         };
         (route.users, route.login) = auth(&fields.auth)?;
@@ -184,7 +201,7 @@ impl Service {
             route.request_headers = headers::edits(&request)?;
             route.response_headers = headers::edits(&response)?;
         }
-        check_combination(&route, &fields)?;
+        combinations::check(&route, &fields)?;
         if route.redirect.is_none() {
             let port = fields.port.optional(PORT, port)?;
             route.port = port.map_or_else(|| self.only_port(entry), Ok)?;
@@ -208,66 +225,6 @@ impl Service {
             _ => Err(entry.error("needs a port, because the service has several".to_owned())),
         }
     }
-}
-
-/// Refuses keys that contradict each other or would have no effect.
-fn check_combination(route: &Route, fields: &RouteFields<'_>) -> Result<(), RuleError> {
-    let exclude = |applies: bool, places: &[&Place<'_>], reason: &str| {
-        let present = places.iter().find(|place| applies && place.value.is_some());
-        present.map_or(Ok(()), |place| Err(place.error(reason.to_owned())))
-    };
-    exclude(
-        route.share.is_some(),
-        &[
-            &fields.strip_path,
-            &fields.redirect,
-            &fields.allow,
-            &fields.auth,
-            &fields.headers,
-            &fields.certificate,
-            &fields.tls,
-            &fields.sticky,
-            &fields.max_body_size,
-            &fields.cors,
-            &fields.takeover,
-        ],
-        "belongs to the route without `share`, whose settings apply to all shares",
-    )?;
-    exclude(
-        redirects_to_itself(route),
-        &[&fields.redirect],
-        "points to the route itself; HTTP is redirected to HTTPS anyway",
-    )?;
-    exclude(
-        route.redirect.is_some(),
-        &[
-            &fields.port,
-            &fields.protocol,
-            &fields.sticky,
-            &fields.max_body_size,
-        ],
-        "has no effect beside `redirect`",
-    )?;
-    exclude(
-        route.is_plain,
-        &[&fields.certificate],
-        "has no effect beside `tls: false`",
-    )
-}
-
-fn redirects_to_itself(route: &Route) -> bool {
-    let Some(to) = &route.redirect else {
-        return false;
-    };
-    let to = to
-        .trim_start_matches("https://")
-        .trim_start_matches("http://");
-    let (host, path) = to.split_at(to.find('/').unwrap_or(to.len()));
-    let is_same_path = match route.is_exact {
-        true => path == route.path || path.is_empty() && route.path == "/",
-        false => matches!(path, "" | "/") && !route.strip_path,
-    };
-    is_same_path && (host.is_empty() || host.eq_ignore_ascii_case(&route.host))
 }
 
 /// Returns whether a text is a DNS name in lower case, and not an IP address.

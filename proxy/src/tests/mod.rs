@@ -2,6 +2,7 @@
 
 mod access;
 mod backends;
+mod compression;
 mod failures;
 mod front;
 mod lifecycle;

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::support::*;
+use crate::limits::Limits;
 
 async fn with(options: Value, port: u16) -> Proxy {
     let mut proxy = Proxy::start(limited(LIMITS)).await;
@@ -143,4 +144,51 @@ async fn a_preflight_needs_no_login_and_only_listed_origins_may_read() {
         let request = format!("{request}|origin: https://{origin}");
         assert_has(&proxy.ask(&request).await, expect);
     }
+}
+
+#[tokio::test]
+async fn a_client_beyond_its_rate_learns_when_to_retry() {
+    let limit = json!({"requests": 1, "period": {"secs": 3_600, "nanos": 0}, "burst": 2});
+    let mut proxy = Proxy::start(limited(Limits {
+        workers: 2,
+        ..LIMITS
+    }))
+    .await;
+    let mut route = json!({"path": "/login", "options": {"rate_limit": limit}, "action": to(echo("app"), "http1")});
+    proxy.route("app", route.clone()).await;
+    for _ in 0..2 {
+        assert_has(&proxy.ask("GET /login").await, &["app got"]);
+    }
+    // Neither another setting nor an invented address gives the client new requests.
+    route["response_headers"] = json!({"a": "b"});
+    proxy.route("app", route).await;
+    for request in ["GET /login", "GET /login|x-forwarded-for: 192.0.2.1"] {
+        assert_has(&proxy.ask(request).await, &[" 429 ", "retry-after: 3"]);
+    }
+    // Neither does another spelling of the path.
+    let open = json!({"action": to(echo("open"), "http1")});
+    proxy.route("open", open).await;
+    assert_has(&proxy.ask("GET /Login").await, &[" 400 "]);
+}
+
+#[tokio::test]
+async fn the_login_service_sees_the_path_before_its_rewrite() {
+    let (login, mut proxy) = (Service::new(), Proxy::start(limited(LIMITS)).await);
+    let rewrites = json!([
+        {"pattern": "^/a/(.*)", "to": "/b/${1}", "redirect_status": null},
+        {"pattern": "^/c$", "to": "/d", "redirect_status": 302},
+    ]);
+    let auth =
+        json!({"forward": {"service": "web", "port": login.port, "path": "/", "headers": []}});
+    let action = to(echo("app"), "http1");
+    let route = json!({"options": {"rewrites": rewrites}, "auth": auth, "action": action});
+    assert_eq!(proxy.route("app", route).await, []);
+
+    let mut client = proxy.send("GET /a/x?q").await;
+    let mut login = login.accept().await;
+    assert_has(&login.answer().await, &["x-forwarded-uri: /a/x?q"]);
+    assert_has(&client.message().await, &["app got GET /b/x?q "]);
+    client.write(&request("GET /c")).await;
+    login.answer().await;
+    assert_has(&client.message().await, &[" 302 ", "location: /d\r\n"]);
 }

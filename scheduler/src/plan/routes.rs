@@ -92,6 +92,9 @@ fn changed_keys(old: &Route, new: &Route) -> String {
         ("max_body_size", old.max_body_bytes != new.max_body_bytes),
         ("takeover", old.takes_over != new.takes_over),
         ("cors", old.cors != new.cors),
+        ("compress", old.compresses != new.compresses),
+        ("rate_limit", old.rate_limit != new.rate_limit),
+        ("rewrite", old.rewrites != new.rewrites),
     ];
     let changed = Vec::from_iter(
         keys.iter()

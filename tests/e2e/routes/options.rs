@@ -17,6 +17,11 @@ services:
     x-routes:
       - {{host: nas.lan, tls: false, sticky: true, max_body_size: 1, cors: {{origins: ['*']}}}}
       - {{host: nas.lan, tls: false, exact: true, path: /old, redirect: /new}}
+      - host: more.lan
+        tls: false
+        compress: true
+        rewrite: [{{from: '^/old/(.*)', redirect: /new/$1, status: 302}}]
+      - {{host: slow.lan, tls: false, rate_limit: {{requests: 1, period: 1h}}}}
       - secure.lan
   grpc:
     image: orc/demo
@@ -33,6 +38,9 @@ services:
         ),
         (ask("nas.lan", " -d long"), &[" 413 "]),
         (ask("nas.lan", "/old?a"), &["location: /new?a"]),
+        (ask("more.lan", "/old/a"), &[" 302 ", "location: /new/a"]),
+        (ask("slow.lan", ""), &["hello from"]),
+        (ask("slow.lan", ""), &[" 429 ", "retry-after"]),
         (
             ask("secure.lan", ""),
             &["location: https://secure.lan:9443/"],

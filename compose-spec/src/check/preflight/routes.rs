@@ -54,6 +54,11 @@ impl Checker<'_> {
         for (index, route) in routes.iter().enumerate() {
             self.check_references(project, &index.to_string(), route);
             self.check_claim(seen, &index.to_string(), route);
+            for (rule, rewrite) in route.rewrites.iter().enumerate() {
+                if let Err(error) = rewrite.check_pattern(index, rule) {
+                    self.add_rule_error(&error);
+                }
+            }
         }
     }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 
-use crate::project::fields::{Flag, Keyword, Percentage, Period, PortNumber, Scalar, fields};
+use crate::project::fields::{
+    Count, Flag, Keyword, Percentage, Period, PortNumber, Scalar, fields,
+};
 
 fields! {
     #[schemars(transform = require_host)]
@@ -58,6 +60,15 @@ fields! {
         /// Answer CORS preflight requests, and let scripts from other origins read the responses.
         #[schemars(with = "CorsFields<'static>")]
         cors,
+        /// Compress text responses with zstd or gzip.
+        #[schemars(with = "Flag")]
+        compress,
+        /// Limit the requests of each client IP address. Further requests get status 429.
+        #[schemars(with = "RateLimitFields<'static>")]
+        rate_limit,
+        /// Rules that rewrite or redirect the paths that match a regular expression. The first matching rule applies.
+        #[schemars(with = "Vec<RewriteFields<'static>>")]
+        rewrite,
         /// Take this hostname and path over from the stack that has them now.
         #[schemars(with = "Flag")]
         takeover,
@@ -117,6 +128,37 @@ fields! {
         /// How long browsers may cache the answer to a preflight request.
         #[schemars(with = "Period")]
         max_age,
+    }
+}
+
+fields! {
+    pub(super) struct RateLimitFields {
+        /// The average number of requests that a client may send per period.
+        #[schemars(with = "Count")]
+        requests,
+        /// The length of the period. Defaults to `1s`.
+        #[schemars(with = "Period")]
+        period,
+        /// The number of requests that a client may send at once. Defaults to `requests`.
+        #[schemars(with = "Count")]
+        burst,
+    }
+}
+
+fields! {
+    pub(super) struct RewriteFields {
+        /// A regular expression for the request's path, such as `^/old/(.*)`.
+        #[schemars(with = "String")]
+        from,
+        /// The path that the service receives instead, such as `/new/$1`.
+        #[schemars(with = "String")]
+        to,
+        /// The path or URL to which the client is redirected, such as `/new/$1`.
+        #[schemars(with = "String")]
+        redirect,
+        /// The status of the redirect: 301, 302, 303, 307 or 308 (default).
+        #[schemars(with = "Count")]
+        status,
     }
 }
 

@@ -173,6 +173,96 @@ fn a_mistake_in_an_option_is_named_with_its_path() {
 }
 
 #[test]
+fn a_mistake_in_a_rate_limit_is_named_with_its_path() {
+    for (limit, expect) in [
+        (json!(10), "` must be a mapping"),
+        (json!({}), ".requests` is missing"),
+        (json!({"requests": 0}), ".requests` must be"),
+        (json!({"requests": 1, "period": "1ms"}), ".period` must be"),
+        (json!({"requests": 1, "burst": 0}), ".burst` must be"),
+        (
+            json!({"requests": 1, "period": "24h", "burst": 31}),
+            ".burst` is more than",
+        ),
+    ] {
+        let error = read(json!({"host": "a.test", "rate_limit": limit}), &[]).unwrap_err();
+        let expect = format!("`x-routes.0.rate_limit{expect}");
+        assert!(error.starts_with(&expect), "{error}");
+    }
+}
+
+fn read_rewrite(rule: &Value) -> Result<Rewrite, String> {
+    let mut route = read(json!({"host": "a.test", "rewrite": [rule]}), &[])?;
+    let rewrite = route.rewrites.remove(0);
+    let checked = rewrite.check_pattern(0, 0);
+    checked.map(|()| rewrite).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_rewrite_refers_to_groups_by_one_digit() {
+    for (rule, to, status) in [
+        (
+            json!({"from": "(a)", "to": "/$1st?b=$10"}),
+            "/${1}st?b=${1}0",
+            None,
+        ),
+        (
+            json!({"from": "(a)", "redirect": "/${1}$0"}),
+            "/${1}${0}",
+            Some(308),
+        ),
+        (
+            json!({"from": "a", "redirect": "http://b.test:81/#c", "status": 302}),
+            "http://b.test:81/#c",
+            Some(302),
+        ),
+    ] {
+        let rewrite = read_rewrite(&rule).unwrap();
+        assert_eq!((rewrite.to.as_str(), rewrite.redirect_status), (to, status));
+    }
+}
+
+#[test]
+fn a_mistake_in_a_rewrite_is_named_with_its_path() {
+    for (mut rule, pattern, expect) in [
+        (json!({}), "a", "` needs either"),
+        (json!({"to": "/", "redirect": "/"}), "a", "` needs either"),
+        (json!({"to": "/", "status": 301}), "a", ".status` needs"),
+        (
+            json!({"redirect": "/", "status": 200}),
+            "a",
+            ".status` must",
+        ),
+        (json!({"to": "$1"}), "(a)", ".to` must be"),
+        (json!({"to": "/a b"}), "a", ".to` must be"),
+        (json!({"to": "/$name"}), "a", ".to` must be"),
+        (json!({"to": "https://b.test/"}), "a", ".to` must be"),
+        (
+            json!({"redirect": "https://b.test$1"}),
+            "(a)",
+            ".redirect` must",
+        ),
+        (json!({"redirect": "//b.test"}), "a", ".redirect` must"),
+        (
+            json!({"to": "/$2"}),
+            "(a)",
+            ".from` has no capture group for `$2`",
+        ),
+        (
+            json!({"to": "/"}),
+            "(a",
+            ".from` is not a valid regular expression: unclosed group",
+        ),
+        (json!({"to": "/"}), "(a{999}){999}", ".from` is not a valid"),
+    ] {
+        rule["from"] = json!(pattern);
+        let error = read_rewrite(&rule).unwrap_err();
+        let expect = format!("`x-routes.0.rewrite.0{expect}");
+        assert!(error.starts_with(&expect), "{error}");
+    }
+}
+
+#[test]
 fn origins_get_the_form_in_which_browsers_send_them() {
     let cors = json!({"origins": ["HTTPS://B.test:443/", "http://localhost:3000"]});
     let route = read(json!({"host": "a.test", "cors": cors}), &[]).unwrap();
