@@ -135,6 +135,11 @@ fn weaken_etag(headers: &mut HeaderMap) {
 fn is_compressible_type(content_type: &str) -> bool {
     let media_type = content_type.split(';').next().unwrap_or_default();
     let media_type = media_type.trim().to_ascii_lowercase();
+    // These protocols compress each message, and their clients do not expect `Content-Encoding`.
+    if media_type.starts_with("application/grpc") || media_type.starts_with("application/connect+")
+    {
+        return false;
+    }
     // An event stream would occupy an encoder for hours.
     media_type.starts_with("text/") && media_type != "text/event-stream"
         || media_type.ends_with("+json")
@@ -310,7 +315,7 @@ mod tests {
             (404, "application/problem+json", ("a", "b"), true),
             (200, "image/png", ("a", "b"), false),
             (200, "text/event-stream", ("a", "b"), false),
-            (200, "application/grpc", ("a", "b"), false),
+            (200, "application/grpc+json", ("a", "b"), false),
             (206, "text/plain", ("a", "b"), false),
             (304, "text/plain", ("a", "b"), false),
             (200, "text/plain", ("content-length", "1023"), false),

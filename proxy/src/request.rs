@@ -101,10 +101,11 @@ pub(crate) async fn answer(
         exchange.backend = Some(backend.clone());
     }
     if let Some(Ok(policy)) = exchange.site.as_ref().map(|site| &site.rule.policy) {
+        policy.response_headers.apply(response.headers_mut());
+        // This comes last, so that a route's own `Vary` does not replace `Vary: Origin`.
         if let Some(cors) = &policy.cors {
             cors.apply(origin, response.headers_mut());
         }
-        policy.response_headers.apply(response.headers_mut());
     }
     for cookie in cookies {
         response.headers_mut().append(header::SET_COOKIE, cookie);

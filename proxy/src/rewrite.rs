@@ -58,8 +58,12 @@ impl Rewrites {
     /// Applies the first rule that matches the path. The query of the request follows any query of the rule.
     pub(crate) fn apply(&self, uri: &Uri) -> Option<Rewritten> {
         let path = uri.path().as_bytes();
-        let rule = self.0.iter().find(|rule| rule.pattern.is_match(path))?;
-        Some(rule.apply(uri).unwrap_or(Rewritten::Invalid))
+        let matching = self.0.iter().filter(|rule| rule.pattern.is_match(path));
+        let mut results = matching.map(|rule| rule.apply(uri).unwrap_or(Rewritten::Invalid));
+        // A rule such as `^/app` to `/app/` would otherwise redirect forever.
+        results.find(
+            |result| !matches!(result, Rewritten::Redirect { location, .. } if *uri == **location),
+        )
     }
 }
 
@@ -120,6 +124,7 @@ mod tests {
             ("^/wiki/(.*)", "/?page=${1}", None),
             ("^/static(.*)", "/assets/${1}", None),
             ("^/old/(.*)", "/${1}", Some(302)),
+            ("^/app", "/app/", Some(308)),
             ("^/help$", "https://b.test/app#help", Some(308)),
         ];
         Rewrites::new(&rules.map(rule)).unwrap()
@@ -132,6 +137,8 @@ mod tests {
             ("/item/7?a=b", "/index.php?id=7&a=b"),
             ("/item/x?a=b", "/list?a=b"),
             ("/wiki/c++&a=%20", "/?page=c%2B%2B%26a%3D%20"),
+            ("/app?a", "308 /app/?a"),
+            ("/app/?a", "no match"),
             ("/other", "no match"),
             ("/static../secret", "invalid"),
             ("/static%2e%2e%2fsecret", "invalid"),

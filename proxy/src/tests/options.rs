@@ -111,7 +111,7 @@ async fn a_preflight_needs_no_login_and_only_listed_origins_may_read() {
     let auth = json!({"basic": {"ann": bcrypt::hash("secret", 4).unwrap()}});
     let mut proxy = Proxy::start(limited(LIMITS)).await;
     proxy
-        .route("app", json!({"options": {"cors": cors}, "auth": auth}))
+        .route("app", json!({"options": {"cors": cors}, "auth": auth, "response_headers": {"vary": "Cookie"}}))
         .await;
     let preflight =
         "OPTIONS /|access-control-request-method: PUT|access-control-request-headers: token";

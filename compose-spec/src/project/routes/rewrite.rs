@@ -9,7 +9,7 @@ use crate::project::place::Place;
 use crate::{RuleError, limits};
 
 const PATTERN: &str = "a regular expression, such as `^/old/(.*)`";
-const PATH: &str = "a path with an optional query, such as `/new/$1`";
+const PATH: &str = "a path such as `/new/$1`: it begins with `/`, refers to capture groups as `$1` to `$9`, and has percent-escapes for spaces and non-ASCII characters";
 const LOCATION: &str = "a path or a URL, such as `/new/$1` or `https://example.org/$1`; only its path and query can use `$1` to `$9`";
 
 /// An entry of a route's `rewrite`.
@@ -66,6 +66,14 @@ impl Rewrite {
             ];
             Place::of(&path, None).error(reason)
         };
+        if self.pattern.starts_with("^http") || self.pattern.contains(r"\?") {
+            return Err(error(
+                "is matched against the path only, without the scheme, hostname and query"
+                    .to_owned(),
+            ));
+        } else if !self.pattern.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(error("needs percent-escapes for spaces and non-ASCII characters, such as `(?i)%C3%A9` for `é`".to_owned()));
+        }
         let mut builder = RegexBuilder::new(&self.pattern);
         builder.unicode(false).size_limit(limits::PATTERN_BYTES);
         let regex = builder.build().map_err(|cause| {

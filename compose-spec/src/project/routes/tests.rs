@@ -235,6 +235,8 @@ fn a_mistake_in_a_rewrite_is_named_with_its_path() {
         ),
         (json!({"to": "$1"}), "(a)", ".to` must be"),
         (json!({"to": "/a b"}), "a", ".to` must be"),
+        (json!({"to": "/"}), "^https://a.test/", ".from` is matched"),
+        (json!({"to": "/"}), "^/café", ".from` needs percent-escapes"),
         (json!({"to": "/$name"}), "a", ".to` must be"),
         (json!({"to": "https://b.test/"}), "a", ".to` must be"),
         (
