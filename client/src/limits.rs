@@ -158,3 +158,5 @@ pub(crate) const LOG_PART_BYTES: usize = 16 << 10;
 pub(crate) const WHOLE_LINE_BYTES: usize = 256 << 10;
 /// Lines of a failed `pre_stop` hook's output that the error shows.
 pub(crate) const HOOK_OUTPUT_LINES: usize = 10;
+/// The wait for a service to become healthy on restored data. A database may first replay its log.
+pub(crate) const RESTORED_START: Duration = Duration::from_secs(300);

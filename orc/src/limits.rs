@@ -23,8 +23,6 @@ pub(crate) const REPOSITORY_BYTES: u64 = 1 << 30;
 pub(crate) const REPOSITORY_WAIT: Duration = Duration::from_secs(300);
 /// Size of an environment file that `publish` includes.
 pub(crate) const PUBLISHED_FILE_BYTES: usize = 1 << 20;
-/// The wait for a service to become healthy on restored data. A database may first replay its log.
-pub(crate) const RESTORED_START: std::time::Duration = std::time::Duration::from_secs(300);
 /// The connections that `forward` carries at once. Further ones wait.
 pub(crate) const FORWARDS: usize = 128;
 /// How long such a connection waits for a service that is being replaced.

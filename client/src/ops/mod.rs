@@ -9,6 +9,7 @@ pub mod import;
 pub mod lifecycle;
 pub mod load;
 pub mod offline;
+pub mod restore;
 pub mod scope;
 pub mod transfer;
 pub mod up;

@@ -64,9 +64,8 @@ impl Backups {
 
     pub(super) async fn of_job(client: &mut Client, view: &JobView) -> Outcome<Self> {
         let service = view.key.service.clone();
-        let doing = format!("cannot list the backups of `{}`", service.service);
         Ok(Self {
-            all: client.call(&Call::List(service.clone()), &doing).await?,
+            all: client::ops::restore::list(client, &service).await?,
             name: service.service.clone(),
             repository: view.repository.clone(),
             service,

@@ -2,7 +2,7 @@
 
 use client::Client;
 use client::cluster::StackName;
-use client::cluster::jobs::{Call, Mark, Overview, RepositoryName, Snapshot};
+use client::cluster::jobs::{Call, Mark, Overview, RepositoryName};
 use client::docker::rfc3339;
 use client::failure::Outcome;
 use serde_json::json;
@@ -123,27 +123,10 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
                 ago(backup.at),
                 images::bytes(backup.bytes),
                 format!("r{}", backup.revision),
-                note(backup, overview),
+                client::ops::restore::notes(backup, overview),
             ]);
         }
     }
     args.format
         .listing(&rows, &table.without_empty_columns(), output)
-}
-
-fn note(backup: &Snapshot, overview: &Overview) -> String {
-    let notes = [
-        (backup.has(Mark::Damaged), "damaged"),
-        (backup.has(Mark::EarlierVolume), "earlier volume"),
-        (backup.has(Mark::Failing), "service was failing"),
-        (backup.is_before_update, "before an update"),
-        (backup.is_dump(), "dump"),
-        (backup.has(Mark::OriginalSite), "from the original site"),
-        (
-            backup.series != overview.series,
-            "from another cluster or machine",
-        ),
-    ];
-    let applying = notes.into_iter().filter(|(applies, _)| *applies);
-    Vec::from_iter(applying.map(|(_, text)| text)).join(", ")
 }

@@ -11,6 +11,7 @@ use client::Client;
 use client::cluster::StackName;
 use client::cluster::jobs::{Call, Cause, JobKey, JobView, Overview, VERIFY};
 use client::failure::{Failure, Outcome};
+use client::ops::restore::await_idle;
 
 use self::choice::Backups;
 use super::job;
@@ -147,7 +148,7 @@ async fn check(
     for target in choice::targets(&overview, target)? {
         let key = JobKey::check_of_target(target);
         let checked = async {
-            await_rest(client, &key).await?;
+            await_idle(client, &key).await?;
             if repair {
                 let call = Call::Repair {
                     target: target.to_owned(),
@@ -225,29 +226,13 @@ async fn start(client: &mut Client, key: &JobKey, cause: Cause, output: &Output)
     job::finish(client, key, number, output).await
 }
 
-/// Waits until a job has no run, without a word.
-async fn await_rest(client: &mut Client, key: &JobKey) -> Outcome {
-    let running = client
-        .jobs()
-        .await?
-        .job(key)
-        .and_then(|view| Some(view.job.running.as_ref()?.number));
-    match running {
-        Some(number) => client
-            .follow_run(key, number, "", &client::report::Messages::default())
-            .await
-            .map(drop),
-        None => Ok(()),
-    }
-}
-
 /// Saves all services, even if one fails.
 async fn save(client: &mut Client, views: &[&JobView], output: &Output) -> Outcome {
     let mut failures = Vec::new();
     let mut targets = std::collections::BTreeSet::new();
     for view in views {
         // A backup that has begun may lack the newest writes.
-        await_rest(client, &view.key).await?;
+        await_idle(client, &view.key).await?;
         match start(client, &view.key, Cause::Command, output).await {
             Ok(()) => targets.extend(&view.target),
             Err(failure) => failures.push(failure),

@@ -1,23 +1,18 @@
 //! Brings data back: that of a service, or that of a revision.
 
-use std::path::Path;
-
 use client::Client;
 use client::cluster::jobs::{
-    Action, BACKUP, Cause, JobKey, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
+    Action, BACKUP, JobKey, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
 };
-use client::cluster::view::StackView;
-use client::cluster::{
-    ApplyStack, ResourceAction, Revision, RunAction, RunState, ServiceKey, StackName,
-};
+use client::cluster::{ApplyStack, ResourceAction, Revision, RunAction, ServiceKey, StackName};
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
-use client::membership::find_node;
+use client::ops::restore::{self, await_health, await_idle, running_services};
 use client::ops::wait::{self, WaitCondition};
 use client::watch::StackWatch;
 
 use super::choice::{Backups, Choice};
-use super::{await_rest, select, start};
+use super::select;
 use crate::command::job::{self, ago};
 use crate::global::Global;
 use crate::output::Output;
@@ -53,15 +48,10 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if backups.repository != view.repository {
         snapshot.set_repository(backups.repository.as_ref());
     }
-    let emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
-    let emptied = Vec::from_iter(emptied.map(|mount| mount.target.as_str()));
-    if emptied.len() > 1 && !snapshot.has(Mark::Dump) {
-        output.warning(&format!(
-            "this dump has none of the files in `{}`; unless `covers` beside `dump` names the database's mount, all of them are emptied, and their files are kept aside",
-            emptied.join("` and `")
-        ));
+    let stack_view = client.stack(&stack.0).await?;
+    for warning in restore::warnings(stack_view.as_ref(), key, &snapshot) {
+        output.warning(&warning);
     }
-    warn_of_project_files(client.stack(&stack.0).await?.as_ref(), key, output);
     global.confirm_on_terminal(&format!(
         "Stop `{}` and replace its data with backup {} from {}?",
         args.service,
@@ -72,27 +62,6 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     await_health(&mut client, key, output).await
 }
 
-/// Warns if the service mounts the directory of its Compose file, which the restore replaces like any other.
-fn warn_of_project_files(view: Option<&StackView>, key: &ServiceKey, output: &Output) {
-    let Some((view, service)) =
-        view.and_then(|view| Some((view, view.services.get(&key.service)?)))
-    else {
-        return;
-    };
-    let written = service.spec.binds().filter(|(mount, _)| !mount.read_only);
-    for directory in written.filter_map(|(mount, _)| mount.source.as_ref()) {
-        if view
-            .config_files
-            .iter()
-            .any(|file| Path::new(file).starts_with(directory))
-        {
-            output.warning(&format!(
-                "the restore replaces all of `{directory}`, including the Compose file; today's files are kept beside it"
-            ));
-        }
-    }
-}
-
 /// Restores a backup on a node. The default is the node with the data, or else the only one.
 pub(super) async fn service(
     client: &mut Client,
@@ -101,19 +70,6 @@ pub(super) async fn service(
     node: Option<&str>,
     output: &Output,
 ) -> Outcome {
-    await_rest(client, &JobKey::new(key, BACKUP)).await?;
-    let (overview, job) = (client.jobs().await?, JobKey::new(key, RESTORE));
-    let home = overview.job(&job).and_then(|view| view.home);
-    let node = match (node, home) {
-        (Some(name), _) => find_node(&client.cluster().await?, name)?.node.id,
-        (None, Some(home)) => home,
-        (None, None) => {
-            return Err(
-                Failure::new(format!("no node has the data of `{}`", key.service))
-                    .hint("choose one with `--node`"),
-            );
-        }
-    };
     output.note(&format!(
         "restoring backup {} of `{}`, from {}",
         snapshot.short_id(),
@@ -122,34 +78,8 @@ pub(super) async fn service(
             .map_or(key.to_string(), |name| name.to_string()),
         ago(snapshot.at)
     ));
-    start(
-        client,
-        &job,
-        Cause::Restore(Box::new(snapshot), node),
-        output,
-    )
-    .await
-}
-
-/// Waits for a limited time until a restored service is healthy, unless it was stopped before.
-pub(super) async fn await_health(
-    client: &mut Client,
-    key: &ServiceKey,
-    output: &Output,
-) -> Outcome {
-    let mut watch = StackWatch::open(client, &key.stack.0).await?;
-    if !running(watch.view()).contains(&key.service) {
-        return Ok(());
-    }
-    let mut condition = WaitCondition::new([key.service.clone()], Goal::Healthy);
-    condition.timeout = Some(crate::limits::RESTORED_START);
-    wait::until_converged(
-        &mut watch,
-        &condition,
-        output,
-        "the data is restored, but its service is not healthy",
-    )
-    .await
+    let number = restore::start(client, key, snapshot, node).await?;
+    job::finish(client, &JobKey::new(key, RESTORE), number, output).await
 }
 
 /// The last backups of the data that a revision has written.
@@ -219,7 +149,7 @@ impl RevisionData {
         if client.jobs().await?.rollbacks.is_some() {
             // Otherwise the stack would be down for the rest of these backups.
             for (key, _) in &self.0 {
-                await_rest(client, &JobKey::new(key, BACKUP)).await?;
+                await_idle(client, &JobKey::new(key, BACKUP)).await?;
             }
             let backups = self
                 .0
@@ -247,7 +177,7 @@ impl RevisionData {
         put: &ApplyStack,
         output: &Output,
     ) -> Outcome<Vec<String>> {
-        let (stack, names) = (&put.spec.name, running(watch.view()));
+        let (stack, names) = (&put.spec.name, running_services(watch.view()));
         let keys = names.iter().map(|name| ServiceKey::new(stack, name));
         let stop = ResourceAction::Jobs(Box::new(Action::Stop(keys.collect())));
         watch
@@ -297,17 +227,4 @@ impl RevisionData {
         }
         Ok(names)
     }
-}
-
-fn running(view: Option<&StackView>) -> Vec<String> {
-    let services = view.into_iter().flat_map(|view| &view.services);
-    let started = services.filter(|(_, own)| {
-        own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
-    });
-    // A service without tasks may be waiting for a node.
-    let unfinished = started.filter(|(_, own)| {
-        own.tasks.is_empty() && own.replicas > 0
-            || !own.tasks.values().all(|view| view.task.has_completed())
-    });
-    unfinished.map(|(name, _)| name.clone()).collect()
 }

@@ -5,9 +5,10 @@ use client::api::membership::NodeOptions;
 use client::cluster::jobs::{BACKUP, JobKey, Mark, Overview};
 use client::cluster::{MembershipAction, ServiceKey, Timestamp};
 use client::failure::{Failure, Outcome};
+use client::ops::restore::await_health;
 
 use super::choice::{Backups, time};
-use super::restore::{await_health, service};
+use super::restore::service;
 use super::{list, target};
 use crate::command::job::ago;
 use crate::command::join::show_done;

@@ -1,0 +1,130 @@
+//! Restores the data of a service from a backup.
+
+use std::path::Path;
+
+use cluster::jobs::{BACKUP, Call, Cause, JobKey, Mark, Overview, RESTORE, Snapshot};
+use cluster::view::StackView;
+use cluster::{RunState, ServiceKey};
+
+use super::wait::{self, WaitCondition};
+use crate::Client;
+use crate::convergence::Goal;
+use crate::failure::{Failure, Outcome};
+use crate::limits::RESTORED_START;
+use crate::membership::find_node;
+use crate::report::{Messages, Report};
+use crate::watch::StackWatch;
+
+/// Returns the backups in the current repository of a service. The last one is the best choice for a restore.
+pub async fn list(client: &mut Client, key: &ServiceKey) -> Outcome<Vec<Snapshot>> {
+    let doing = format!("cannot list the backups of `{}`", key.service);
+    client.call(&Call::List(key.clone()), &doing).await
+}
+
+/// Describes what sets a backup apart from an ordinary one.
+pub fn notes(backup: &Snapshot, overview: &Overview) -> String {
+    let notes = [
+        (backup.has(Mark::Damaged), "damaged"),
+        (backup.has(Mark::EarlierVolume), "earlier volume"),
+        (backup.has(Mark::Failing), "service was failing"),
+        (backup.is_before_update, "before an update"),
+        (backup.is_dump(), "dump"),
+        (backup.has(Mark::OriginalSite), "from the original site"),
+        (
+            backup.series != overview.series,
+            "from another cluster or machine",
+        ),
+    ];
+    let applying = notes.into_iter().filter(|(applies, _)| *applies);
+    Vec::from_iter(applying.map(|(_, text)| text)).join(", ")
+}
+
+/// Returns the effects of a restore that a user may not expect.
+pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
+    let emptied = Vec::from_iter(emptied.map(|mount| mount.target.as_str()));
+    if emptied.len() > 1 && !snapshot.has(Mark::Dump) {
+        warnings.push(format!(
+            "this dump has none of the files in `{}`; unless `covers` beside `dump` names the database's mount, all of them are emptied, and their files are kept aside",
+            emptied.join("` and `")
+        ));
+    }
+    let Some((view, service)) =
+        view.and_then(|view| Some((view, view.services.get(&key.service)?)))
+    else {
+        return warnings;
+    };
+    let written = service.spec.binds().filter(|(mount, _)| !mount.read_only);
+    for directory in written.filter_map(|(mount, _)| mount.source.as_ref()) {
+        let mut files = view.config_files.iter();
+        if files.any(|file| Path::new(file).starts_with(directory)) {
+            warnings.push(format!(
+                "the restore replaces all of `{directory}`, including the Compose file; today's files are kept beside it"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Waits until the current run of a job has ended, if it has one.
+pub async fn await_idle(client: &mut Client, key: &JobKey) -> Outcome {
+    let overview = client.jobs().await?;
+    if let Some(run) = overview.job(key).and_then(|view| view.job.running.as_ref()) {
+        client
+            .follow_run(key, run.number, "", &Messages::default())
+            .await?;
+    }
+    Ok(())
+}
+
+/// Starts a restore, and returns the number of its run of the job [`RESTORE`]. The default node is the one with the data, or
+/// else the only one.
+pub async fn start(
+    client: &mut Client,
+    key: &ServiceKey,
+    snapshot: Snapshot,
+    node: Option<&str>,
+) -> Outcome<u64> {
+    await_idle(client, &JobKey::new(key, BACKUP)).await?;
+    let (overview, job) = (client.jobs().await?, JobKey::new(key, RESTORE));
+    let node = match (node, overview.job(&job).and_then(|view| view.home)) {
+        (Some(name), _) => find_node(&client.cluster().await?, name)?.node.id,
+        (None, Some(home)) => home,
+        (None, None) => {
+            return Err(
+                Failure::new(format!("no node has the data of `{}`", key.service))
+                    .hint("choose one with `--node` of `orc backup restore`"),
+            );
+        }
+    };
+    client
+        .start_job(&job, Cause::Restore(Box::new(snapshot), node))
+        .await
+}
+
+/// Waits for a limited time until a restored service is healthy, unless it was stopped before.
+pub async fn await_health(client: &mut Client, key: &ServiceKey, output: &dyn Report) -> Outcome {
+    let mut watch = StackWatch::open(client, &key.stack.0).await?;
+    if !running_services(watch.view()).contains(&key.service) {
+        return Ok(());
+    }
+    let mut condition = WaitCondition::new([key.service.clone()], Goal::Healthy);
+    condition.timeout = Some(RESTORED_START);
+    let failure = "the data is restored, but its service is not healthy";
+    wait::until_converged(&mut watch, &condition, output, failure).await
+}
+
+/// Returns the services that a restore must start again.
+pub fn running_services(view: Option<&StackView>) -> Vec<String> {
+    let services = view.into_iter().flat_map(|view| &view.services);
+    let started = services.filter(|(_, service)| {
+        service.run == RunState::Started && !service.removing && service.spec.one_off.is_none()
+    });
+    // A service without tasks may be waiting for a node.
+    let unfinished = started.filter(|(_, service)| {
+        service.tasks.is_empty() && service.replicas > 0
+            || !service.tasks.values().all(|view| view.task.has_completed())
+    });
+    unfinished.map(|(name, _)| name.clone()).collect()
+}
