@@ -1,23 +1,11 @@
 // Shows the lines of logs, and sends the form with their filters.
 
-import { create, find, prose, timeOf } from "./dom.js";
+import { create, find, prose } from "./dom.js";
+import { addToEntry, renderEntry } from "./lines.js";
 
 const LOG_LINES = 2000;
 
-/** @typedef {{at: number, name: string, level: string, parts: [string, string][], fields: [string, string][]}} Line */
-
-/**
- * @param {Line} line
- * @returns {HTMLElement}
- */
-function render({ at, name, level, parts, fields }) {
-  const hue = [...name].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % 5;
-  const text = parts.map(([part, classes]) => (classes ? create("span", classes, part) : part));
-  const list = () => create("dl", "", ...fields.flatMap(([key, value]) => [create("dt", "", key), create("dd", "", value)]));
-  const content = fields.length > 0 ? create("details", "text", create("summary", "", ...text)) : create("span", "text", ...text);
-  if (fields.length > 0) content.addEventListener("toggle", () => content.appendChild(list()).scrollIntoView({ block: "nearest" }), { once: true });
-  return create("div", level, create("time", "", timeOf(at)), create("b", `ansi${hue + 2}`, name), content);
-}
+/** @typedef {import("./lines.js").Line} Line */
 
 /**
  * Makes the filters work. The server takes times in milliseconds, because only the browser knows the user's time zone.
@@ -46,16 +34,37 @@ function prepareFilters(form) {
  */
 export function showLogs(events) {
   const [log, follow] = [find("#log", HTMLElement), find("#follow", HTMLInputElement)];
-  /** @type {(() => HTMLElement)[]} */
+  /** @type {(Line | string)[]} Lines, and notes about missing ones. */
   let waiting = [];
   let [isPlanned, pause] = [false, 0];
+  /** @type {Map<string, {element: HTMLElement, lines: number}>} The entries of the page, the oldest first. */
+  const entries = new Map();
+  let [shownLines, notes] = [0, 0];
+  /** @type {(item: Line | string) => void} */
+  const show = (item) => {
+    const key = typeof item === "string" ? `note ${notes++}` : String(item.entry);
+    const entry = entries.get(key);
+    if (entry && typeof item !== "string") {
+      addToEntry(entry.element, item);
+      entry.lines++;
+    } else {
+      const element = typeof item === "string" ? create("p", "gap", ...prose(item)) : renderEntry(item, "filtered" in log.dataset);
+      entries.set(key, { element: log.appendChild(element), lines: 1 });
+    }
+    shownLines++;
+  };
   const draw = () => {
     isPlanned = false;
     // While the user reads, nothing moves, and only the newest lines wait.
     if (!follow.checked) return;
     const began = performance.now();
-    log.append(...waiting.splice(0).map((line) => line()));
-    while (log.childElementCount > LOG_LINES) log.firstElementChild?.remove();
+    waiting.splice(0).forEach(show);
+    for (const [key, { element, lines }] of entries) {
+      if (shownLines <= LOG_LINES) break;
+      element.remove();
+      entries.delete(key);
+      shownLines -= lines;
+    }
     log.scrollTop = log.scrollHeight;
     // In a flood, a slow machine draws less often, so that it still answers clicks.
     pause = 4 * (performance.now() - began);
@@ -65,15 +74,16 @@ export function showLogs(events) {
     isPlanned = true;
   };
   events.addEventListener("clear", () => {
-    waiting = [];
+    [waiting, shownLines] = [[], 0];
+    entries.clear();
     follow.checked = true;
     log.replaceChildren();
   });
   events.addEventListener("lines", (event) => {
     /** @type {{note: string | null, lines: Line[]}} */
     const { note, lines } = JSON.parse(event.data);
-    if (note) waiting.push(() => create("p", "gap", ...prose(note)));
-    waiting.push(...lines.map((line) => () => render(line)));
+    if (note) waiting.push(note);
+    waiting.push(...lines);
     waiting = waiting.slice(-LOG_LINES);
     drawSoon();
   });
@@ -83,7 +93,9 @@ export function showLogs(events) {
     if (waiting.length > 0) drawSoon();
   };
   // A line that the user unfolds must stay in view.
-  log.addEventListener("toggle", () => (follow.checked = false), true);
+  log.onclick = ({ target }) => {
+    if (target instanceof Element && target.closest("summary, button")) follow.checked = false;
+  };
 }
 
 if (document.querySelector(".filters")) prepareFilters(find(".filters", HTMLFormElement));

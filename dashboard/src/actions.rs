@@ -11,11 +11,14 @@ use client::history;
 use client::membership::find_node;
 use client::nodes::Nodes;
 use client::ops::lifecycle::{self, OneOffs, Target};
+use client::ops::restore;
 use client::project::Stack;
 use client::report::Messages;
 use client::stack_request::StackRequest;
-use cluster::jobs::Cause;
-use cluster::{Availability, MembershipAction, Retry, RevisionOrigin, StackName, StopOptions};
+use cluster::jobs::{Cause, JobKey, RESTORE, Verdict};
+use cluster::{
+    Availability, MembershipAction, Retry, RevisionOrigin, ServiceKey, StackName, StopOptions,
+};
 
 use crate::limits::ACTION_WAIT;
 use crate::{Fields, Ui};
@@ -52,6 +55,7 @@ async fn run(ui: &Ui, form: &Fields) -> Outcome<String> {
             .await
             .map(|done| format!("The stack has {done}.")),
         "run" => run_job(&mut client, name).await,
+        "restore" => restore_backup(&mut client, &StackName(stack.name), name, &output).await,
         "record" => match Nodes::all(&mut client).await?.record(true).await.pop() {
             Some(failure) => Err(failure),
             None => {
@@ -130,6 +134,32 @@ async fn run_job(client: &mut Client, name: &str) -> Outcome<String> {
     let key = key.ok_or_else(|| Failure::new(format!("job `{name}` does not exist")))?;
     let number = client.start_job(&key, Cause::Command).await?;
     Ok(format!("Run {number} of {name} has started."))
+}
+
+/// `name` has the form `SERVICE/BACKUP_ID`.
+async fn restore_backup(
+    client: &mut Client,
+    stack: &StackName,
+    name: &str,
+    output: &Messages,
+) -> Outcome<String> {
+    let (service, id) = name.rsplit_once('/').unwrap_or((name, ""));
+    let key = ServiceKey::new(stack, service);
+    let mut snapshots = restore::list(client, &key).await?.into_iter();
+    let snapshot = snapshots.find(|snapshot| snapshot.id == id);
+    let snapshot = snapshot.ok_or_else(|| Failure::new("this backup no longer exists"))?;
+    let number = restore::start(client, &key, snapshot, None).await?;
+    let run = client
+        .follow_run(&JobKey::new(&key, RESTORE), number, service, output)
+        .await?;
+    if run.verdict() != Some(Verdict::Succeeded) {
+        return Err(Failure::new(format!(
+            "the restore did not succeed: {}",
+            run.detail
+        )));
+    }
+    restore::await_health(client, &key, output).await?;
+    Ok(format!("`{service}`: {}", run.detail))
 }
 
 async fn roll_back(client: &mut Client, stack: &str, revision: &str, output: &Messages) -> Outcome {

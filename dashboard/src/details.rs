@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use client::failure::Failure;
 use client::logs::{Lines, Query};
 use client::nodes::Nodes;
+use client::ops::restore;
+use cluster::jobs::{BACKUP, JobKey, RESTORE, Snapshot};
 use cluster::view::Resources;
-use cluster::{History, TaskId};
+use cluster::{History, ServiceKey, TaskId};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -22,6 +25,14 @@ pub(crate) struct Details {
     pub(crate) last_lines: BTreeMap<TaskId, Vec<String>>,
     /// The output of the run that the page names.
     pub(crate) output: Option<String>,
+    pub(crate) backups: Option<Backups>,
+}
+
+/// The backups of the service that the page names.
+pub(crate) struct Backups {
+    /// The numbers of the last backup and restore that had ended. Listing runs restic, so it waits until they change.
+    last_runs: [Option<u64>; 2],
+    pub(crate) snapshots: Result<Vec<Snapshot>, String>,
 }
 
 type Shared = watch::Sender<Details>;
@@ -64,7 +75,38 @@ pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
             lines.reverse();
             details.send_modify(|own| own.output = Some(lines.join("\n")));
         }
-        Tab::Routes | Tab::Nodes | Tab::Shell => {}
+        // Listing takes seconds, so the page first appears without it.
+        Tab::Backups | Tab::Container | Tab::Routes | Tab::Nodes | Tab::Shell => {}
+    }
+    Some(())
+}
+
+async fn read_backups(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
+    let mut client = ui.client().ok()?;
+    let key = ServiceKey::new(place.stack.as_ref()?, place.service());
+    let overview = client.jobs().await.ok()?;
+    let last_run = |name| {
+        Some(
+            overview
+                .job(&JobKey::new(&key, name))?
+                .job
+                .history
+                .last()?
+                .number,
+        )
+    };
+    let last_runs = [BACKUP, RESTORE].map(last_run);
+    let is_current = |known: &Backups| known.last_runs == last_runs && known.snapshots.is_ok();
+    if !details.borrow().backups.as_ref().is_some_and(is_current) {
+        let snapshots = restore::list(&mut client, &key)
+            .await
+            .map_err(Failure::in_one_line);
+        details.send_modify(|details| {
+            details.backups = Some(Backups {
+                last_runs,
+                snapshots,
+            })
+        });
     }
     Some(())
 }
@@ -80,9 +122,11 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
         {
             known = changes;
             read(ui, place, details).await;
-            if place.tab == Tab::Overview {
-                read_last_lines(ui, place, details).await;
-            }
+            match place.tab {
+                Tab::Overview => read_last_lines(ui, place, details).await,
+                Tab::Backups => read_backups(ui, place, details).await,
+                _ => None,
+            };
             // Many changes in a row need only one further request.
             sleep(DETAILS_PAUSE).await;
         }

@@ -4,6 +4,7 @@
 
 mod actions;
 mod details;
+mod events;
 mod guard;
 mod limits;
 mod line;
@@ -14,6 +15,7 @@ mod pages;
 mod place;
 mod series;
 mod shell;
+mod traces;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -35,10 +37,11 @@ use crate::model::Model;
 
 const SCRIPT: &str = "text/javascript";
 /// The name, the type and the content of each file that pages load.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("page.js", SCRIPT, include_str!("../assets/page.js")),
     ("actions.js", SCRIPT, include_str!("../assets/actions.js")),
     ("dom.js", SCRIPT, include_str!("../assets/dom.js")),
+    ("lines.js", SCRIPT, include_str!("../assets/lines.js")),
     ("logs.js", SCRIPT, include_str!("../assets/logs.js")),
     ("plots.js", SCRIPT, include_str!("../assets/plots.js")),
     ("shell.js", SCRIPT, include_str!("../assets/shell.js")),

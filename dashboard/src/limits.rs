@@ -42,6 +42,8 @@ pub(crate) const SAMPLED_NODES: usize = 100;
 pub(crate) const ROWS: usize = 50;
 /// The replicas of each service on the page of a stack.
 pub(crate) const FIRST_REPLICAS: usize = 6;
+/// The events that are kept for each replica.
+pub(crate) const REPLICA_EVENTS: usize = 50;
 /// The problems with their explanation.
 pub(crate) const PROBLEMS: usize = 12;
 /// The problems that the overview shows before a click.
@@ -55,6 +57,12 @@ pub(crate) const GRAPH_SERVICES: usize = 100;
 pub(crate) const LOG_TASKS: usize = 200;
 /// The old lines that a page begins with, and the lines of one update. Earlier ones are counted, and left out.
 pub(crate) const LINES_AT_ONCE: usize = 400;
+/// The lines on each side of a match that a page shows on request.
+pub(crate) const CONTEXT_LINES: u64 = 10;
+/// The lines of a stack trace that form one entry.
+pub(crate) const TRACE_LINES: usize = 1_000;
+/// The longest time between two lines of a stack trace.
+pub(crate) const TRACE_PAUSE_MS: u64 = 1_000;
 /// The characters of a line that are shown.
 pub(crate) const LINE_CHARS: usize = 2_000;
 /// The size of a line of JSON that unfolds.

@@ -11,7 +11,8 @@ const LEVELS: [(&str, &[&str]); 4] = [
     (
         "error",
         &[
-            "error", "err", "fatal", "panic", "crit", "critical", "severe", "emerg", "alert",
+            "error", "err", "fail", "fatal", "panic", "crit", "critical", "severe", "emerg",
+            "alert",
         ],
     ),
     ("warn", &["warn", "warning", "wrn"]),
@@ -118,14 +119,6 @@ pub(crate) fn level(line: &[u8]) -> &'static str {
             }),
     };
     level.unwrap_or_default()
-}
-
-/// Returns a pattern that each warning and each error matches, so that nodes need not send most other lines.
-pub(crate) fn severe_pattern() -> String {
-    format!(
-        r#"(?i){}|"(level|severity|levelname|lvl)":\s*[4-9]"#,
-        [LEVELS[0].1, LEVELS[1].1].concat().join("|")
-    )
 }
 
 #[cfg(test)]

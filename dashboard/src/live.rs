@@ -43,7 +43,13 @@ pub(crate) async fn page(
     let query = Fields::parse(&query.unwrap_or_default());
     let stack = path.remove("stack").map(StackName);
     let shell = (stack.is_some() && !ui.is_read_only).then_some(Tab::Shell);
-    let mut tabs = Tab::all(stack.is_some()).into_iter().chain(shell);
+    let subpages = [Tab::Container, Tab::Backups]
+        .into_iter()
+        .filter(|_| stack.is_some());
+    let mut tabs = Tab::all(stack.is_some())
+        .into_iter()
+        .chain(subpages)
+        .chain(shell);
     let Some(tab) = tabs.find(|tab| tab.path() == path.get("tab").map_or("", String::as_str))
     else {
         return (StatusCode::NOT_FOUND, "There is no such page.\n").into_response();
@@ -57,6 +63,9 @@ pub(crate) async fn page(
     .await;
     if tab == Tab::Logs && place.query.has("download") {
         return logs::download(&ui, &place).await;
+    }
+    if tab == Tab::Logs && place.query.has("around") {
+        return logs::context(&ui, &place).await;
     }
     let details = watch::Sender::default();
     let _ = timeout(FIRST_STATE, details::read(&ui, &place, &details)).await;

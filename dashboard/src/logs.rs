@@ -12,9 +12,10 @@ use cluster::view::StackView;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::limits::{LINES_AT_ONCE, LOG_TASKS, PUSH_PAUSE, RECONNECT};
+use crate::limits::{CONTEXT_LINES, LINES_AT_ONCE, LOG_TASKS, PUSH_PAUSE, RECONNECT};
 use crate::live::Events;
 use crate::place::Place;
+use crate::traces::{Placement, Role, Traces};
 use crate::{Ui, line};
 
 fn view(ui: &Ui, place: &Place) -> Option<StackView> {
@@ -37,18 +38,40 @@ fn wanted<'a>(
     move |service, slot| place.shows_service(service) && !surplus.contains(&(service, slot))
 }
 
-/// Returns whether a line has the level that the page asks for, or a more severe one.
-fn has_level(line: &LogLine, least: &str) -> bool {
-    least.is_empty() || [least, "error"].contains(&line::level(&line.line))
+/// Groups the lines of a page into entries, and selects them by level.
+struct Selection {
+    traces: Traces,
+    least_level: String,
+    is_search: bool,
+}
+
+impl Selection {
+    fn of(place: &Place) -> Self {
+        Self {
+            traces: Traces::default(),
+            least_level: place.query.get("level").to_owned(),
+            is_search: !place.query.get("search").is_empty(),
+        }
+    }
+
+    /// Returns the place of the next line, if its entry has the chosen level or a more severe one.
+    fn admit(&mut self, line: &LogLine) -> Option<Placement> {
+        let placement = match self.is_search {
+            true => self.traces.place_alone(line),
+            false => self.traces.place(line),
+        };
+        let least = self.least_level.as_str();
+        (least.is_empty() || [least, "error"].contains(&placement.level)).then_some(placement)
+    }
 }
 
 async fn open(ui: &Ui, place: &Place, is_page: bool) -> Outcome<Lines> {
     let (form, mut search) = (&place.query, Search::default());
-    search.pattern = match (form.get("search"), form.get("level")) {
-        ("", "") => String::new(),
-        ("", _) => line::severe_pattern(),
-        (text, _) if form.has("pattern") => text.to_owned(),
-        (text, _) => format!("(?i){}", regex_syntax::escape(text)),
+    // Nodes cannot filter by level, because the lines of a stack trace have none.
+    search.pattern = match form.get("search") {
+        "" => String::new(),
+        text if form.has("pattern") => text.to_owned(),
+        text => format!("(?i){}", regex_syntax::escape(text)),
     };
     match form.get("containers") {
         "" => {}
@@ -106,6 +129,7 @@ async fn note(events: &Events, failure: Failure) {
 async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Outcome {
     let (mut model, mut known) = (ui.model.subscribe(), 0);
     let (mut waiting, mut skipped, mut gap) = (VecDeque::new(), 0, None);
+    let mut selection = Selection::of(place);
     let mut ticks = interval(PUSH_PAUSE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     model.mark_changed();
@@ -120,7 +144,9 @@ async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Ou
                 }
             }
             line = lines.next(), if lines.is_open() => {
-                waiting.extend(line?.filter(|line| lines.is_new(line) && has_level(line, place.query.get("level"))));
+                if let Some(line) = line?.filter(|line| lines.is_new(line)) {
+                    waiting.extend(selection.admit(&line).map(|placement| (line, placement)));
+                }
                 if waiting.len() > LINES_AT_ONCE {
                     waiting.pop_front();
                     skipped += 1;
@@ -131,7 +157,7 @@ async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Ou
                 }
             }
             _ = ticks.tick(), if !waiting.is_empty() && !lines.is_behind() => {
-                let rows = Value::from_iter(waiting.drain(..).map(|line| row(&line, &lines)));
+                let rows = Value::from_iter(waiting.drain(..).map(|(line, placement)| row(&line, placement, &lines)));
                 let count = std::mem::take(&mut skipped);
                 let note = gap.take().map(|are_old| match are_old {
                     true => "Earlier lines are not shown. Choose a time range, or download the logs.".to_owned(),
@@ -143,7 +169,7 @@ async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Ou
     }
 }
 
-fn row(own: &LogLine, lines: &Lines) -> Value {
+fn row(own: &LogLine, placement: Placement, lines: &Lines) -> Value {
     let fields = line::fields(&own.line);
     let message = fields
         .as_ref()
@@ -155,9 +181,40 @@ fn row(own: &LogLine, lines: &Lines) -> Value {
             .map_or_else(|| format!("{value:#}"), str::to_owned)
     };
     json!({
-        "at": own.at_ms, "name": own.task.parse().map_or("", |task| lines.name(task)), "parts": parts, "level": line::level(&own.line),
+        "at": own.at_ms, "name": own.task.parse().map_or("", |task| lines.name(task)), "parts": parts, "level": placement.level,
+        "task": own.task, "seq": own.seq.to_string(), "entry": placement.entry, "isFrame": placement.role == Role::Frame,
         "fields": Vec::from_iter(fields.iter().flatten().map(|(name, value)| (name, text(value)))),
     })
+}
+
+/// Sends the lines around one that a filter has found.
+pub(crate) async fn context(ui: &Ui, place: &Place) -> Response {
+    let (form, mut search) = (&place.query, Search::default());
+    search.includes_removed = !form.get("containers").is_empty();
+    let no_lines = Query {
+        tail: Some(0),
+        ..Query::default()
+    };
+    let read = async {
+        let (name, view) = (
+            place.stack.as_ref().map_or("", |name| &name.0),
+            view(ui, place),
+        );
+        let wanted = wanted(view.as_ref(), place, LOG_TASKS);
+        let lines =
+            Lines::search(ui.client()?, name, view.as_ref(), no_lines, &search, wanted).await?;
+        let seq = form.get("around").parse().unwrap_or_default();
+        let mut traces = Traces::default();
+        let mut rows = Vec::new();
+        for line in lines.around(form.get("task"), seq, CONTEXT_LINES).await? {
+            rows.push(row(&line, traces.place(&line), &lines));
+        }
+        Ok::<_, Failure>(Value::from(rows))
+    };
+    match read.await {
+        Ok(rows) => ([("content-type", "application/json")], rows.to_string()).into_response(),
+        Err(failure) => (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
+    }
 }
 
 struct Text(Vec<u8>);
@@ -174,21 +231,24 @@ impl Printer for Text {
 /// Sends all lines that the filters of a page find. After a failure, the browser shows the download as failed.
 pub(crate) async fn download(ui: &Ui, place: &Place) -> Response {
     let start = match open(ui, place, false).await {
-        Ok(lines) => (lines, place.query.get("level").to_owned()),
+        Ok(lines) => (lines, Selection::of(place)),
         Err(failure) => return (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
     };
-    let parts = futures_util::stream::try_unfold(start, async |(mut lines, least)| {
+    let parts = futures_util::stream::try_unfold(start, async |(mut lines, mut selection)| {
         let mut text = Text(Vec::new());
         while lines.is_open() && text.0.len() < api::limits::CHUNK_BYTES {
             let line = lines.next().await.map_err(Failure::in_one_line)?;
-            line.filter(|line| has_level(line, &least))
-                .inspect(|line| lines.print(line, &mut text));
+            if let Some(line) = line
+                && selection.admit(&line).is_some()
+            {
+                lines.print(&line, &mut text);
+            }
             for failure in lines.take_missing() {
                 text.0
                     .extend(format!("warning: {}\n", failure.in_one_line()).bytes());
             }
         }
-        Ok::<_, String>((!text.0.is_empty()).then_some((text.0, (lines, least))))
+        Ok::<_, String>((!text.0.is_empty()).then_some((text.0, (lines, selection))))
     });
     let name = crate::pages::encode(place.stack.as_ref().map_or("", |own| &own.0));
     let headers = [

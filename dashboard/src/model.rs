@@ -8,11 +8,12 @@ use client::Client;
 use client::failure::{Failure, Outcome};
 use cluster::load::LoadView;
 use cluster::view::{ClusterView, Object, StackView};
-use cluster::{Node, NodeId, SourceView, StackName};
+use cluster::{Node, NodeId, SourceView, StackName, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::Ui;
+use crate::events::EventLog;
 use crate::limits::{DETAILS_PAUSE, RECONNECT};
 use crate::usage::Usage;
 
@@ -26,6 +27,7 @@ pub(crate) struct Model {
     /// Rises with each change of the state.
     pub(crate) changes: u64,
     pub(crate) stacks: BTreeMap<StackName, StackView>,
+    pub(crate) events: EventLog,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     /// `None` on a single machine.
     pub(crate) cluster: Option<ClusterView>,
@@ -44,7 +46,9 @@ pub(crate) struct Model {
 impl Model {
     fn apply(&mut self, update: WatchUpdate) {
         let WatchUpdate::Objects(objects) = update else {
-            return client::watch::apply(&mut self.stacks, update);
+            return self
+                .events
+                .apply(&mut self.stacks, update, Timestamp(api::now_ms()));
         };
         for object in objects {
             match object {
@@ -109,7 +113,7 @@ impl Ui {
             match WatchUpdate::from_event(event).map_err(failed)? {
                 WatchUpdate::Synced => self.model.send_modify(|model| {
                     if model.client.replace(client.clone()).is_none() {
-                        (model.stacks, model.nodes, model.lost) = Default::default();
+                        (model.stacks, model.events, model.nodes, model.lost) = Default::default();
                     }
                     updates.drain(..).for_each(|update| model.apply(update));
                     model.stacks.remove(&StackName::standalone());

@@ -15,6 +15,8 @@ pub(crate) enum Tab {
     Nodes,
     Revisions,
     Shell,
+    Container,
+    Backups,
 }
 
 impl Tab {

@@ -1,6 +1,6 @@
 //! Reads more than Compose does: the logs of removed containers, those of one revision, and the lines with a pattern.
 
-use api::node::{LogRange, StackRequest};
+use api::node::{LogLine, LogRange, SearchRequest, StackRequest};
 use cluster::view::StackView;
 use cluster::{History, Task, Timestamp};
 use futures_util::future::join_all;
@@ -77,6 +77,40 @@ impl Lines {
     /// Returns whether a search still reads old lines. [`Lines::next`] returns `None` once after them.
     pub fn is_behind(&self) -> bool {
         self.is_behind
+    }
+
+    /// Returns the line of a task that has the number `seq`, with up to `count` lines on each side, whatever the pattern.
+    pub async fn around(&self, task: &str, seq: u64, count: u64) -> Outcome<Vec<LogLine>> {
+        let missing = || Failure::new("this part of the log no longer exists");
+        let place = &self.sources.get(task).ok_or_else(missing)?.place;
+        let wanted = seq.saturating_sub(count)..=seq.saturating_add(count);
+        let range = LogRange {
+            after_seq: wanted.start().checked_sub(1),
+            ..LogRange::default()
+        };
+        let mut request = self.request_for(vec![task.to_owned()], Query::default());
+        request.search = Some(SearchRequest {
+            ranges: [(task.to_owned(), range)].into(),
+            ..SearchRequest::default()
+        });
+        let mut client = self
+            .client
+            .on_answering(place.node, &place.node_name)
+            .await?;
+        let failed = |status| refusal("cannot read the logs", &status);
+        let mut stream = request.send(&mut client).await.map_err(failed)?;
+        let mut lines = Vec::new();
+        while let Some(line) = stream.message().await.map_err(failed)?
+            && line.seq <= *wanted.end()
+        {
+            // A node of 0.2 ignores the range.
+            lines.extend(wanted.contains(&line.seq).then_some(line));
+        }
+        if lines.is_empty() {
+            Err(missing())
+        } else {
+            Ok(lines)
+        }
     }
 
     /// Like [`Lines::add_tasks`], but first learns the revisions of new containers if the search needs them.

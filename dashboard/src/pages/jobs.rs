@@ -49,7 +49,7 @@ impl View<'_> {
         }
     }
 
-    fn job(&self, view: &JobView, is_open: bool) -> Markup {
+    pub(super) fn job(&self, view: &JobView, is_open: bool) -> Markup {
         let runs = || view.job.history.iter().chain(&view.job.running);
         html! {
             article.card data-job=(view.key) data-name=(view.key) {

@@ -1,5 +1,7 @@
 //! Renders pages. Pure: from the model and the time. `maud` escapes all values.
 
+mod backups;
+mod container;
 mod graph;
 mod health;
 mod jobs;

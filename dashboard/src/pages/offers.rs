@@ -6,7 +6,7 @@ use cluster::view::{ServiceView, StackView};
 use cluster::{ContainerState, RunState};
 use maud::{Markup, html};
 
-use super::View;
+use super::{Tab, View};
 
 /// An action that the user can ask for.
 #[derive(Default)]
@@ -146,7 +146,11 @@ impl View<'_> {
                 "Runs the job now. The schedule does not change.",
             ),
         };
+        let key = &view.key.service;
         html! {
+            @if view.is_backup() && !self.ui.is_read_only {
+                a.button href=(self.link(&key.stack, Tab::Backups, &key.service)) aria-label={ "Backups of " (key) } { "Restore…" } " "
+            }
             @if view.can_start {
                 (self.button(&Action { kind: "run", label, name, object: Some(object), effect, ..Action::default() }))
             }

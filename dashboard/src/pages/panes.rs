@@ -46,7 +46,7 @@ impl View<'_> {
                     label.end { input #follow type="checkbox" checked; "Follow" }
                 }
             }
-            div.card #log role="log" aria-live="off" aria-label="Logs" tabindex="0" data-empty=(if is_filtered { "No matching lines yet." } else { "No lines yet." }) {}
+            div.card #log role="log" aria-live="off" aria-label="Logs" tabindex="0" data-filtered[!form.get("search").is_empty() || !form.get("level").is_empty()] data-empty=(if is_filtered { "No matching lines yet." } else { "No lines yet." }) {}
         }
     }
 

@@ -39,6 +39,8 @@ impl View<'_> {
                 Tab::Volumes => (self.volumes()),
                 Tab::Logs => @if is_crowded { p.muted { "Showing logs from " (LOG_TASKS) " containers. Select a service to see the others." } },
                 Tab::Revisions => (self.revisions(stack)),
+                Tab::Container => (self.container(stack)),
+                Tab::Backups => (self.backups(stack)),
                 Tab::Routes | Tab::Nodes | Tab::Shell => {}
             }
         }
@@ -166,7 +168,7 @@ impl View<'_> {
             .or(self.model.load.shares.get(&task.id));
         html! {
             tr {
-                th { (name) }
+                th { a href={ (self.link(stack, Tab::Container, service)) "&slot=" (task.slot) } { (name) } }
                 td { span.dot.(Tone::of_task(view).class()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
                 td.wide { (self.model.nodes.get(&task.node).map_or("", cluster::Node::name)) }
                 td.wide { (task.container().map_or(0, |container| container.restarts)) }

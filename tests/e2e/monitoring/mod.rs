@@ -3,6 +3,7 @@
 mod cluster;
 mod dashboard;
 mod every_day;
+mod inspection;
 mod load;
 mod notify;
 mod status;

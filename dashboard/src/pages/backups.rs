@@ -1,0 +1,88 @@
+//! The backups of one service, each with a button that restores it.
+
+use client::ops::restore;
+use client::task_text::span;
+use cluster::ServiceKey;
+use cluster::jobs::{JobKey, Overview, RESTORE, Snapshot};
+use cluster::view::StackView;
+use maud::{Markup, html};
+
+use super::View;
+use super::offers::Action;
+use super::parts::{loading, nothing, size};
+
+impl View<'_> {
+    pub(super) fn backups(&self, stack: &StackView) -> Markup {
+        let key = ServiceKey::new(&stack.name, self.place.service());
+        let Some((listing, overview)) = self.details.backups.as_ref().zip(self.model.jobs.as_ref())
+        else {
+            return loading();
+        };
+        let mut all = match &listing.snapshots {
+            Err(reason) => return nothing("Cannot list the backups", reason),
+            Ok(all) if all.is_empty() => {
+                return nothing("No backups yet", "Start one on the Jobs page.");
+            }
+            Ok(all) => Vec::from_iter(all),
+        };
+        all.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.at));
+        let (shown, pages) = self.page_of(&all);
+        let restores = overview
+            .job(&JobKey::new(&key, RESTORE))
+            .filter(|view| view.job.count > 0);
+        let is_restoring = restores.is_some_and(|view| view.job.running.is_some());
+        html! {
+            section #jobs { @if let Some(view) = restores { (self.job(view, true)) } }
+            section #backups { div.card {
+                header { h3 { "Backups of " (key.service) } }
+                table {
+                    thead { tr { th { "Backup" } th { "Created" } th { "Size" } th.wide { "Revision" } th { "Notes" } td {} } }
+                    tbody { @for snapshot in shown { tr {
+                        th { code { (snapshot.short_id()) } }
+                        td.short { (created(snapshot)) " " span.muted.wide { (span(self.now, snapshot.at)) " ago" } }
+                        td.short { (size(snapshot.bytes as f64)) }
+                        td.wide { "r" (snapshot.revision) }
+                        td { (restore::notes(snapshot, overview)) }
+                        td.actions { @if !is_restoring { (self.restore_button(stack, &key, snapshot, overview)) } }
+                    } } }
+                }
+                (pages)
+            } }
+        }
+    }
+
+    fn restore_button(
+        &self,
+        stack: &StackView,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+        overview: &Overview,
+    ) -> Markup {
+        let mut effect = format!(
+            "Replaces the data of `{}` with the backup from {}. Services that use the data are stopped meanwhile, and the replaced data is kept as a copy.",
+            key.service,
+            created(snapshot)
+        );
+        let notes = restore::notes(snapshot, overview);
+        if !notes.is_empty() {
+            effect += &format!(" About this backup: {notes}.");
+        }
+        for warning in restore::warnings(Some(stack), key, snapshot) {
+            effect += &format!(" Warning: {warning}.");
+        }
+        self.button(&Action {
+            kind: "restore",
+            label: "Restore",
+            stack: &key.stack.0,
+            name: &format!("{}/{}", key.service, snapshot.id),
+            object: Some(&format!("backup {}", snapshot.short_id())),
+            effect: &effect,
+            replicas: None,
+        })
+    }
+}
+
+/// Returns the time of a backup in whole seconds, as `orc backup ls` prints it.
+fn created(snapshot: &Snapshot) -> String {
+    client::docker::rfc3339(cluster::Timestamp(snapshot.at.0 / 1_000 * 1_000))
+}
