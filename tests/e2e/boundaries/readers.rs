@@ -138,6 +138,7 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
         "",
         "stacks/shop",
         "stacks/shop/revisions",
+        "stacks/shop/container?service=built&slot=1",
         "stacks/job",
         "stacks/job/revisions",
     ] {
