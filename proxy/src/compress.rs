@@ -96,7 +96,7 @@ impl Negotiation {
         };
         let (has_body, status) = (!body.is_end_stream(), response.status());
         let headers = response.headers_mut();
-        // Caches replace the headers of their copy with those of a 304.
+        // Caches replace their stored headers with the 304's headers.
         let is_revalidated = status == StatusCode::NOT_MODIFIED;
         if is_revalidated && self.has_weak_etag {
             weaken_etag(headers);
