@@ -60,7 +60,7 @@ impl<T: Default> HostMap<T> {
         self.matches(name).next()
     }
 
-    /// Returns the value of the name itself, and then that of its wildcard.
+    /// Returns the value of the name itself, and then its wildcard's value.
     pub(crate) fn matches(&self, name: &str) -> impl Iterator<Item = &T> {
         let wildcard = std::iter::once_with(|| self.wildcards.get(name.split_once('.')?.1));
         self.names.get(name).into_iter().chain(wildcard.flatten())

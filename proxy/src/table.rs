@@ -65,7 +65,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Route {
-    /// A host name, or a wildcard for one label. A request that matches no route of its name tries those of the wildcard.
+    /// A host name, or a wildcard for one label. A request that matches no route of its name tries the wildcard's routes.
     pub host: String,
     /// The leading segments of the path. The longest match wins, and an empty path matches all.
     pub path: String,

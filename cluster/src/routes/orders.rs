@@ -139,7 +139,8 @@ impl State {
     #[must_use]
     pub fn is_for_proxy(&self, digest: &str) -> bool {
         self.lookup.routes.all().any(|(_, route)| {
-            let has_digest = |host: &str| self.issued(host).is_some_and(|own| own.digest == digest);
+            let has_digest =
+                |host: &str| self.issued(host).is_some_and(|cert| cert.digest == digest);
             has_digest(&route.host)
                 || super::wildcard_of(&route.host).is_some_and(|wildcard| has_digest(&wildcard))
                 || route.secrets().any(|file| self.digest_of(file) == digest)

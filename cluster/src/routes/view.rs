@@ -84,7 +84,7 @@ pub struct Traffic {
 }
 
 impl Overview {
-    /// Returns the record of a host's certificate, which may be that of its wildcard.
+    /// Returns the record of a host's certificate, which may be a wildcard certificate.
     #[must_use]
     pub fn certificate_of(&self, host: &str) -> Option<&Certificate> {
         let of_wildcard = || self.certificates.get(&super::wildcard_of(host)?);

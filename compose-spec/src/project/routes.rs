@@ -81,7 +81,7 @@ pub struct Route {
     /// The largest body of a request.
     #[serde(skip_serializing_if = "super::is_default")]
     pub max_body_bytes: Option<u64>,
-    /// Whether the route replaces that of another stack with the same host and path.
+    /// Whether the route replaces another stack's route with the same host and path.
     #[serde(skip_serializing_if = "super::is_default")]
     pub takes_over: bool,
     /// The access for scripts of other origins.

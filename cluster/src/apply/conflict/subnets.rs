@@ -34,7 +34,7 @@ pub(in crate::apply) fn check_subnets(state: &State, spec: &NetworkSpec) -> Resu
             .settings
             .subnet
             .filter(|_| !name.is_of_proxy());
-        if let Some(reserved) = reserved.filter(|own| crate::overlap(subnet, (*own).into())) {
+        if let Some(reserved) = reserved.filter(|range| crate::overlap(subnet, (*range).into())) {
             return Err(conflict_with_hint(
                 format!(
                     "network `{name}`: subnet {subnet} overlaps with {reserved} of the reverse proxy"
@@ -65,7 +65,7 @@ pub(in crate::apply) fn check_subnets(state: &State, spec: &NetworkSpec) -> Resu
             .filter(|old| old.spec.is_lan() == spec.is_lan())
             .into_iter()
             .flat_map(Network::subnets);
-        if !existing.any(|own| own == subnet.trunc())
+        if !existing.any(|known| known == subnet.trunc())
             && let Some(message) = node_conflict(state, spec, subnet, None)
         {
             return Err(conflict_with_hint(

@@ -121,7 +121,7 @@ impl State {
         for (key, ports) in new.chain(existing).filter(|(key, _)| !key.is_proxy()) {
             if let Some(port) = ports
                 .iter()
-                .find(|own| own.protocol == "tcp" && needed.contains(&own.host_port))
+                .find(|port| port.protocol == "tcp" && needed.contains(&port.host_port))
             {
                 let message = format!(
                     "routes need host port {}, but {} publishes it",
@@ -271,7 +271,7 @@ impl Step<'_> {
         let has_other_subnet = self.state.cluster_version >= crate::ClusterVersion::ROUTE_OPTIONS
             && stack.is_some_and(|stack| stack.networks != spec.networks);
         let service = self.state.service(&key);
-        if !has_other_subnet && service.is_some_and(|own| !own.removing && own.spec == wanted) {
+        if !has_other_subnet && service.is_some_and(|old| !old.removing && old.spec == wanted) {
             return;
         }
         let new = || Stack::new(self.version, self.at);

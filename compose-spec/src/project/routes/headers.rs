@@ -18,7 +18,7 @@ const CONNECTION_HEADERS: [&str; 9] = [
     "upgrade",
 ];
 
-/// Reads a list of names, such as those of headers or methods. Returns `None` if it is missing.
+/// Reads a list of names, such as header or method names. Returns `None` if it is missing.
 pub(super) fn names(list: &Place<'_>, expected: &str) -> Result<Option<Vec<String>>, RuleError> {
     let name = |name: &str| is_header_name(name).then(|| name.to_owned());
     let items = list.items(limits::ROUTE_ENTRIES)?;

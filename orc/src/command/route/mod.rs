@@ -108,9 +108,9 @@ fn list(routes: &Routes, format: &Form, all: bool, output: &Output) -> Outcome {
         let empty = route
             .targets
             .iter()
-            .filter(|own| own.ready == 0 && own.target.share > 0);
+            .filter(|view| view.ready == 0 && view.target.share > 0);
         problems.extend(
-            empty.map(|own| format!("`{}` has no ready replica", own.target.service.service)),
+            empty.map(|view| format!("`{}` has no ready replica", view.target.service.service)),
         );
         let (traffic, problem) = (routes.traffic(id), problems.join("; "));
         let (stack, to) = (&route.owner.stack.0, Routes::targets_text(route));
