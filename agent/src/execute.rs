@@ -172,7 +172,8 @@ impl Tools {
                 let started = runtime.start(&task.to_string()).await;
                 Ok(Outcome::Started(started.map_err(|e| runtime_failure(&e))?))
             }
-            Action::Watch(task) => self.watch_with_socket(id, task).await,
+            Action::Watch(task) => self.watch_with_socket(id, task, false).await,
+            Action::WatchDashboard(task) => self.watch_with_socket(id, task, true).await,
             Action::WatchProxy(task) => self.watch_proxy(id, task).await,
             Action::Drain(pid, proxies, ms) => routes::drain(pid, proxies, ms).await,
             Action::Signal(task, signal) => {

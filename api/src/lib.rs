@@ -8,6 +8,8 @@
 #[macro_use]
 extern crate skip;
 
+#[doc(hidden)] // Only for orc's own crates.
+pub mod access;
 pub mod assignments;
 pub mod chunks;
 pub mod clients;
@@ -63,6 +65,18 @@ pub const SENT_LOGINS: &str = "ORC_SENT_LOGINS";
 )]
 pub mod control {
     include!("generated/orc.control.v1.rs");
+}
+
+/// Users and the audit log (`proto/access.proto`).
+#[doc(hidden)] // Only for orc's own crates.
+#[allow(
+    unreachable_pub,
+    clippy::all,
+    clippy::too_many_lines,
+    reason = "generated"
+)]
+pub mod access_control {
+    include!("generated/orc.access.v1.rs");
 }
 
 /// The API between managers and agents (`proto/dispatch.proto`).
@@ -166,6 +180,7 @@ mod limited {
         };
     }
 
+    use crate::access_control::access_server::AccessServer;
     use crate::control::control_server::ControlServer;
     use crate::control::jobs_server::JobsServer;
     use crate::control::monitor_server::MonitorServer;
@@ -179,6 +194,13 @@ mod limited {
     use crate::membership::membership_server::MembershipServer;
     use crate::node::node_server::NodeServer;
     use crate::sources::sources_server::SourcesServer;
+    limited!(
+        access_client,
+        crate::access_control::access_client::AccessClient<Channel>,
+        access_server,
+        AccessServer,
+        crate::access_control::access_server::Access
+    );
     limited!(
         admission_client,
         crate::membership::admission_client::AdmissionClient<Channel>,
@@ -274,6 +296,8 @@ mod limited {
         crate::managers::recovery_server::Recovery
     );
 }
+#[doc(hidden)]
+pub use limited::{access_client, access_server};
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,
     dispatch_server, epoch_client, epoch_server, jobs_client, jobs_server, membership_client,

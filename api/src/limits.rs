@@ -50,3 +50,13 @@ pub const CONNECT_STAGGER: Duration = Duration::from_millis(100);
 pub const CONNECT_AGAIN: Duration = Duration::from_millis(250);
 /// How long a forwarded connection may take to deliver what it has got from an end that has left.
 pub(crate) const LAST_BYTES: Duration = Duration::from_secs(2);
+/// The length of the line that names the user of a connection.
+pub(crate) const CREDENTIAL_BYTES: usize = 1_024;
+/// The blobs and build contexts that are remembered for each user.
+pub(crate) const REMEMBERED_UPLOADS: usize = 10_000;
+/// How long a call waits for its entry in the audit log.
+pub(crate) const AUDIT_WAIT: Duration = Duration::from_secs(10);
+/// The shortest time between two checks whether the caller of an open call still has its role.
+pub(crate) const ACCESS_CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// The longest such time.
+pub(crate) const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(30);

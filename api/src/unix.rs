@@ -101,9 +101,7 @@ async fn serve_for(
     clients: Clients,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    server()
-        // A forwarded connection whose server does not read must not block the user's other calls.
-        .initial_connection_window_size(WINDOW_BYTES * MAX_CONCURRENT_REQUESTS)
+    client_server()
         .serve_with_incoming_shutdown(
             router.allow_only_user(uid),
             clients.accept(listener),
@@ -127,6 +125,12 @@ pub(crate) fn server() -> Server {
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(MAX_CONCURRENT_REQUESTS)
+}
+
+/// Creates the server configuration for the sockets that users connect to.
+pub(crate) fn client_server() -> Server {
+    // A forwarded connection whose server does not read must not block the user's other calls.
+    server().initial_connection_window_size(WINDOW_BYTES * MAX_CONCURRENT_REQUESTS)
 }
 
 /// The flow control window in bytes. Images and logs use these connections, and a local socket has no latency to

@@ -31,6 +31,7 @@ pub struct Client {
     pub control: ControlClient<Channel>,
     /// The agent's calls. [`Client::request`] sends them to the right node.
     pub node: NodeClient<Channel>,
+    pub(crate) access: api::access_control::access_client::AccessClient<Channel>,
     pub(crate) membership: MembershipClient<Channel>,
     pub(crate) recovery: api::managers::recovery_client::RecoveryClient<Channel>,
     pub(crate) monitor: api::control::monitor_client::MonitorClient<Channel>,
@@ -66,6 +67,7 @@ impl Client {
         Self {
             control: api::control_client(channel.clone()),
             node: api::node_client(channel.clone()),
+            access: api::access_client(channel.clone()),
             recovery: api::recovery_client(channel.clone()),
             monitor: api::monitor_client(channel.clone()),
             jobs: api::jobs_client(channel.clone()),

@@ -5,6 +5,8 @@
 //!
 //! A front end begins with a [`Site`], which says where its command runs, and gets a [`Client`] from that.
 
+#[doc(hidden)] // Only for orc's own crates.
+pub mod access;
 pub mod activity;
 pub mod audit;
 pub mod build;

@@ -7,6 +7,7 @@ use api::node::{
     LogLine, LogsRequest, PauseRequest, Port, Process, RestrictedBuildRequest, Restriction,
     RunningPulls, SignalRequest, StatsReply, StatsRequest, TaskRequest, WatchPullsRequest,
 };
+use api::relay::NODE_HEADER;
 use tokio_stream::Stream;
 use tonic::{Request, Streaming};
 
@@ -15,9 +16,6 @@ use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::pulls::Pulls;
 use crate::remote;
-
-/// The header with the id of the node that a request is for. The engine forwards the request to that node.
-const NODE_HEADER: &str = "orc-node";
 
 impl Client {
     /// Creates a request for this client's node.

@@ -32,7 +32,9 @@ impl Client {
         self.ask_for_routes(RoutesRequest::default()).await
     }
 
-    pub(crate) async fn route_settings(&mut self) -> Outcome<cluster::routes::Settings> {
+    /// Returns the settings of the reverse proxy.
+    #[doc(hidden)]
+    pub async fn route_settings(&mut self) -> Outcome<cluster::routes::Settings> {
         let request = RoutesRequest {
             only_settings: true,
         };

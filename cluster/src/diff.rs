@@ -56,7 +56,18 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let mut found = Vec::new();
     for name in names {
         let (old, new) = (before.get(name), after.get(name));
-        if old == new || name == crate::jobs::MARK || name == ServiceSpec::UNDERSCORE_NAMES {
+        let marks = [
+            crate::jobs::MARK,
+            ServiceSpec::UNDERSCORE_NAMES,
+            ServiceSpec::KEPT_FROM_HOST,
+        ];
+        // The engine adds this user namespace itself, so no file has it.
+        let is_added_namespace = name == "userns_mode"
+            && [old, new]
+                .into_iter()
+                .flatten()
+                .all(|mode| mode == crate::attributes::user_namespace::OPTIONAL);
+        if old == new || marks.contains(&name.as_str()) || is_added_namespace {
             continue;
         }
         let mut texts = Vec::new();

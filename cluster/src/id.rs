@@ -96,6 +96,7 @@ impl ServiceKey {
         {
             Some((name, _)) => format!("container `{name}`"),
             None if self.is_proxy() => "the proxy for `x-routes`".to_owned(),
+            None if self.stack.is_dashboard() => "the dashboard".to_owned(),
             None => format!("service `{}` of stack `{}`", self.service, self.stack),
         }
     }

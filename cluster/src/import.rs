@@ -57,10 +57,14 @@ impl State {
             volumes,
             homes: BTreeMap::clone(&self.homes),
         };
-        // The cluster has a proxy of its own, or starts one for these routes.
-        let proxy = crate::ServiceKey::proxy().stack;
-        import.recreate(&proxy);
-        import.stacks.remove(&proxy);
+        // The cluster has a proxy of its own, or starts one for these routes. It also has its own users and dashboard.
+        for service in [
+            crate::ServiceKey::proxy(),
+            crate::access::dashboard_service(),
+        ] {
+            import.recreate(&service.stack);
+            import.stacks.remove(&service.stack);
+        }
         import
     }
 }

@@ -9,6 +9,8 @@
 //!
 //! The log and the [`rows`] store these types as JSON.
 
+#[doc(hidden)] // Only for orc's own crates.
+pub mod access;
 mod apply;
 mod apply_stack;
 pub mod attributes;
@@ -24,6 +26,7 @@ mod deploy;
 mod devices;
 pub mod diff;
 mod docker_access;
+mod event;
 pub mod feed;
 mod from_project;
 #[cfg(test)]
@@ -81,7 +84,7 @@ pub use apply_stack::ApplyStack;
 pub use blame::{Outages, Pause, PauseCause};
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
-pub use change::{Change, ChangeKind, Event, Forgotten, Refusal, ResourceAction, RunAction};
+pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
 pub use compose_labels::{ComposeContainer, ComposeLabels};
 pub use compose_spec::{OnUnhealthy, Probe};
 pub use data::*;
@@ -90,6 +93,7 @@ pub use devices::{device_names, device_requests};
 pub use docker_access::{
     Access, ApiUse, DOCKER_SOCKETS, HIDDEN_TEXT, OWN_SOCKET, is_api_socket, mounts_api_socket,
 };
+pub use event::Event;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
 pub use heartbeat::{Grant, Heartbeat, Lease, Notice};

@@ -84,7 +84,7 @@ pub const REBUILD_AFTER_MS: u64 = 3_000;
 pub const REJOIN_MS: u64 = 10 * 60 * 1_000;
 /// Processes and threads of a container whose service sets no limit.
 pub const DEFAULT_PIDS: i64 = 4_096;
-/// Permits of one source.
+/// Permits of one source or user.
 pub const PERMITS: usize = 1_000;
 /// Keys for signed images, for all prefixes together.
 pub const TRUSTED_KEYS: usize = 100;
@@ -136,3 +136,26 @@ pub(crate) const CERTIFICATE_URGENT_MS: u64 = 7 * 86_400_000;
 pub(crate) const PROBLEM_TASKS: usize = 100;
 /// The restart delay in milliseconds from which even a single crash is an outage.
 pub(crate) const SLOW_RESTART_MS: u64 = 15_000;
+/// Users with roles.
+pub(crate) const USERS: usize = 500;
+/// The length of a user's name.
+pub(crate) const USER_NAME_BYTES: usize = 64;
+/// Stack patterns of one user.
+pub(crate) const PATTERNS: usize = 100;
+/// The length of a stack pattern.
+pub(crate) const PATTERN_BYTES: usize = 255;
+/// Milliseconds for which a login link is valid.
+pub(crate) const LOGIN_LINK_MS: u64 = 5 * 60_000;
+/// Milliseconds for which a dashboard session is valid.
+#[doc(hidden)]
+pub const SESSION_MS: u64 = 12 * 3_600_000;
+/// Sessions of one user, and also unused links.
+pub(crate) const LOGINS_PER_USER: usize = 16;
+/// Entries in the audit log for requests that were carried out, and also for all others.
+pub(crate) const AUDIT_ENTRIES: usize = 10_000;
+/// Entries of one user for requests that were refused or have failed.
+pub(crate) const AUDIT_REFUSALS_PER_USER: usize = 100;
+/// The length of each text in an entry.
+pub(crate) const AUDIT_TEXT_BYTES: usize = 200;
+/// Milliseconds within which equal requests share an entry.
+pub(crate) const AUDIT_REPEAT_MS: u64 = 60_000;

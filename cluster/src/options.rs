@@ -174,6 +174,22 @@ impl VolumeSpec {
 }
 
 impl EndpointOptions {
+    /// Returns whether a kernel parameter affects only the endpoint's own interface.
+    pub(crate) fn is_sysctl(name: &str) -> bool {
+        let is_plain =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        match Vec::from_iter(name.split('.'))[..] {
+            [
+                "net",
+                "ipv4" | "ipv6" | "mpls",
+                "conf" | "neigh",
+                PLACEHOLDER,
+                last,
+            ] => !last.is_empty() && last.bytes().all(is_plain),
+            _ => false,
+        }
+    }
+
     /// Parses the driver options of an endpoint.
     pub(crate) fn read(options: &BTreeMap<String, String>) -> Result<Self, String> {
         let mut read = Self {
@@ -188,22 +204,8 @@ impl EndpointOptions {
                 )
             };
             let (name, value) = entry.split_once('=').ok_or_else(invalid)?;
-            let parts: Vec<&str> = name.split('.').collect();
-            let plain = |part: &str| {
-                !part.is_empty()
-                    && part
-                        .bytes()
-                        .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
-            };
-            match parts.as_slice() {
-                [
-                    "net",
-                    "ipv4" | "ipv6" | "mpls",
-                    "conf" | "neigh",
-                    PLACEHOLDER,
-                    last,
-                ] if plain(last) => {}
-                _ => return Err(invalid()),
+            if !Self::is_sysctl(name) {
+                return Err(invalid());
             }
             read.sysctls.insert(name.to_owned(), value.to_owned());
         }

@@ -62,6 +62,14 @@ pub struct State {
     pub rollbacks: Table<StackName, crate::jobs::Rollback>,
     /// The default unless this state was restored from a backup.
     pub restored_site: crate::jobs::RestoredSite,
+    /// The users with roles, by name.
+    pub(crate) users: Table<String, crate::access::User>,
+    /// The links and sessions of the shared dashboard, by the hash of their token.
+    pub(crate) logins: Table<String, crate::access::Login>,
+    /// The settings of the shared dashboard; `None` while it is off.
+    pub(crate) dashboard: Option<crate::access::DashboardSettings>,
+    /// The audit log, by ascending numbers.
+    pub(crate) audit_log: Table<u64, crate::access::AuditEntry>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Lookup tables for frequent queries.
@@ -114,6 +122,10 @@ impl PartialEq for State {
             && self.rollbacks == other.rollbacks
             && self.volume_ids == other.volume_ids
             && self.restored_site == other.restored_site
+            && self.users == other.users
+            && self.logins == other.logins
+            && self.dashboard == other.dashboard
+            && self.audit_log == other.audit_log
     }
 }
 

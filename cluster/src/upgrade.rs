@@ -78,6 +78,8 @@ impl ClusterVersion {
     pub(crate) const LOG_FORWARDING: Self = Self(0, 4);
     /// Adds the settings for load balancers and for ACME accounts, and further keys of routes.
     pub(crate) const ROUTE_OPTIONS: Self = Self(0, 4);
+    /// Adds users, the audit log and the shared dashboard. Restricted sources need permits for low ports and the host.
+    pub(crate) const ROLES: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -213,6 +215,19 @@ impl crate::jobs::Action {
     }
 }
 
+impl SourceAction {
+    fn needed_version(&self) -> ClusterVersion {
+        match self {
+            Self::Permit(permits, _) => {
+                let versions = permits.iter().map(crate::Permit::needed_version);
+                versions.max().unwrap_or(ClusterVersion::BOUNDARIES)
+            }
+            _ if self.has_secret_values() => ClusterVersion::DATA,
+            _ => ClusterVersion::FIRST,
+        }
+    }
+}
+
 /// Returns the highest of the versions that are needed.
 fn highest(versions: impl IntoIterator<Item = (bool, ClusterVersion)>) -> ClusterVersion {
     let needed = versions.into_iter().filter(|(is_needed, _)| *is_needed);
@@ -263,14 +278,12 @@ impl ChangeKind {
             Self::Membership(MembershipAction::AddLabelledToken { .. }) => {
                 ClusterVersion::BOUNDARIES
             }
-            Self::SetSource { action, .. } if matches!(**action, SourceAction::Permit(..)) => {
-                ClusterVersion::BOUNDARIES
-            }
+            Self::SetSource { action, .. } => action.needed_version(),
+            Self::Access(_) => ClusterVersion::ROLES,
             Self::RollBack { .. } => ClusterVersion::DATA_ROLLBACK,
             Self::Supervise { .. } => ClusterVersion::SUPERVISION,
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,
-            Self::SetSource { action, .. } if action.has_secret_values() => ClusterVersion::DATA,
             Self::Membership(MembershipAction::Admit(candidate)) => {
                 candidate.import.needed_version()
             }

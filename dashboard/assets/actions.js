@@ -24,9 +24,10 @@ function toast(text, kind) {
 async function perform(fields) {
   try {
     const answer = await fetch(`${document.body.dataset.root}/actions`, { method: "POST", body: new URLSearchParams(fields) });
+    if (answer.status === 401) return [false, "You are signed out. Reload the page."];
     return [answer.ok, await answer.text()];
   } catch {
-    return [false, "Cannot reach `orc ui`. Check that it is still running."];
+    return [false, "Cannot reach the dashboard."];
   }
 }
 

@@ -133,7 +133,7 @@ async function fetchContext({ task, seq }) {
   const url = new URL(location.href);
   url.searchParams.set("task", task);
   url.searchParams.set("around", seq);
-  const answer = await fetch(url).catch(() => new Response("Cannot reach `orc ui`. Check that it is still running.", { status: 503 }));
+  const answer = await fetch(url).catch(() => new Response("Cannot reach the dashboard.", { status: 503 }));
   if (!answer.ok) return [create("div", "gap", create("span", "", ...prose(await answer.text())))];
   /** @type {Line[]} */
   const lines = await answer.json();

@@ -43,6 +43,16 @@ function identity(node) {
   return node instanceof HTMLElement ? `${node.dataset.action} ${node.dataset.name}` : undefined;
 }
 
+/**
+ * Loads the page again if the session has ended, so that it no longer shows what the user could see.
+ * @returns {Promise<void>}
+ */
+async function reloadIfSignedOut() {
+  // An authentication service responds with a redirect to its login page.
+  const answer = await fetch(location.href, { method: "HEAD", redirect: "manual" }).catch(() => undefined);
+  if (answer && (answer.type === "opaqueredirect" || [401, 403].includes(answer.status))) location.reload();
+}
+
 /** @type {EventSource | undefined} */
 let stream;
 
@@ -68,7 +78,8 @@ function connect() {
   events.addEventListener("error", () => {
     events.close();
     document.body.classList.add("lost");
-    status.textContent = "Reconnecting: is orc ui still running?";
+    status.textContent = document.body.dataset.root ? "Reconnecting: is orc ui still running?" : "Reconnecting";
+    reloadIfSignedOut();
     setTimeout(() => stream === events && connect(), RECONNECT_MS);
   });
   if (document.querySelector("#log")) showLogs(events);

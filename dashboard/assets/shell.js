@@ -19,7 +19,7 @@ const size = () => `${terminal.rows} ${terminal.cols}`;
 const query = new URLSearchParams(location.search);
 query.set("stack", frame.dataset.stack ?? "");
 query.set("size", size());
-const socket = new WebSocket(`ws://${location.host}${document.body.dataset.root}/shell?${query}`);
+const socket = new WebSocket(`${location.origin.replace("http", "ws")}${document.body.dataset.root}/shell?${query}`);
 socket.binaryType = "arraybuffer";
 const opened = new Promise((resolve) => (socket.onopen = resolve));
 

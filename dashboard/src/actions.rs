@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::Extension;
 use axum::http::StatusCode;
 use client::Client;
 use client::convergence::Goal;
@@ -24,7 +24,10 @@ use crate::limits::ACTION_WAIT;
 use crate::{Fields, Ui};
 
 /// Answers with a sentence for the user.
-pub(crate) async fn perform(State(ui): State<Arc<Ui>>, form: String) -> (StatusCode, String) {
+pub(crate) async fn perform(
+    Extension(ui): Extension<Arc<Ui>>,
+    form: String,
+) -> (StatusCode, String) {
     let running = tokio::spawn(async move { run(&ui, &Fields::parse(&form)).await });
     match tokio::time::timeout(ACTION_WAIT, running).await {
         Ok(Ok(Ok(text))) => (StatusCode::OK, text),

@@ -6,13 +6,16 @@ use client::failure::Failure;
 use client::logs::{Lines, Query};
 use client::nodes::Nodes;
 use client::ops::restore;
+use cluster::access::{AuditEntry, AuditQuery};
 use cluster::jobs::{BACKUP, JobKey, RESTORE, Snapshot};
 use cluster::view::Resources;
 use cluster::{History, ServiceKey, TaskId};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::limits::{DETAILS_PAUSE, DISK_PAUSE, LAST_LINES, OUTPUT_LINES};
+use crate::limits::{
+    AUDIT_ENTRIES, AUDIT_PAUSE, DETAILS_PAUSE, DISK_PAUSE, LAST_LINES, OUTPUT_LINES,
+};
 use crate::place::{Place, Tab};
 use crate::{Ui, line, pages};
 
@@ -26,6 +29,8 @@ pub(crate) struct Details {
     /// The output of the run that the page names.
     pub(crate) output: Option<String>,
     pub(crate) backups: Option<Backups>,
+    /// The newest entries first.
+    pub(crate) audit_log: Option<Result<Vec<AuditEntry>, String>>,
 }
 
 /// The backups of the service that the page names.
@@ -74,6 +79,16 @@ pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
             let mut lines = Vec::from_iter(lines.map(line::plain));
             lines.reverse();
             details.send_modify(|own| own.output = Some(lines.join("\n")));
+        }
+        Tab::Audit => {
+            let query = AuditQuery {
+                stack: place.stack.clone(),
+                tail: Some(AUDIT_ENTRIES),
+                ..AuditQuery::default()
+            };
+            let entries = client.audit_log(&query).await.map_err(Failure::in_one_line);
+            let newest_first = entries.map(|entries| entries.into_iter().rev().collect());
+            details.send_modify(|details| details.audit_log = Some(newest_first));
         }
         // Listing takes seconds, so the page first appears without it.
         Tab::Backups | Tab::Container | Tab::Routes | Tab::Nodes | Tab::Shell => {}
@@ -132,13 +147,19 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
         }
     };
     let with_time = async {
-        if !matches!(place.tab, Tab::Volumes | Tab::Nodes) {
-            return;
-        }
+        // No watch announces that files have grown, or that the audit log has.
         loop {
-            ui.wants_disks.notify_one();
-            // No event announces that files have grown.
-            sleep(DISK_PAUSE).await;
+            match place.tab {
+                Tab::Volumes | Tab::Nodes => {
+                    ui.wants_disks.notify_one();
+                    sleep(DISK_PAUSE).await;
+                }
+                Tab::Audit => {
+                    sleep(AUDIT_PAUSE).await;
+                    read(ui, place, details).await;
+                }
+                _ => return,
+            }
         }
     };
     tokio::join!(with_state, with_time);

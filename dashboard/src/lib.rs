@@ -1,6 +1,7 @@
 //! The web page of `orc ui`. It renders HTML from a copy of the state, and pushes it to the browser when that changes.
 //!
-//! The token is the first part of every path. A cookie would also go to all other servers on the host, such as containers.
+//! On a user's own machine, a token is the first part of every path. A cookie would also go to all other servers on the
+//! host, such as containers. `shared` serves the same pages at a permanent address, with cookies.
 
 mod actions;
 mod details;
@@ -14,6 +15,7 @@ mod model;
 mod pages;
 mod place;
 mod series;
+mod shared;
 mod shell;
 mod traces;
 mod usage;
@@ -30,18 +32,21 @@ use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
 use client::report::Report;
 use client::{Client, Kind, Site};
+use cluster::access::Rights;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::model::Model;
+pub use crate::shared::serve_shared;
 
 const SCRIPT: &str = "text/javascript";
 /// The name, the type and the content of each file that pages load.
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("page.js", SCRIPT, include_str!("../assets/page.js")),
     ("actions.js", SCRIPT, include_str!("../assets/actions.js")),
     ("dom.js", SCRIPT, include_str!("../assets/dom.js")),
     ("lines.js", SCRIPT, include_str!("../assets/lines.js")),
+    ("login.js", SCRIPT, include_str!("../assets/login.js")),
     ("logs.js", SCRIPT, include_str!("../assets/logs.js")),
     ("plots.js", SCRIPT, include_str!("../assets/plots.js")),
     ("shell.js", SCRIPT, include_str!("../assets/shell.js")),
@@ -67,13 +72,21 @@ pub struct Dashboard {
     ui: Arc<Ui>,
 }
 
-/// The state that all requests share.
+/// The person whom a [`Ui`] serves.
+enum Visitor {
+    /// The one who has run `orc ui`.
+    Local { is_read_only: bool },
+    /// A user of the shared dashboard.
+    Shared { user: String, can_sign_out: bool },
+}
+
+/// The state that all requests of one visitor share.
 struct Ui {
-    /// `/TOKEN`.
+    /// `/TOKEN`; empty for the shared dashboard.
     root: String,
     /// The name of the engine's host.
     host: String,
-    is_read_only: bool,
+    visitor: Visitor,
     site: Site,
     model: watch::Sender<Model>,
     /// Has a receiver for each open page.
@@ -87,6 +100,34 @@ struct Ui {
 }
 
 impl Ui {
+    fn new(site: Site, root: String, host: String, visitor: Visitor) -> Self {
+        Self {
+            root,
+            host,
+            visitor,
+            site,
+            model: watch::Sender::default(),
+            viewers: watch::Sender::default(),
+            opened: Notify::new(),
+            wants_disks: Notify::new(),
+            shells: Semaphore::new(limits::SHELLS),
+        }
+    }
+
+    /// Keeps the model up to date. Never returns.
+    async fn follow(&self) {
+        tokio::join!(
+            self.follow_state(),
+            self.follow_usage(),
+            details::follow_disks(self)
+        );
+    }
+
+    /// Returns whether the dashboard itself refuses all changes. The engine may refuse more.
+    fn is_read_only(&self) -> bool {
+        matches!(self.visitor, Visitor::Local { is_read_only: true })
+    }
+
     fn client(&self) -> Outcome<Client> {
         let client = self.model.borrow().client.clone();
         client.ok_or_else(|| Failure::new("the engine does not respond"))
@@ -121,10 +162,18 @@ impl Dashboard {
                     .hint("run `orc ui` on a manager, or `orc -H ssh://MANAGER ui`"),
             );
         }
-        // A key that only reads is refused this call, which does nothing.
-        let refusal = client.node.forward(tokio_stream::empty()).await.err();
-        let is_read_only =
-            is_read_only || refusal.is_some_and(|status| Kind::of(&status) == Kind::Denied);
+        let has_read_only_key = match client.identify().await {
+            Ok(caller) => caller.rights == Rights::ReadOnlyKey,
+            Err(status) if Kind::of(&status) == Kind::Denied => {
+                return Err(client::refusal("cannot show the dashboard", &status));
+            }
+            // An earlier release refuses this call to such a key. It does nothing.
+            Err(_) => {
+                let refusal = client.node.forward(tokio_stream::empty()).await.err();
+                refusal.is_some_and(|status| Kind::of(&status) == Kind::Denied)
+            }
+        };
+        let is_read_only = is_read_only || has_read_only_key;
         let doing = || format!("cannot listen on 127.0.0.1:{port}");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .await
@@ -143,17 +192,7 @@ impl Dashboard {
         Ok(Self {
             link: format!("http://{}{root}/", listener.local_addr().doing(doing)?),
             listener,
-            ui: Arc::new(Ui {
-                root,
-                host,
-                is_read_only,
-                site,
-                model: watch::Sender::default(),
-                viewers: watch::Sender::default(),
-                opened: Notify::new(),
-                wants_disks: Notify::new(),
-                shells: Semaphore::new(limits::SHELLS),
-            }),
+            ui: Arc::new(Ui::new(site, root, host, Visitor::Local { is_read_only })),
         })
     }
 
@@ -164,35 +203,39 @@ impl Dashboard {
 
     /// Never returns.
     pub async fn serve(self) {
-        let mut router = Router::new();
-        for (name, kind, content) in FILES {
-            router = router.route(
-                &format!("/{{token}}/{name}"),
-                get(async move || ([("content-type", kind)], content)),
-            );
-        }
-        let router = router
-            .route("/{token}/", get(live::page))
-            .route("/{token}/{tab}", get(live::page))
-            .route("/{token}/stacks/{stack}", get(live::page))
-            .route("/{token}/stacks/{stack}/{tab}", get(live::page))
-            .route("/{token}/actions", post(actions::perform))
-            .route("/{token}/shell", get(shell::open))
-            .layer(DefaultBodyLimit::max(limits::FORM_BYTES))
+        let router = page_routes("/{token}")
+            .merge(file_routes("/{token}"))
             .layer(middleware::from_fn_with_state(
                 self.ui.clone(),
                 guard::check,
-            ))
-            .with_state(self.ui.clone());
+            ));
         let serving =
             client::http::serve(self.listener, router, limits::CONNECTIONS, Duration::MAX);
-        tokio::join!(
-            serving,
-            self.ui.follow_state(),
-            self.ui.follow_usage(),
-            details::follow_disks(&self.ui)
-        );
+        tokio::join!(serving, self.ui.follow());
     }
+}
+
+/// Returns the routes whose handlers need the visitor's [`Ui`] as an extension of the request.
+fn page_routes(root: &str) -> Router {
+    Router::new()
+        .route(&format!("{root}/"), get(live::page))
+        .route(&format!("{root}/{{tab}}"), get(live::page))
+        .route(&format!("{root}/stacks/{{stack}}"), get(live::page))
+        .route(&format!("{root}/stacks/{{stack}}/{{tab}}"), get(live::page))
+        .route(&format!("{root}/actions"), post(actions::perform))
+        .route(&format!("{root}/shell"), get(shell::open))
+        .layer(DefaultBodyLimit::max(limits::FORM_BYTES))
+}
+
+fn file_routes(root: &str) -> Router {
+    FILES
+        .into_iter()
+        .fold(Router::new(), |router, (name, kind, content)| {
+            router.route(
+                &format!("{root}/{name}"),
+                get(async move || ([("content-type", kind)], content)),
+            )
+        })
 }
 
 /// The fields of a query or a form.

@@ -69,3 +69,19 @@ pub(crate) const LINE_CHARS: usize = 2_000;
 pub(crate) const JSON_BYTES: usize = 16 << 10;
 /// The last lines of a run's output.
 pub(crate) const OUTPUT_LINES: usize = 500;
+
+/// The newest entries of the audit log that a page can show.
+pub(crate) const AUDIT_ENTRIES: usize = 1_000;
+/// The time between two requests for them.
+pub(crate) const AUDIT_PAUSE: Duration = Duration::from_secs(3);
+
+/// The connections of the shared dashboard at one time.
+pub(crate) const SHARED_CONNECTIONS: usize = 1_000;
+/// The sessions that one of its containers serves at one time.
+pub(crate) const SESSIONS: usize = 200;
+/// The time between two checks whether a page still uses the state of a session.
+pub(crate) const SESSION_IDLE: Duration = Duration::from_secs(60);
+/// The length of a token or of a user's name in a request.
+pub(crate) const TOKEN_BYTES: usize = 128;
+/// How long a request waits for the engine to check its session.
+pub(crate) const ENGINE_ANSWER: Duration = Duration::from_secs(10);

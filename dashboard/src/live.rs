@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Body;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, RawQuery};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use cluster::StackName;
@@ -20,7 +21,7 @@ use crate::guard::TERMINAL_POLICY;
 use crate::limits::{FIRST_STATE, PUSH_PAUSE};
 use crate::pages::View;
 use crate::place::{Place, Tab};
-use crate::{Fields, Ui, logs};
+use crate::{Fields, Ui, Visitor, logs};
 
 /// The way to one browser. It has room for one event, so a slow browser gets fewer updates.
 pub(crate) struct Events(mpsc::Sender<String>);
@@ -36,13 +37,13 @@ impl Events {
 }
 
 pub(crate) async fn page(
-    State(ui): State<Arc<Ui>>,
+    Extension(ui): Extension<Arc<Ui>>,
     Path(mut path): Path<BTreeMap<String, String>>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let query = Fields::parse(&query.unwrap_or_default());
     let stack = path.remove("stack").map(StackName);
-    let shell = (stack.is_some() && !ui.is_read_only).then_some(Tab::Shell);
+    let shell = (stack.is_some() && !ui.is_read_only()).then_some(Tab::Shell);
     let subpages = [Tab::Container, Tab::Backups]
         .into_iter()
         .filter(|_| stack.is_some());
@@ -80,6 +81,8 @@ pub(crate) async fn page(
         ui.opened.notify_one();
         tokio::select! {
             () = events.0.closed() => {}
+            // The page then loads again, and learns that it is signed out.
+            () = async { drop(model.wait_for(|model| model.is_refused).await) }, if matches!(ui.visitor, Visitor::Shared { .. }) => {}
             () = push(&ui, &place, details.subscribe(), &events) => {}
             () = details::follow(&ui, &place, &details) => {}
             () = logs::push(&ui, &place, &events), if tab == Tab::Logs => {}

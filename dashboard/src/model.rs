@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use api::control::WatchRequest;
 use api::convert::WatchUpdate;
-use client::Client;
 use client::failure::{Failure, Outcome};
+use client::{Client, Kind};
+use cluster::access::Caller;
 use cluster::load::LoadView;
 use cluster::view::{ClusterView, Object, StackView};
 use cluster::{Node, NodeId, SourceView, StackName, Timestamp};
@@ -24,6 +25,10 @@ pub(crate) struct Model {
     pub(crate) client: Option<Client>,
     /// Why the connection was lost.
     pub(crate) lost: Option<String>,
+    /// The rights of the visitor; `None` if the engine is too old to have roles.
+    pub(crate) caller: Option<Caller>,
+    /// Whether the engine has refused the visitor at the last attempt to connect.
+    pub(crate) is_refused: bool,
     /// Rises with each change of the state.
     pub(crate) changes: u64,
     pub(crate) stacks: BTreeMap<StackName, StackView>,
@@ -80,9 +85,12 @@ impl Ui {
         loop {
             let changed = Notify::new();
             let lost = match self.site.running().await {
-                Ok(Some(client)) => tokio::select! {
-                    lost = self.watch(client.clone(), &changed) => lost.err(),
-                    () = self.follow_details(client, &changed) => None,
+                Ok(Some(mut client)) => match self.identify(&mut client).await {
+                    Ok(()) => tokio::select! {
+                        lost = self.watch(client.clone(), &changed) => lost.err(),
+                        () = self.follow_details(client, &changed) => None,
+                    },
+                    refused => refused.err(),
                 },
                 other => other.err(),
             };
@@ -95,6 +103,37 @@ impl Ui {
             // No event announces a new engine.
             sleep(RECONNECT).await;
         }
+    }
+
+    /// Learns the visitor's rights. If they have changed, forgets everything that was read with the earlier ones.
+    async fn identify(&self, client: &mut Client) -> Outcome {
+        let (caller, refusal) = match client.identify().await {
+            Ok(caller) => (Some(caller), None),
+            Err(status) if Kind::of(&status) == Kind::Denied => (None, Some(status)),
+            // The watch reports a lost connection, and works with an earlier release.
+            Err(_) => return Ok(()),
+        };
+        self.model.send_if_modified(|model| {
+            let rights =
+                |caller: &Option<Caller>| caller.as_ref().map(|caller| caller.rights.clone());
+            let has_changed =
+                rights(&model.caller) != rights(&caller) || model.is_refused != refusal.is_some();
+            if has_changed {
+                *model = Model {
+                    caller,
+                    is_refused: refusal.is_some(),
+                    changes: model.changes,
+                    ..Model::default()
+                };
+            }
+            has_changed
+        });
+        refusal.map_or(Ok(()), |status| {
+            Err(client::refusal(
+                "the engine has refused the dashboard",
+                &status,
+            ))
+        })
     }
 
     async fn watch(&self, mut client: Client, changed: &Notify) -> Outcome {

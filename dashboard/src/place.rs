@@ -14,6 +14,7 @@ pub(crate) enum Tab {
     Volumes,
     Nodes,
     Revisions,
+    Audit,
     Shell,
     Container,
     Backups,
@@ -21,7 +22,7 @@ pub(crate) enum Tab {
 
 impl Tab {
     /// Returns the tabs for a stack, or for all stacks.
-    pub(crate) fn all(has_stack: bool) -> [Self; 5] {
+    pub(crate) fn all(has_stack: bool) -> [Self; 6] {
         match has_stack {
             true => [
                 Self::Overview,
@@ -29,6 +30,7 @@ impl Tab {
                 Self::Jobs,
                 Self::Volumes,
                 Self::Revisions,
+                Self::Audit,
             ],
             false => [
                 Self::Overview,
@@ -36,6 +38,7 @@ impl Tab {
                 Self::Jobs,
                 Self::Volumes,
                 Self::Nodes,
+                Self::Audit,
             ],
         }
     }

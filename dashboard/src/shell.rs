@@ -8,8 +8,9 @@ use std::sync::Arc;
 use api::node::exec_input::Kind as Input;
 use api::node::exec_output::Kind as Output;
 use api::node::{ExecInput, ExecStart, WindowSize};
+use axum::Extension;
+use axum::extract::RawQuery;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use client::failure::{Context, Failure, Outcome};
 use client::project::Stack;
@@ -27,7 +28,7 @@ const COMMAND: [&str; 3] = [
 ];
 
 pub(crate) async fn open(
-    State(ui): State<Arc<Ui>>,
+    Extension(ui): Extension<Arc<Ui>>,
     RawQuery(query): RawQuery,
     upgrade: WebSocketUpgrade,
 ) -> Response {

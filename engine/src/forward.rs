@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use api::SharedIdentity;
 use api::node::node_server::NodeServer;
+use api::relay::NODE_HEADER;
 use api::tls::{self, Expected};
 use cluster::NodeId;
 use cluster::view::ClusterView;
@@ -19,9 +20,6 @@ use tower::Service;
 
 type Request = http::Request<Body>;
 type Response = http::Response<Body>;
-
-/// The header with the id of the node that a request is for. Without it, the request is for this node.
-const NODE_HEADER: &str = "orc-node";
 
 /// The Node service of this node, and the way to that of every other node.
 #[derive(Clone)]

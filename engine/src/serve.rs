@@ -85,6 +85,7 @@ fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>)
         // it.
         let _ = fs::remove_file(dirs.socket());
         let _ = fs::remove_file(dirs.reader_socket());
+        let _ = fs::remove_file(dirs.user_socket());
         let _ = fs::remove_file(dirs.docker_socket());
     }
     result
@@ -122,8 +123,8 @@ struct Engine<'a> {
     id: String,
     idle: Option<Duration>,
     signals: Option<Signals>,
-    /// The sockets for `orc`, for readers and for Docker's API, once the first services have started. Clients wait in their queues during a restart.
-    listener: Option<[UnixListener; 3]>,
+    /// The sockets for the owner, for readers, for users and for Docker's API, once the first services have started. Clients wait in their queues during a restart.
+    listener: Option<[UnixListener; 4]>,
     /// When the former services stopped.
     stopped_at: Option<Instant>,
 }
@@ -154,6 +155,7 @@ impl Engine<'_> {
             none => none.insert([
                 listen(&self.dirs.socket())?,
                 listen(&self.dirs.reader_socket())?,
+                listen(&self.dirs.user_socket())?,
                 listen(&self.dirs.docker_socket())?,
             ]),
         };

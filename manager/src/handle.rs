@@ -87,3 +87,21 @@ impl StateHandle {
         result.map(drop).map_err(|failure| failure_status(&failure))
     }
 }
+
+#[tonic::async_trait]
+impl api::access::Replica for StateHandle {
+    async fn visit(
+        &self,
+        visitor: Box<dyn for<'a> FnOnce(&'a State) + Send>,
+    ) -> Result<(), Status> {
+        self.read(visitor).await
+    }
+
+    async fn change(&self, kind: ChangeKind) -> Result<(), Status> {
+        self.submit(kind).await
+    }
+
+    async fn subscribe(&self) -> Result<watch::Receiver<()>, Status> {
+        self.changes().await
+    }
+}

@@ -46,7 +46,7 @@ impl Scope {
     fn covers(&self, stack: Option<&StackName>) -> bool {
         match self {
             Self::Stack(own) => stack == Some(own),
-            _ if stack.is_some_and(StackName::is_proxy) => false,
+            _ if stack.is_some_and(StackName::is_system) => false,
             Self::Stacks => stack.is_some_and(|stack| !stack.is_standalone()),
             Self::Everything | Self::Node(_) | Self::Brought(_) => true,
         }
@@ -277,6 +277,7 @@ fn messages(
             | Event::Membership
             | Event::Files
             | Event::Jobs
+            | Event::Access
             | Event::SpecGone
             | Event::Source(_) => {}
         }

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp, df,
-    diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history, image,
-    images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network, node,
-    notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats,
+    access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
+    df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
+    image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
+    node, notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats,
     status, top, trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
@@ -250,6 +250,9 @@ pub(crate) enum Command {
     /// Send notifications about failures and deployments
     #[command(subcommand)]
     Notify(notify::Command),
+    /// Manage users and their roles, and show the audit log
+    #[command(subcommand)]
+    Access(access::Command),
     /// Require signatures for images
     #[command(subcommand)]
     Trust(trust::Command),

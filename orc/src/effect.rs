@@ -5,8 +5,8 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 
 use crate::cli::Command;
 use crate::command::{
-    backup, cluster, context, docker, engine, git, image, import, job, network, node, notify,
-    route, secret, trust, volume,
+    access, backup, cluster, context, docker, engine, git, image, import, job, network, node,
+    notify, route, secret, trust, volume,
 };
 
 /// The effect of a command.
@@ -114,10 +114,14 @@ describe! {
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
         [Df, Doctor, Inspect, Stats, Status, Top, Version, Volumes, Wait, Why] => Reads;
-        groups: Backup(backup::Command), Job(job::Command),
+        groups: Access(access::Command), Backup(backup::Command), Job(job::Command),
             Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
             Notify(notify::Command), Route(route::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
+    }
+    access::Command {
+        [Grant, Revoke] => Changes;
+        [Key, Log, Ls] => Reads;
     }
     backup::Command {
         [Check, Restore, Rm, Run, Verify] => Changes;
@@ -221,7 +225,7 @@ mod tests {
     use super::*;
     use crate::cli;
 
-    /// Collects the help of each command by its name. The subcommand of `bundle` is optional, and is not described.
+    /// Collects the help of each command by its name. The subcommands of `bundle` and `ui` are optional, and are not described.
     fn collect(command: &clap::Command, name: &str, helps: &mut BTreeMap<String, String>) {
         if !command.is_subcommand_required_set() {
             let help = command.clone().render_long_help().to_string();

@@ -56,6 +56,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
             "rebalance",
             "secret",
             "trust",
+            "access",
         ],
     ),
     ("Jobs and backups", &["job", "backup"]),

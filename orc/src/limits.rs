@@ -39,3 +39,5 @@ pub(crate) const LOG_CONTEXT_LINES: i64 = 1_000;
 pub(crate) const HINT_STACKS: usize = 10;
 /// Size of Docker's `config.json`, from which `ps` reads its default format.
 pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
+/// The size of a file with a public SSH key.
+pub(crate) const SSH_KEY_BYTES: u64 = 16 << 10;

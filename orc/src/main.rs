@@ -4,7 +4,8 @@
 //! (`orc shim`), the init process inside a container (`orc init`), the link of an ordinary
 //! user's containers to the host's network (`orc relay`), WireGuard where the kernel has none (`orc wireguard`),
 //! the probe of the host check (`orc kernel-probe`)
-//! and the programs of the built-in image: its tools (`demo`), and the proxy for routes (`demo proxy`).
+//! and the programs of the built-in image: its tools (`demo`), the proxy for routes (`demo proxy`), and the shared
+//! dashboard (`demo dashboard`).
 //! `main` decides which one to be before it starts a thread.
 
 mod attach;
@@ -35,9 +36,13 @@ fn main() -> ExitCode {
     let program = args.next().unwrap_or_default();
     let rest: Vec<OsString> = args.collect();
     if program.as_bytes().ends_with(b"demo") {
-        return match rest == ["proxy"] {
-            true => exit_code(engine::helpers::proxy_main()),
-            false => demo::main(rest),
+        return match Vec::from_iter(rest.iter().filter_map(|word| word.to_str()))[..] {
+            ["proxy"] => exit_code(engine::helpers::proxy_main()),
+            ["dashboard", host] => exit_code(command::ui::container_main(host, None)),
+            ["dashboard", host, header] => {
+                exit_code(command::ui::container_main(host, Some(header)))
+            }
+            _ => demo::main(rest),
         };
     }
     host_ops::names::use_own_resolver();

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use crate::host::{Host, endpoint_owner, network_owner};
-use crate::nft::names::{FamilyNames, KEPT_FROM, KEPT_OUT, OPEN, SAME, V4, V6, WITHIN};
+use crate::nft::names::{
+    FamilyNames, KEPT_FROM, KEPT_FROM6, KEPT_OUT, KEPT_OUT6, OPEN, SAME, V4, V6, WITHIN,
+};
 use crate::nft::{Datum, Element, Value};
 use crate::plan;
 use crate::spec::{EndpointSpec, GatewayMode, NetworkSpec};
@@ -103,7 +105,7 @@ fn endpoint_entry(
         };
         let masquerade = network.masquerade && !network.internal && reach != GatewayMode::Routed;
         let names = names(ip);
-        if endpoint.is_kept_from_host && ip.is_ipv4() {
+        if endpoint.is_kept_from_host {
             entry.inet.extend(kept_from_host(ip, relayed_host));
         }
         let ip = Datum::ip(ip);
@@ -149,8 +151,14 @@ fn endpoint_entry(
 }
 
 fn kept_from_host(ip: IpAddr, relayed_host: &[IpAddr]) -> impl Iterator<Item = Element> {
-    let pairs =
-        (relayed_host.iter()).map(move |host| (KEPT_FROM, vec![Datum::ip(ip), Datum::ip(*host)]));
-    let all = pairs.chain([(KEPT_OUT, vec![Datum::ip(ip)])]);
+    let (kept_out, kept_from) = match ip {
+        IpAddr::V4(_) => (KEPT_OUT, KEPT_FROM),
+        IpAddr::V6(_) => (KEPT_OUT6, KEPT_FROM6),
+    };
+    let hosts = relayed_host
+        .iter()
+        .filter(move |host| host.is_ipv4() == ip.is_ipv4());
+    let pairs = hosts.map(move |host| (kept_from, vec![Datum::ip(ip), Datum::ip(*host)]));
+    let all = pairs.chain([(kept_out, vec![Datum::ip(ip)])]);
     all.map(|(set, key)| Element::new(set, key, Value::None))
 }

@@ -115,7 +115,7 @@ pub struct EndpointSpec {
     pub link_local: BTreeSet<IpAddr>,
     /// Ports that other hosts can reach if the network has [`GatewayMode::Routed`].
     pub open_ports: BTreeSet<(Protocol, u16)>,
-    /// Whether the host refuses connections from its IPv4 address, except to published ports.
+    /// Whether the host refuses connections from its addresses, except to published ports.
     pub is_kept_from_host: bool,
     /// Whether it may also send from addresses that no container or host has, unless `enable_icc` is false.
     pub is_router: bool,

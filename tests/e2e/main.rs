@@ -74,6 +74,7 @@ mod stacks;
 mod storage;
 mod support;
 mod survive;
+mod teams;
 mod up;
 mod updates;
 mod upgrade;

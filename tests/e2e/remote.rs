@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use crate::pushing::with_input;
-use crate::support::{Cluster, GitDaemon, Machine, Uploads, eventually};
+use crate::support::{Cluster, GitDaemon, Machine, Outcome, Uploads, eventually};
 
 /// Servers, and a laptop whose user can log in on each as `git@nNUMBER`.
 pub(crate) struct Site {
@@ -56,6 +56,44 @@ impl Site {
         }
     }
 
+    /// Creates a site whose three servers are the managers of a cluster.
+    pub(crate) fn with_managers(name: &str) -> Self {
+        let site = Self::new(name, 3);
+        (1..=3).for_each(|number| _ = site.cluster.on(number).run("engine stop").ok());
+        site.cluster.create_with_managers(3, 0);
+        site
+    }
+
+    /// Gives a user a key for each server. The laptop then reaches them as `git@USER-nNUMBER`.
+    pub(crate) fn add_key(&self, user: &str) {
+        let create = format!("cd; ssh-keygen -qt ed25519 -N '' -f {user}; cat {user}.pub");
+        let key = self.laptop.as_user(&create);
+        let mut hosts = String::new();
+        for number in 1..=self.daemons.len() {
+            let server = self.cluster.on(number);
+            let orc = server.file("user.pub", key.ok()).orc_path();
+            let install = format!("{orc} access key {user} user.pub >>served/authorized_keys");
+            server.shell(&install).ok();
+            hosts += &format!(
+                "Host {user}-n{number}\n HostName 10.0.0.1{number}\n IdentityFile ~/{user}\n"
+            );
+        }
+        // `ssh` offers its keys in the order of this file.
+        let prepend = "cat ~/.ssh/config >>hosts; mv hosts ~/.ssh/config";
+        self.laptop.file("hosts", &hosts).as_user(prepend).ok();
+    }
+
+    /// Runs `orc` on the laptop, with the key for a host that [`Site::add_key`] has added.
+    pub(crate) fn run_at(&self, host: &str, line: &str) -> Outcome {
+        self.laptop.run(&format!("-H ssh://git@{host} {line}"))
+    }
+
+    /// Turns a server off, which also ends its SSH connections.
+    pub(crate) fn power_off(&mut self, number: usize) {
+        self.daemons.remove(number - 1);
+        self.cluster.power_off(number);
+    }
+
     pub(crate) fn laptop_has_no_engine(&self) {
         assert!(!self.laptop.data().exists());
         eventually("no `ssh` is left", || {
@@ -97,7 +135,7 @@ fn the_voting_example_is_deployed_also_while_the_first_manager_is_off() {
         .exits(0)
         .says("on prod (git@n1)");
     laptop.run("--context prod up -d --wait --build").ok();
-    let shows = |text: &str| {
+    let shows = |laptop: &Machine, text: &str| {
         eventually(text, || {
             laptop
                 .get("10.0.0.13:8081", "/")
@@ -107,10 +145,10 @@ fn the_voting_example_is_deployed_also_while_the_first_manager_is_off() {
     laptop
         .post("10.0.0.11:8080", "vote=cats&voter=1")
         .expect("it takes votes");
-    shows("cats: 1");
+    shows(laptop, "cats: 1");
 
-    site.daemons.remove(0);
-    site.cluster.power_off(1);
+    site.power_off(1);
+    let laptop = &site.laptop;
     eventually("another manager leads", || {
         [2, 3].map(|number| site.cluster.on(number).run("node activate n2").code) == [0, 0]
     });
@@ -122,8 +160,8 @@ fn the_voting_example_is_deployed_also_while_the_first_manager_is_off() {
     laptop
         .post("10.0.0.12:8080", "vote=fish&voter=2")
         .expect("it takes votes");
-    shows("fish: 1");
-    shows("cats: 1");
+    shows(laptop, "fish: 1");
+    shows(laptop, "cats: 1");
     laptop
         .run("--context prod history")
         .exits(0)

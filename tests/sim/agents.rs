@@ -81,7 +81,11 @@ impl World {
         for (id, action) in std::mem::take(&mut agent.pending) {
             let waits = matches!(
                 action,
-                Action::Watch(_) | Action::WatchProxy(_) | Action::RunCheck(..) | Action::Probe(..)
+                Action::Watch(_)
+                    | Action::WatchProxy(_)
+                    | Action::WatchDashboard(_)
+                    | Action::RunCheck(..)
+                    | Action::Probe(..)
             );
             if self.rng.percent(50) && !waits {
                 let _ = agent.machine.perform(id, &action, self.now, &mut self.rng);
@@ -175,7 +179,10 @@ impl World {
         self.log(format_args!("n{}: {action}", host + 1));
         // Waiting for an exit cannot fail.
         let result = if self.faults
-            && !matches!(action, Action::Watch(_) | Action::WatchProxy(_))
+            && !matches!(
+                action,
+                Action::Watch(_) | Action::WatchProxy(_) | Action::WatchDashboard(_)
+            )
             && self.rng.percent(3)
         {
             Some(Err(Failure {

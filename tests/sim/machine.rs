@@ -246,7 +246,7 @@ impl Machine {
             Action::Start(task) => self.start(*task, now, rng),
             Action::Drain(..) => Ok(Outcome::Done),
             Action::ConnectLans(_) | Action::DisconnectLans(_) => Ok(Outcome::Done),
-            Action::Watch(task) | Action::WatchProxy(task) => {
+            Action::Watch(task) | Action::WatchProxy(task) | Action::WatchDashboard(task) => {
                 match self.containers.get(task).map(|container| &container.state) {
                     Some(FoundState::Exited(exit)) => Ok(Outcome::Exited(exit.clone())),
                     Some(FoundState::Running(_)) => {

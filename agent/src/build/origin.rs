@@ -60,8 +60,8 @@ impl Build {
                 continue;
             };
             // The engine would download it, with the host's network and keys.
-            if self.restriction.is_some() {
-                let message = "the source is restricted, so `ADD` cannot download files";
+            if let Some(restriction) = &self.restriction {
+                let message = format!("{}, so `ADD` cannot download files", restriction.subject());
                 return Err(
                     Diagnostic::error(*location, message).hint("use `RUN wget` or `RUN git clone`")
                 );

@@ -1,4 +1,4 @@
-//! The images that may run, and those that a restricted source may run, mount and build on.
+//! The images that may run, and those that a restricted source or a user may run, mount and build on.
 
 use api::node::Restriction;
 use dockerfile::{Diagnostic, Location};
@@ -38,10 +38,10 @@ impl Builder {
         name: &str,
         credentials: &Credentials,
     ) -> Result<(), String> {
+        let (subject, grant) = (restriction.subject(), restriction.grant_command());
         let refuse = |reason: &str| {
-            let source = &restriction.source;
             Err(format!(
-                "the source is restricted, and image `{name}` {reason}; to allow it, run `orc git grant {source} image:{name}`"
+                "{subject}, and image `{name}` {reason}; to allow it, run `{grant} image:{name}`"
             ))
         };
         let is_given =
@@ -89,9 +89,8 @@ impl Builder {
             Ok(()) => Ok(()),
             // The registry may only be out of reach. The sync is tried again.
             Err(error) => Err(format!(
-                "the source is restricted, and image `{name}` cannot be pulled without a login ({}); if it is private, run `orc git grant {} image:{name}`",
+                "{subject}, and image `{name}` cannot be pulled without a login ({}); if it is private, run `{grant} image:{name}`",
                 chain(&error),
-                restriction.source
             )),
         }
     }

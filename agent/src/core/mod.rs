@@ -13,6 +13,7 @@
 //! current state, never from an earlier plan.
 
 mod action;
+mod action_text;
 mod context;
 mod endpoints;
 mod intake;

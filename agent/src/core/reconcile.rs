@@ -75,13 +75,10 @@ impl AgentCore {
             local.begin(action_id, step);
         }
         if local.needs_watch() {
-            let action = match local
-                .origin
-                .as_ref()
-                .is_some_and(|own| own.service.is_proxy())
-            {
-                true => Action::WatchProxy(id),
-                false => Action::Watch(id),
+            let action = match local.origin.as_ref().map(|origin| &origin.service) {
+                Some(service) if service.is_proxy() => Action::WatchProxy(id),
+                Some(service) if service.stack.is_dashboard() => Action::WatchDashboard(id),
+                _ => Action::Watch(id),
             };
             local.watch = Some(self.begin(Owner::Watch(id), action, outputs));
         }

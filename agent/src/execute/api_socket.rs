@@ -14,6 +14,8 @@ use crate::core::{ActionId, Origin, Outcome};
 pub struct TaskSocket {
     /// The container's task.
     pub task: TaskId,
+    /// Whether the container is the shared dashboard, which expects orc's own API instead.
+    pub is_dashboard: bool,
     /// Only that container can connect to it.
     pub listener: UnixListener,
     /// Ends when the container has exited.
@@ -35,14 +37,15 @@ impl Tools {
             }
         }
         // The engine of a user without subordinate ids has no other user to offer.
-        let is_proxy =
-            || Origin::from_labels(&config.labels).is_ok_and(|own| own.service.is_proxy());
+        let is_system = || {
+            Origin::from_labels(&config.labels).is_ok_and(|origin| origin.service.stack.is_system())
+        };
         if self
             .proxies
             .abilities
             .ids
             .is_some_and(|ids| ids.is_single())
-            && is_proxy()
+            && is_system()
         {
             config.user = None;
         }
@@ -62,12 +65,21 @@ impl Tools {
     }
 
     /// Waits until a container exits, and lets the engine serve its socket meanwhile.
-    pub(super) async fn watch_with_socket(&self, id: ActionId, task: TaskId) -> ActionResult {
-        let _served = self.offer_api_socket(task).await;
+    pub(super) async fn watch_with_socket(
+        &self,
+        id: ActionId,
+        task: TaskId,
+        is_dashboard: bool,
+    ) -> ActionResult {
+        let _served = self.offer_api_socket(task, is_dashboard).await;
         self.watch(id, task).await
     }
 
-    async fn offer_api_socket(&self, task: TaskId) -> Option<oneshot::Sender<()>> {
+    async fn offer_api_socket(
+        &self,
+        task: TaskId,
+        is_dashboard: bool,
+    ) -> Option<oneshot::Sender<()>> {
         let found = self.runtime.api_socket(&task.to_string()).await;
         // A container that has just exited needs none.
         let listener = found
@@ -77,6 +89,7 @@ impl Tools {
         self.api_sockets
             .send(TaskSocket {
                 task,
+                is_dashboard,
                 listener,
                 exited,
             })

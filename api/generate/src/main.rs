@@ -5,7 +5,8 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-const PROTOS: [&str; 7] = [
+const PROTOS: [&str; 8] = [
+    "access.proto",
     "control.proto",
     "dispatch.proto",
     "health.proto",

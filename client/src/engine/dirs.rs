@@ -137,6 +137,12 @@ impl Dirs {
         self.run.join("reader.sock")
     }
 
+    /// Returns the path of the socket whose connections begin with the name of their user.
+    #[doc(hidden)]
+    pub fn user_socket(&self) -> PathBuf {
+        self.run.join("user.sock")
+    }
+
     /// Returns the path of the socket for Docker's API.
     pub fn docker_socket(&self) -> PathBuf {
         self.run.join("docker.sock")

@@ -17,8 +17,10 @@ use std::pin::Pin;
 use api::convert::{from_json, to_json};
 use api::hex::sha256;
 use api::membership::CheckHostRequest;
+use cluster::access::{Caller, Credential};
 use compose_spec::Project;
 use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -122,6 +124,42 @@ impl Remote {
         })
     }
 
+    /// Connects to the socket in the dashboard's container, as the user behind a credential.
+    pub(crate) async fn for_dashboard(
+        socket: &Path,
+        credential: &Credential,
+        host: &str,
+    ) -> Outcome<Self> {
+        let (socket, line) = (socket.to_owned(), api::access::introduction(credential));
+        let open = move || {
+            let (socket, line) = (socket.clone(), line.clone());
+            async move {
+                let mut stream = tokio::net::UnixStream::connect(socket).await?;
+                stream.write_all(&line).await.map(|()| stream)
+            }
+        };
+        let first = open()
+            .await
+            .doing(|| "cannot reach the engine".to_owned())?;
+        let channel = api::unix::connect_over(first, open);
+        // The caller's own requests report an invalid credential.
+        let identity = api::access_client(channel.clone())
+            .identify(api::access_control::Empty {})
+            .await;
+        let greeting = Greeting {
+            is_node: identity.is_ok_and(|identity| identity.get_ref().is_node),
+            ..Greeting::default()
+        };
+        Ok(Self {
+            host: host.to_owned(),
+            data: PathBuf::new(),
+            greeting: watch::channel(greeting).1,
+            channel,
+            find_logins: |_| Box::pin(async { None }),
+            runtime: Background(None),
+        })
+    }
+
     pub(crate) fn greeting(&self) -> Greeting {
         self.greeting.borrow().clone()
     }
@@ -141,21 +179,35 @@ impl Remote {
     /// Returns what the engine's host lacks for a project. If it does not say, the start of the service will.
     pub(crate) fn check_host(&self, project: &Project, directory: &Path) -> Findings {
         let project_json = to_json(&mounts::without_own(project, directory));
-        let (mut client, (answer, answered)) = (
-            api::membership_client(self.channel()),
-            std::sync::mpsc::channel(),
-        );
-        self.runtime().map(move |runtime| {
-            runtime.spawn(async move {
-                answer
-                    .send(client.check_host(CheckHostRequest { project_json }).await)
-                    .is_ok()
-            })
-        });
-        let reply = answered.recv().ok().and_then(Result::ok);
+        let mut client = api::membership_client(self.channel());
+        let reply = self
+            .block_on(async move { client.check_host(CheckHostRequest { project_json }).await });
+        let reply = reply.and_then(Result::ok);
         reply
             .and_then(|reply| from_json(&reply.get_ref().findings_json, "findings").ok())
             .unwrap_or_default()
+    }
+
+    /// Returns whether the SSH key acts as a user who is not an admin. Blocks.
+    pub(crate) fn is_limited(&self) -> bool {
+        let mut client = api::access_client(self.channel());
+        let reply =
+            self.block_on(async move { client.identify(api::access_control::Empty {}).await });
+        let caller = reply.and_then(|reply| {
+            from_json::<Caller>(&reply.ok()?.get_ref().caller_json, "the caller").ok()
+        });
+        caller.is_some_and(|caller| caller.limited().is_some())
+    }
+
+    /// Waits for a request, also inside another runtime.
+    fn block_on<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = std::sync::mpsc::channel();
+        self.runtime()?
+            .spawn(async move { answer.send(request.await).is_ok() });
+        answered.recv().ok()
     }
 }
 

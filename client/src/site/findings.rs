@@ -1,5 +1,6 @@
 //! Checks a project against a site. `up`, `run`, `config --check`, sources and Docker's API all use [`Site::findings`].
 
+use cluster::access::{ADMIN_HINT, NEEDS_ADMIN};
 use cluster::attributes::{self, Kind};
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Severity};
 
@@ -50,6 +51,11 @@ impl Site {
         }
         findings.extend(host::user_namespace::refusals(project).place(loaded));
         findings.extend(remote::mounts::check(self, loaded));
+        findings.extend(
+            self.remote()
+                .into_iter()
+                .flat_map(|remote| of_limited_user(remote, loaded, project)),
+        );
         // A source shows only its first error, and other corrections would be in vain.
         let of_source = self.source.iter().flat_map(|source| source.check(loaded));
         of_source.chain(findings).collect()
@@ -112,6 +118,39 @@ impl Site {
         project::refuse_empty(&loaded)?;
         Ok((loaded, findings))
     }
+}
+
+/// Returns errors for the attributes that only an admin may deploy, if the user is none. The engine refuses them, too, but
+/// only after the builds, and without their locations.
+fn of_limited_user(
+    remote: &remote::Remote,
+    loaded: &Loaded,
+    project: &compose_spec::Project,
+) -> Vec<Diagnostic> {
+    let mut found = attributes::limits(project, Kind::Restricted(Some(&loaded.project_directory)));
+    // The client sends these files, wherever they are.
+    let is_sent = |found: &attributes::Found<'_>| match found.path()[..] {
+        ["services", service, "volumes", index, ..] => {
+            let mount = index
+                .parse()
+                .ok()
+                .and_then(|index: usize| project.services[service].volumes.get(index));
+            mount.is_some_and(|mount| {
+                remote::mounts::own_path(project, &loaded.project_directory, mount).is_some()
+            })
+        }
+        _ => found.is_of_build(),
+    };
+    found.retain(|found| !is_sent(found));
+    if found.is_empty() || !remote.is_limited() {
+        return Vec::new();
+    }
+    let error = |found: &attributes::Found<'_>| {
+        let message = format!("{}: `{}` {NEEDS_ADMIN}", found.object(), found.attribute());
+        Diagnostic::error(Code::Unsupported, loaded.place_of(&found.path()), message)
+            .hint(ADMIN_HINT)
+    };
+    found.iter().map(error).collect()
 }
 
 /// Returns the diagnostics of the loader and of the support table.

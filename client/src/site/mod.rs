@@ -62,6 +62,17 @@ impl Site {
         Ok(Self::new(Engine::Remote(Arc::new(remote))))
     }
 
+    /// Returns the engine behind the socket of the shared dashboard, for one of its users.
+    #[doc(hidden)]
+    pub async fn for_dashboard(
+        socket: &Path,
+        credential: &cluster::access::Credential,
+        host: &str,
+    ) -> Outcome<Self> {
+        let remote = Remote::for_dashboard(socket, credential, host).await?;
+        Ok(Self::new(Engine::Remote(Arc::new(remote))))
+    }
+
     /// Returns a site without an engine, which can only check projects. One machine means a host like this one.
     #[must_use]
     pub fn assumed(target: Target) -> Self {

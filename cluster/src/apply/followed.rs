@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use compose_spec::manifest::ManualCommand;
 
+use crate::access::AuditResult;
 use crate::apply::{Step, conflict};
 use crate::{
     AppliedCommit, ApplyStack, ChangeKind, ClusterVersion, Event, Followed, Refusal,
@@ -36,6 +37,11 @@ impl State {
             if name.is_proxy() {
                 return Err(conflict(
                     "the proxy belongs to the engine, and runs while a route exists".to_owned(),
+                ));
+            }
+            if name.is_dashboard() {
+                return Err(conflict(
+                    "the dashboard belongs to the engine; `orc ui disable` stops it".to_owned(),
                 ));
             }
             let Some((owner, source, stack)) = self.owner_of(name) else {
@@ -84,9 +90,11 @@ impl Step<'_> {
         if self.state.has_boundaries() {
             self.state.check_restricted(&source, &request.spec)?;
         }
+        self.state.confine_restricted(&source, &mut request);
         self.complete_request(&mut request, stack);
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request)?;
+        self.audit_source(&source, "up", &name, AuditResult::Accepted);
         let adopted = self
             .state
             .tasks

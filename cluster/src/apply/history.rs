@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::access::AuditResult;
 use crate::apply::{Step, conflict};
 use crate::history::{Content, RevisionOrigin};
 use crate::rollout::RolloutProgress;
@@ -93,6 +94,7 @@ impl Step<'_> {
 
     /// Adds a revision after a service returned to its previous spec (`failure_action: rollback`).
     pub(super) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
+        self.audit_rollout(name, AuditResult::Failed);
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
         let mut before = self.before_change(name, &note.origin);
@@ -164,6 +166,7 @@ impl Step<'_> {
             .lookup
             .update_history(name, self.state.histories.get(name));
         self.events.insert(Event::Stack(name.clone()));
+        self.audit_rollout(name, AuditResult::Succeeded);
         Ok(())
     }
 

@@ -293,8 +293,8 @@ fn port_conflicts(state: &State, import: &Import) -> Vec<String> {
 
 fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
     let mut conflicts = Vec::new();
-    if import.stacks.keys().any(StackName::is_proxy) {
-        conflicts.push("they include the proxy".to_owned());
+    if import.stacks.keys().any(StackName::is_system) {
+        conflicts.push("they include the proxy or the dashboard".to_owned());
     }
     let services = Vec::from_iter(worker::services(import));
     let logins = services.iter().filter(|(key, _)| {

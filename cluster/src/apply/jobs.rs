@@ -325,7 +325,9 @@ fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -
     own.depends_on
         .values_mut()
         .for_each(|own| own.restart = false);
-    own.extensions.0 = [(MARK.to_owned(), key.name.as_str().into())].into();
+    let extensions = &mut own.extensions.0;
+    extensions.retain(|name, _| name == ServiceSpec::KEPT_FROM_HOST);
+    extensions.insert(MARK.to_owned(), key.name.as_str().into());
     // Proxies such as Traefik would send requests to a container with the labels of the service.
     own.labels.clear();
     for attachment in spec.networks.values_mut() {

@@ -103,13 +103,17 @@ pub(super) fn drop_uncertain_ports(stack: &mut StackSpec) {
     stack.services = assumed.services;
 }
 
-/// Refuses these networks to a restricted source, even with a permit: the host's firewall does not see their packets.
-pub(super) fn check_restricted(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
+/// Refuses these networks to a restricted source or a user, even with a permit: the host's firewall does not see their packets.
+pub(super) fn check_restricted(
+    state: &State,
+    stack: &StackSpec,
+    reason: &str,
+) -> Result<(), Refusal> {
     let declared = stack.networks.values();
     let mut existing = declared.filter_map(|spec| state.networks.get(&spec.name));
     match existing.find(|network| network.spec.is_lan()) {
         Some(network) => Err(conflict(format!(
-            "network `{}` gives direct access to the node's LAN, and the source is restricted",
+            "network `{}` gives direct access to the node's LAN, and {reason}",
             network.spec.name
         ))),
         None => Ok(()),

@@ -3,6 +3,7 @@
 //! It never panics, and a refused change leaves the state as it was: each handler first checks everything, then
 //! changes the state.
 
+mod access;
 mod address;
 mod allocate;
 mod autoscale;
@@ -14,6 +15,7 @@ mod connect;
 mod decision;
 mod followed;
 mod forget;
+mod guest;
 mod history;
 mod homes;
 mod import;
@@ -43,6 +45,7 @@ mod source;
 mod stack;
 mod standalone;
 mod stored_file;
+mod system;
 mod take_over;
 mod token;
 mod touch;
@@ -56,6 +59,7 @@ mod writers;
 
 use std::collections::BTreeSet;
 
+pub(crate) use self::guest::Guest;
 use crate::{
     Change, ChangeKind, ClusterVersion, Event, NetworkName, Refusal, Service, ServiceKey, State,
     Task, TaskId, Timestamp, Version,
@@ -89,7 +93,7 @@ impl State {
         };
         match result {
             Ok(()) => {
-                step.update_proxy();
+                step.update_system_stacks();
                 step.remember_request(request);
                 step.update_deadlines();
                 let events = step.events;
@@ -158,6 +162,7 @@ impl Step<'_> {
             ChangeKind::Autoscale { service, from, to } => self.autoscale(&service, from, to),
             ChangeKind::SetResource(action) => self.set_resource(action),
             ChangeKind::RollBack { stack, step } => self.step_rollback(&stack, step),
+            ChangeKind::Access(action) => self.change_access(*action),
             ChangeKind::Membership(action) => self.change_membership(action),
             ChangeKind::Managers(action) => self.change_managers(action),
             ChangeKind::PutNode { node, description } => self.put_node(node, description),
@@ -320,14 +325,14 @@ fn check_version(
     }
 }
 
-fn conflict(message: String) -> Refusal {
+pub(crate) fn conflict(message: String) -> Refusal {
     Refusal::Conflict {
         message,
         hint: None,
     }
 }
 
-fn conflict_with_hint(message: String, hint: &str) -> Refusal {
+pub(crate) fn conflict_with_hint(message: String, hint: &str) -> Refusal {
     Refusal::Conflict {
         message,
         hint: Some(hint.to_owned()),

@@ -105,6 +105,11 @@ impl Step<'_> {
         }
         if self.state.cluster_version < version {
             let has_tracked = self.state.tracks_data();
+            if self.state.cluster_version < crate::ClusterVersion::ROLES
+                && version >= crate::ClusterVersion::ROLES
+            {
+                self.keep_rights_of_restricted_sources();
+            }
             self.state.cluster_version = version;
             // A second start would bring back the homes that a user has forgotten.
             if !has_tracked {

@@ -4,48 +4,57 @@ use std::collections::BTreeSet;
 
 use compose_spec::MountKind;
 
-use crate::apply::{conflict, conflict_with_hint};
-use crate::source::permit::Kind;
-use crate::view::host_names;
+use crate::apply::{Guest, Step, conflict, conflict_with_hint};
+use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
 use crate::{
-    ApplyStack, NetworkName, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec,
-    Source, StackName, StackSpec, State, VolumeSpec, attributes, has_source_tag,
+    ApplyStack, ClusterVersion, Event, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey,
+    ServiceSpec, StackName, StackSpec, State, attributes, has_source_tag,
 };
 
-/// A restricted source in a state.
-struct Guest<'a> {
-    state: &'a State,
-    name: &'a str,
-    source: &'a Source,
+impl Step<'_> {
+    /// Gives the sources that an earlier release has restricted the permits for what they could do without one.
+    pub(super) fn keep_rights_of_restricted_sources(&mut self) {
+        let permits = [
+            Permit::host(),
+            Permit::for_ports(1, FIRST_UNPRIVILEGED_PORT - 1),
+        ];
+        for (name, source) in self
+            .state
+            .sources
+            .select_mut(|source| source.settings.restricted)
+        {
+            source.permits.extend(permits.clone());
+            self.events.insert(Event::Source(name.clone()));
+        }
+    }
 }
 
 impl State {
-    fn guest<'a>(&'a self, name: &'a str) -> Option<Guest<'a>> {
-        let source = self.sources.get(name)?;
-        let state = self;
-        (source.settings.restricted).then_some(Guest {
-            state,
-            name,
-            source,
-        })
-    }
-
     /// Checks the spec of a source.
     ///
     /// # Errors
     /// The source is restricted, and the spec has an attribute or an object that it must not use.
     pub fn check_restricted(&self, source: &str, spec: &StackSpec) -> Result<(), Refusal> {
-        let Some(guest) = self.guest(source) else {
+        let Some(guest) = Guest::source(self, source) else {
             return Ok(());
         };
-        if let Some(found) = attributes::restricted(spec) {
+        if let Some(found) = attributes::of_stack(spec).first() {
             return Err(conflict(found.refusal()));
         }
-        super::lan::check_restricted(self, spec)?;
-        guest.check_permits(guest.needs(spec))
+        guest.check_objects(spec)
     }
 
-    /// Does the same for a network of `orc.yaml`, which belongs to no stack.
+    /// Keeps the containers of a restricted source from connecting to their node, unless it has the permit.
+    pub(super) fn confine_restricted(&self, source: &str, request: &mut ApplyStack) {
+        let guest =
+            Guest::source(self, source).filter(|_| self.cluster_version >= ClusterVersion::ROLES);
+        if let Some(guest) = guest {
+            (request.spec.services.values_mut()).for_each(|spec| guest.mark_host_access(spec));
+            guest.recreate_if_host_access_changes(request);
+        }
+    }
+
+    /// Like [`State::check_restricted`], for a network of `orc.yaml`, which belongs to no stack.
     ///
     /// # Errors
     /// The source is restricted, and lacks a permit for the network or its subnets.
@@ -58,7 +67,15 @@ impl State {
     /// Returns the names of the images that the stacks of others build, or have built.
     #[must_use]
     pub fn images_built_by_others(&self, source: &str) -> BTreeSet<&str> {
-        let is_own = |stack| (self.owner_of(stack)).is_some_and(|(owner, ..)| owner == source);
+        self.images_built_outside(|stack| {
+            (self.owner_of(stack)).is_some_and(|(owner, ..)| owner == source)
+        })
+    }
+
+    pub(crate) fn images_built_outside(
+        &self,
+        is_own: impl Fn(&StackName) -> bool,
+    ) -> BTreeSet<&str> {
         let others = self.histories.iter().filter(|(stack, _)| !is_own(stack));
         let specs = others.flat_map(|(_, history)| history.specs.values());
         let built = specs.filter_map(|spec| {
@@ -74,7 +91,7 @@ impl State {
     }
 
     /// Returns whether a new stack with this name would take over volumes, or containers that Docker Compose created.
-    fn would_inherit(&self, stack: &StackName) -> bool {
+    pub(super) fn would_inherit(&self, stack: &StackName) -> bool {
         self.volumes.values().any(|volume| self.owns(stack, volume))
             || self.compose_containers(stack).next().is_some()
     }
@@ -87,12 +104,16 @@ impl State {
             RevisionOrigin::Source { source, .. } => Some(source.as_str()),
             _ => (self.owner_of(name)).map(|(source, ..)| source.as_str()),
         };
-        let guests = self.sources.keys().filter_map(|name| self.guest(name));
-        let guests = Vec::from_iter(guests.filter(|guest| Some(guest.name) != own));
+        let sources = self
+            .sources
+            .keys()
+            .filter(|source| Some(source.as_str()) != own);
+        let sources = sources.filter_map(|source| Some((source, Guest::source(self, source)?)));
+        let sources = Vec::from_iter(sources);
         let permit = Permit::new(Kind::Stack, &name.0);
-        if let Some(Guest { name: source, .. }) = guests
+        if let Some((source, _)) = sources
             .iter()
-            .find(|guest| running.is_none() && guest.has(&permit))
+            .find(|(_, guest)| running.is_none() && guest.has(&permit))
         {
             return Err(conflict_with_hint(
                 format!(
@@ -103,6 +124,10 @@ impl State {
                 ),
             ));
         }
+        self.check_images_not_planted(request)?;
+        let users = self.users.iter().filter(|(_, user)| !user.deploys(name));
+        let users = users.map(|(name, user)| Guest::user(self, name, user));
+        let guests = Vec::from_iter(sources.into_iter().map(|(_, guest)| guest).chain(users));
         let check =
             |object, owner, users| self.check_trusted((name, &guests), object, owner, users);
         // A stack keeps what it uses already.
@@ -133,6 +158,40 @@ impl State {
         Ok(())
     }
 
+    /// Refuses an image that a user may have built, if it would give that user another stack or a privileged service.
+    fn check_images_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
+        if self.users.is_empty() {
+            return Ok(());
+        }
+        let stack = &request.spec.name;
+        let known = BTreeSet::from_iter(self.known_specs(stack).flat_map(ServiceSpec::images));
+        for (service, spec) in &request.spec.services {
+            let is_privileged = || {
+                self.privilege(&ServiceKey::new(stack, service), spec)
+                    .is_some()
+            };
+            for permit in spec
+                .images()
+                .filter(|image| !known.contains(image))
+                .map(Permit::for_build)
+            {
+                let mut builders = self.users.iter().filter(|(_, user)| user.has(&permit));
+                if let Some((name, _)) =
+                    builders.find(|(_, user)| !user.deploys(stack) || is_privileged())
+                {
+                    return Err(conflict_with_hint(
+                        format!("the image name `{}` belongs to user `{name}`", permit.name),
+                        &format!(
+                            "choose another `image`, or run `orc access revoke {name} {}` and build it again",
+                            permit.for_shell()
+                        ),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses an object to a stack if one of the guests owns it, or if a worker has brought one of its users.
     fn check_trusted(
         &self,
@@ -151,9 +210,7 @@ impl State {
             .iter()
             .find(|guest| owner != stack && guest.owns(owner));
         let message = match (guest, users.iter().find(is_brought)) {
-            (Some(guest), _) => {
-                format!("{object} belongs to the restricted source `{}`", guest.name)
-            }
+            (Some(guest), _) => format!("{object} belongs to {}", guest.describe()),
             (_, Some(user)) => format!("{object} serves `{user}`, which a worker has brought"),
             (None, None) => return Ok(()),
         };
@@ -164,171 +221,17 @@ impl State {
     }
 }
 
-impl Guest<'_> {
-    fn owns(&self, stack: &StackName) -> bool {
-        let followed = self.source.stacks.get(stack);
-        followed.is_some_and(|own| own.is_owned && own.applied.is_some())
-            || self.has(&Permit::new(Kind::Stack, &stack.0))
-    }
-
-    fn has(&self, wanted: &Permit) -> bool {
-        self.source.permits.iter().any(|own| own.covers(wanted))
-    }
-
-    fn check_permits(&self, mut needed: BTreeSet<Permit>) -> Result<(), Refusal> {
-        needed.retain(|permit| !self.has(permit));
-        if needed.is_empty() {
-            return Ok(());
-        }
-        let objects = needed
-            .iter()
-            .map(|Permit { kind, name }| format!("{kind} `{name}`"));
-        let objects = Vec::from_iter(objects).join(", ");
-        let all = Vec::from_iter(needed.iter().map(Permit::for_shell)).join(" ");
-        Err(conflict_with_hint(
-            format!("the source is restricted, and does not own {objects}"),
-            &format!("to allow it, run `orc git grant {} {all}`", self.name),
-        ))
-    }
-
-    /// Returns everything in a spec that is not the source's own.
-    fn needs(&self, spec: &StackSpec) -> BTreeSet<Permit> {
-        let (state, stack) = (self.state, &spec.name);
-        let mut needs = BTreeSet::new();
-        // Only `--adopt` lets a source apply a stack that runs already.
-        let is_new = !stack.is_standalone() && !state.stacks.contains_key(stack);
-        if is_new && !self.owns(stack) && state.would_inherit(stack) {
-            needs.insert(Permit::new(Kind::Stack, &stack.0));
-        }
-        let volumes = spec.volumes.values();
-        let volumes = volumes.filter(|volume| !self.owns_volume(stack, volume));
-        needs.extend(volumes.map(|volume| Permit::new(Kind::Volume, &volume.name.0)));
-        for network in spec.networks.values() {
-            if !self.owns_network(stack, &network.name) {
-                needs.insert(Permit::new(Kind::Network, &network.name.0));
-            }
-            needs.extend((network.subnets()).map(|subnet| Permit::new(Kind::Subnet, subnet)));
-        }
-        let built = state.images_built_by_others(self.name);
-        let containers = state.tasks.values();
-        let containers = containers.filter(|task| task.service.stack != *stack);
-        let containers = BTreeSet::from_iter(containers.map(|task| task.standard_name()));
-        for (name, service) in &spec.services {
-            let declared = |name: &&_| spec.volumes.values().any(|own| own.name == **name);
-            let undeclared = service.volumes.values().filter(|name| !declared(name));
-            needs.extend(undeclared.map(|name| Permit::new(Kind::Volume, &name.0)));
-            let files = service.files.iter();
-            needs.extend(files.filter_map(|file| match file.digest.split_once('/')? {
-                ("config", name) => Some(Permit::new(Kind::Config, name)),
-                (_, name) => Some(Permit::new(Kind::Secret, name)),
-            }));
-            let runs = |image: &&str| {
-                let mut own =
-                    (state.stacks.get(stack).into_iter()).flat_map(|own| own.services.values());
-                own.any(|own| own.spec.images().any(|own| own == *image))
-            };
-            let foreign = service
-                .images()
-                .filter(|image| built.contains(image) && !runs(image));
-            needs.extend(foreign.map(|image| Permit::new(Kind::Image, image)));
-            let chosen = service.compose.container_name.iter();
-            let chosen =
-                chosen.filter(|name| !has_prefix(name, stack) || containers.contains(*name));
-            needs.extend(chosen.map(|name| Permit::new(Kind::Name, name)));
-            let names = self.contested_names(&ServiceKey::new(stack, name), service);
-            needs.extend(names.iter().map(|name| Permit::new(Kind::Name, name)));
-            needs.extend(self.needs_of_routes(&ServiceKey::new(stack, name), service));
-            needs.extend((service.backup()).map(|rule| Permit::new(Kind::Target, &rule.to)));
-        }
-        needs
-    }
-
-    fn needs_of_routes(&self, key: &ServiceKey, spec: &ServiceSpec) -> Vec<Permit> {
-        let external = spec.route_files().filter_map(|file| file.split_once('/'));
-        let mut needs = Vec::from_iter(external.map(|(_, name)| Permit::new(Kind::Secret, name)));
-        // A new service must not take the place of the login service of other stacks.
-        let mut users = self.state.lookup.routes.users_of(key);
-        if self.state.service(key).is_none() && users.any(|user| !self.owns(&user.stack)) {
-            needs.push(Permit::new(Kind::Login, &key.to_string()));
-        }
-        for route in spec.routes() {
-            needs.push(Permit::new(
-                Kind::Domain,
-                route.host.trim_start_matches("*."),
-            ));
-            // Clients see the refusals of that service, so a route could show them any of its pages.
-            let login = key
-                .login_of(&route)
-                .filter(|login| login.stack != key.stack && !self.owns(&login.stack));
-            needs.extend(login.map(|login| Permit::new(Kind::Login, &login.to_string())));
-        }
-        needs
-    }
-
-    fn owns_volume(&self, stack: &StackName, spec: &VolumeSpec) -> bool {
-        if spec.is_working_directory() {
-            return *spec == VolumeSpec::working_directory(&self.source.first_name);
-        }
-        match self.state.volumes.get(&spec.name) {
-            Some(found) if found.tracking.is_undeclared => false,
-            Some(found) => found.stack == *stack || self.owns(&found.stack),
-            None => has_prefix(&spec.name.0, stack) && !crate::has_template(&spec.name.0),
-        }
-    }
-
-    fn owns_network(&self, stack: &StackName, name: &NetworkName) -> bool {
-        match self.state.networks.get(name) {
-            _ if name.is_shared() || stack.is_standalone() => false,
-            Some(found) => found.stack == *stack || self.owns(&found.stack),
-            None => has_prefix(&name.0, stack),
-        }
-    }
-
-    /// Returns the DNS names of a service that could lead the requests of others to it: names on the internet, and those that
-    /// another stack has in a shared network.
-    fn contested_names(&self, key: &ServiceKey, spec: &ServiceSpec) -> BTreeSet<String> {
-        let mut contested = BTreeSet::new();
-        let networks = spec.networks.keys().filter(|name| !name.is_shared());
-        for network in networks.filter(|name| !self.owns_network(&key.stack, name)) {
-            let others = self.state.services_in(network);
-            let others =
-                others.filter(|other| other.stack != key.stack && !self.owns(&other.stack));
-            let others = others.filter_map(|other| Some((other, &self.state.service(other)?.spec)));
-            let mut taken =
-                BTreeSet::from_iter(others.flat_map(|(key, spec)| dns_names(key, spec, network)));
-            let replicas = self
-                .state
-                .tasks_in(network)
-                .filter(|task| !self.owns(&task.service.stack));
-            let replicas = replicas.filter(|task| task.service.stack != key.stack);
-            taken.extend(replicas.map(|task| task.standard_name().to_lowercase()));
-            let own = dns_names(key, spec, network).into_iter();
-            contested.extend(own.filter(|name| name.contains('.') || taken.contains(name)));
-        }
-        contested
-    }
-}
-
-fn dns_names(key: &ServiceKey, spec: &ServiceSpec, network: &NetworkName) -> Vec<String> {
-    let compose = &spec.compose;
-    let aliases = spec.networks.get(network).into_iter();
-    let aliases = aliases.flat_map(|attachment| attachment.aliases.iter().cloned());
-    let hosts =
-        (compose.hostname.iter()).flat_map(|name| host_names(name, compose.domainname.as_deref()));
-    let own = [key.service.clone(), spec.standard_name(key, 1)];
-    let all = aliases.chain(hosts).chain(own);
-    all.map(|name| name.to_lowercase()).collect()
-}
-
-/// Returns whether a name begins with that of a stack, as default names do.
-fn has_prefix(name: &str, stack: &StackName) -> bool {
-    // The test of another stack would restore its backup into a volume with such a name.
-    let is_own =
-        |rest: &str| rest.starts_with(['_', '-']) && !rest.contains(crate::jobs::COPY_SUFFIX);
-    name.strip_prefix(&stack.0).is_some_and(is_own)
-}
-
 impl ServiceSpec {
+    /// The extension that marks a service whose containers must not connect to their node.
+    pub(crate) const KEPT_FROM_HOST: &str = "x-no-host-access";
+
+    /// Returns whether the service has that mark.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_kept_from_host(&self) -> bool {
+        self.compose.extensions.0.contains_key(Self::KEPT_FROM_HOST)
+    }
+
     /// Returns the names of all images that the containers of a service need.
     pub fn images(&self) -> impl Iterator<Item = &str> {
         let compose = &self.compose;

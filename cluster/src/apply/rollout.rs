@@ -117,6 +117,7 @@ impl Step<'_> {
 
     /// Restores the last successful revision if there is one and the policy asks for it. Otherwise records the failure.
     fn end_failed_rollout(&mut self, name: &StackName, policy: RolloutPolicy, mut reason: String) {
+        self.audit_rollout(name, crate::access::AuditResult::Failed);
         // These were replaced before the same failure could show. Only the view knows the images of the newest
         // revision, which may be all that sets it apart from a good one.
         let view = self.state.history(name, self.at);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::access::AuditResult;
 use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
@@ -72,8 +73,11 @@ impl Step<'_> {
                 stack,
                 inputs,
                 reason,
-            } => reject(find(&mut source, &name, &stack)?, &inputs, reason, self.at),
-            SourceAction::Prune(stack) => self.prune(&mut source, &stack)?,
+            } => {
+                reject(find(&mut source, &name, &stack)?, &inputs, reason, self.at);
+                self.audit_source(&name, "up", &stack, AuditResult::Failed);
+            }
+            SourceAction::Prune(stack) => self.prune(&name, &mut source, &stack)?,
         }
         if self.state.sources.get(&name) != Some(&source) {
             self.state.sources.insert(name.clone(), source);
@@ -194,7 +198,12 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn prune(&mut self, source: &mut Source, name: &StackName) -> Result<(), Refusal> {
+    fn prune(
+        &mut self,
+        source_name: &str,
+        source: &mut Source,
+        name: &StackName,
+    ) -> Result<(), Refusal> {
         if !self.state.can_prune(source, name) {
             return Ok(());
         }
@@ -207,6 +216,7 @@ impl Step<'_> {
                 // A later commit may bring back the same files.
                 stack.is_outdated = true;
                 self.remove_stack(name, false, None, &StopOptions::default())?;
+                self.audit_source(source_name, "down", name, AuditResult::Accepted);
             }
             None => {
                 source.stacks.remove(name);
@@ -229,8 +239,14 @@ fn permit(
     is_given: bool,
 ) -> Result<(), Refusal> {
     if is_given {
+        // The mark for the host is in the specs, so the stacks must be applied again.
+        let opens_host =
+            permits.contains(&Permit::host()) && !source.permits.contains(&Permit::host());
         source.permits.extend(permits);
-        (source.stacks.values_mut()).for_each(|stack| stack.rejection = None);
+        for stack in source.stacks.values_mut() {
+            stack.rejection = None;
+            stack.is_outdated |= opens_host && stack.is_owned;
+        }
     } else if let Some(missing) = permits.iter().find(|own| !source.permits.remove(own)) {
         return Err(conflict_with_hint(
             format!("source `{name}` has no permission `{missing}`"),

@@ -135,6 +135,7 @@ impl State {
             .iter()
             .filter(|(_, service)| !service.removing && service.spec.one_off.is_none())
         {
+            let old = self.may_lack_keys(&service.spec).then_some(old);
             if let Some(mut spec) = unresolved(&service.spec, key, old)
                 && self.resolve_files(&mut spec).is_ok()
                 && spec.files != service.spec.files
@@ -156,6 +157,13 @@ impl State {
             ..RevisionNote::default()
         };
         (!request.spec.services.is_empty()).then_some(request)
+    }
+
+    /// Returns whether a file of this spec may be an external one with the same content, as in orc 0.1. A user or a
+    /// restricted source, whose specs ask for a user namespace, must gain nothing from knowing a former content.
+    pub(crate) fn may_lack_keys(&self, spec: &ServiceSpec) -> bool {
+        self.cluster_version < ClusterVersion::ROLES
+            || !crate::attributes::user_namespace::is_requested(&spec.compose)
     }
 
     /// Replaces the names of external secrets and configs with the digests of their contents.
@@ -186,7 +194,7 @@ impl State {
 }
 
 /// Returns a spec with keys in place of the digests of external files, if it uses the one with this key and former digest.
-fn unresolved(spec: &ServiceSpec, key: &str, old: &str) -> Option<Arc<ServiceSpec>> {
+fn unresolved(spec: &ServiceSpec, key: &str, old: Option<&str>) -> Option<Arc<ServiceSpec>> {
     // orc 0.1 has kept no keys. There, a file with the same name and content is meant.
     let guess = || {
         let secrets = spec
@@ -204,7 +212,7 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: &str) -> Option<Arc<ServiceSpe
             .files
             .iter()
             .enumerate()
-            .filter(move |(_, file)| is_named && file.digest == old);
+            .filter(move |(_, file)| is_named && Some(file.digest.as_str()) == old);
         same.map(move |(index, _)| (index, key.to_owned()))
     };
     let (hash, mut keys) = match spec.external.as_deref() {

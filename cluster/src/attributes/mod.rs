@@ -99,6 +99,12 @@ impl Found<'_> {
         Vec::from_iter(names).join(".")
     }
 
+    /// Returns whether the attribute is below `build`. In a spec, that section has no effect.
+    #[doc(hidden)]
+    pub fn is_of_build(&self) -> bool {
+        self.steps.first() == Some(&Step::Attribute("build"))
+    }
+
     /// Returns the reason why a restricted source cannot have it.
     pub fn refusal(&self) -> String {
         format!("{}: `{}` {RESTRICTED}", self.object(), self.attribute())
@@ -120,8 +126,8 @@ pub fn limits<'a>(project: &'a Project, kind: Kind<'a>) -> Vec<Found<'a>> {
     walk.found
 }
 
-/// Returns the first attribute of a spec that a restricted source must not use.
-pub(crate) fn restricted(spec: &StackSpec) -> Option<Found<'_>> {
+/// Returns the attributes of a spec that a restricted source must not use.
+pub(crate) fn of_stack(spec: &StackSpec) -> Vec<Found<'_>> {
     let mut walk = Walk::new(Kind::Restricted(None));
     let (services, networks, volumes) = (&spec.services, &spec.networks, &spec.volumes);
     walk.section(
@@ -136,7 +142,14 @@ pub(crate) fn restricted(spec: &StackSpec) -> Option<Found<'_>> {
         "volumes",
         volumes.iter().map(|(key, spec)| (key, &spec.compose)),
     );
-    walk.found.into_iter().next()
+    walk.found
+}
+
+/// Does the same for one service of a spec.
+pub(crate) fn of_service(service: &Service) -> Vec<Found<'static>> {
+    let mut walk = Walk::new(Kind::Restricted(None));
+    service.visit(&mut walk);
+    walk.found
 }
 
 /// Returns the attributes of a service that can give it access to its host.

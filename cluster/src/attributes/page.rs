@@ -22,7 +22,8 @@ own mode and backend when it starts a container.
   containers. This backend also accepts the log drivers and runtimes of its Docker daemon.
 - A [restricted source](../concepts/security.md#restricted-sources) is a Git repository that you do
   not fully trust. It can use only the networks, volumes, images and names that it owns or has
-  permission to use. No Git source, restricted or not, can use `provider`.
+  permission to use. No Git source, restricted or not, can use `provider`. The same limits apply to
+  users with the [role `deploy`](../guides/teams.md#roles).
 
 | Attribute | Rootless mode | Docker backend | Restricted source |
 |---|---|---|---|

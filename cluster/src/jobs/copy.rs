@@ -164,9 +164,9 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> Ser
     for mode in [&mut own.network_mode, &mut own.pid, &mut own.ipc] {
         mode.take_if(|mode| !is_inside(mode));
     }
-    own.extensions
-        .0
-        .retain(|key, _| ["x-probe", "x-on-unhealthy"].contains(&key.as_str()));
+    own.extensions.0.retain(|key, _| {
+        ["x-probe", "x-on-unhealthy", ServiceSpec::KEPT_FROM_HOST].contains(&key.as_str())
+    });
     own.volumes_from
         .retain(|owner| !owner.starts_with("container:"));
     (own.ports, own.networks, own.external_links, own.devices) = Default::default();

@@ -124,6 +124,7 @@ impl Survey {
         };
         let (name, hint) = match key.is_proxy() {
             true => ("the proxy".to_owned(), "see `orc route ls`".to_owned()),
+            false if key.stack.is_dashboard() => (key.describe(), "see `orc route ls`".to_owned()),
             false => (
                 key.to_string(),
                 format!("see `orc -p {} why {}`", key.stack, key.service),

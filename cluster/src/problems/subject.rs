@@ -65,7 +65,7 @@ impl Subject {
     #[must_use]
     pub fn services(&self) -> &[ServiceKey] {
         match self {
-            Self::Service { key } if !key.is_proxy() => std::slice::from_ref(key),
+            Self::Service { key } if !key.stack.is_system() => std::slice::from_ref(key),
             Self::Job { key } if !key.service.stack.is_standalone() => {
                 std::slice::from_ref(&key.service)
             }

@@ -81,7 +81,7 @@ impl Served {
         let (key, mut route) = (&target.service, self.route.clone());
         route.host = format!("{}.{}.localhost", key.service, key.stack).to_ascii_lowercase();
         route.certificate = None;
-        compose_spec::is_host_name(&route.host).then(|| Self {
+        (compose_spec::is_host_name(&route.host) && !key.stack.is_system()).then(|| Self {
             owner: key.clone(),
             route,
             targets: vec![Target {
@@ -160,7 +160,7 @@ impl State {
         self.files.get(file).map_or(file, |stored| &stored.digest)
     }
 
-    pub(super) fn served_routes(&self) -> BTreeMap<String, Served> {
+    pub(crate) fn served_routes(&self) -> BTreeMap<String, Served> {
         let successors = self
             .lookup
             .routes

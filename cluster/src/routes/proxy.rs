@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{FileDigests, NetworkName, ServiceKey, StackName, StackSpec, State};
 
@@ -12,7 +12,7 @@ pub const HTTP_PORT: u16 = 8080;
 pub const HTTPS_PORT: u16 = 8443;
 /// The port for the health checks of load balancers there.
 pub const HEALTH_PORT: u16 = 8081;
-/// The socket at which the proxy reaches the engine of its node.
+/// The socket at which the proxy or the shared dashboard reaches the engine of its node.
 pub const SOCKET: &str = "/run/orc.sock";
 
 /// No project can have a dot in its name.
@@ -66,6 +66,22 @@ impl State {
             }
             ports.push(health);
         }
+        let mut service = self.system_service(HTTP_PORT);
+        service["command"] = json!(["demo", "proxy"]);
+        service["ports"] = json!(ports);
+        service["stop_grace_period"] = json!("40s");
+        service["deploy"]["placement"] = json!({"constraints": settings.constraints});
+        // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
+        let mut network = json!({"enable_ipv6": true});
+        if let Some(subnet) = settings.subnet {
+            network["ipam"] = json!({"config": [{"subnet": subnet}]});
+        }
+        let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": network}});
+        StackSpec::of_system(&project, &FileDigests::default())
+    }
+
+    /// Returns the attributes that the proxy and the shared dashboard have in common. Each is ready once it listens on `port`.
+    pub(crate) fn system_service(&self, port: u16) -> Value {
         // Each container runs the program of its own node. This label replaces them once, when the last node is upgraded.
         let numbers = |program: &&String| {
             Vec::from_iter(program.split('.').map(|part| part.parse::<u32>().ok()))
@@ -76,29 +92,24 @@ impl State {
             .map(|node| &node.description.program)
             .min_by_key(numbers);
         let labels = BTreeMap::from_iter(oldest.map(|program| ("orc.program", program)));
-        let service = json!({
-            "image": "orc/demo", "command": ["demo", "proxy"], "labels": labels,
+        json!({
+            "image": "orc/demo", "labels": labels,
             "user": "65534:65534", "read_only": true, "cap_drop": ["ALL"], "security_opt": ["no-new-privileges:true"],
-            "ports": ports,
-            "restart": "always", "stop_grace_period": "40s",
-            // The proxy listens only when it has its routes.
-            "x-probe": {"tcp": HTTP_PORT},
+            "restart": "always",
+            "x-probe": {"tcp": port},
             "healthcheck": {"start_period": "1m", "start_interval": "20ms", "interval": "30s"},
-            "deploy": {
-                "mode": "global", "placement": {"constraints": settings.constraints},
-                "update_config": {"order": "start-first", "monitor": "1s"},
-            },
-        });
-        // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
-        let mut network = json!({"enable_ipv6": true});
-        if let Some(subnet) = settings.subnet {
-            network["ipam"] = json!({"config": [{"subnet": subnet}]});
-        }
-        let project = json!({"name": STACK, "services": {SERVICE: service}, "networks": {"default": network}});
+            "deploy": {"mode": "global", "update_config": {"order": "start-first", "monitor": "1s"}},
+        })
+    }
+}
+
+impl StackSpec {
+    /// Translates the project of one of the engine's own stacks.
+    pub(crate) fn of_system(project: &Value, files: &FileDigests) -> Result<Self, String> {
         // `from_value` would compile a second deserializer for every Compose type.
         let project =
-            serde_json::from_slice(&crate::json(&project)).map_err(|error| error.to_string())?;
-        let spec = StackSpec::from_project(&project, &FileDigests::default());
+            serde_json::from_slice(&crate::json(project)).map_err(|error| error.to_string())?;
+        let spec = StackSpec::from_project(&project, files);
         spec.map_err(|errors| errors.0.into_iter().map(|error| error.problem).collect())
     }
 }

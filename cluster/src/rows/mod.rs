@@ -130,6 +130,10 @@ enum Key {
     Rollback(StackName),
     VolumeIds(VolumeName),
     RestoredSite,
+    User(String),
+    Login(String),
+    Dashboard,
+    AuditEntry(u64),
 }
 
 #[derive(Serialize, Deserialize)]

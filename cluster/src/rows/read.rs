@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::{DeserializeOwned, Error};
 use serde_json::from_slice;
 
-use super::{Counters, HasSpecs, Key, KnownRows, Rows, checksum};
+use super::{Counters, HasSpecs, Key, KnownRows, Rows, Table, checksum};
 use crate::index::Index;
 use crate::{ClusterVersion, NewerVersion, ServiceSpec, SpecId, State, Task, Touched, json};
 
@@ -70,6 +70,13 @@ impl State {
     }
 }
 
+impl<K: Ord + Clone, V: DeserializeOwned> Table<K, V> {
+    fn read(&mut self, key: K, value: &[u8]) -> serde_json::Result<()> {
+        self.unrecorded().insert(key, from_slice(value)?);
+        Ok(())
+    }
+}
+
 #[derive(Default)]
 struct Reader {
     state: State,
@@ -95,34 +102,27 @@ impl Reader {
             }
             Key::Cluster => state.cluster = from_slice(value)?,
             Key::Spec(id) => _ = self.specs.insert(id, from_slice(value)?),
-            Key::Stack(name) => _ = state.stacks.unrecorded().insert(name, from_slice(value)?),
-            Key::Source(name) => _ = state.sources.unrecorded().insert(name, from_slice(value)?),
-            Key::Node(id) => _ = state.nodes.unrecorded().insert(id, from_slice(value)?),
-            Key::Store(id) => _ = state.stores.unrecorded().insert(id, from_slice(value)?),
-            Key::Network(name) => _ = state.networks.unrecorded().insert(name, from_slice(value)?),
-            Key::Volume(name) => _ = state.volumes.unrecorded().insert(name, from_slice(value)?),
-            Key::Homes(name) => _ = state.homes.unrecorded().insert(name, from_slice(value)?),
-            Key::File(name) => _ = state.files.unrecorded().insert(name, from_slice(value)?),
-            Key::Trust(prefix) => _ = state.trust.unrecorded().insert(prefix, from_slice(value)?),
-            Key::Job(key) => _ = state.jobs.unrecorded().insert(key, from_slice(value)?),
-            Key::Target(name) => _ = state.targets.unrecorded().insert(name, from_slice(value)?),
-            Key::Rollback(name) => {
-                _ = state
-                    .rollbacks
-                    .unrecorded()
-                    .insert(name, from_slice(value)?)
-            }
-            Key::VolumeIds(name) => {
-                (state.volume_ids.unrecorded()).insert(name, from_slice(value)?);
-            }
+            Key::Stack(name) => state.stacks.read(name, value)?,
+            Key::Source(name) => state.sources.read(name, value)?,
+            Key::Node(id) => state.nodes.read(id, value)?,
+            Key::Store(id) => state.stores.read(id, value)?,
+            Key::Network(name) => state.networks.read(name, value)?,
+            Key::Volume(name) => state.volumes.read(name, value)?,
+            Key::Homes(name) => state.homes.read(name, value)?,
+            Key::File(name) => state.files.read(name, value)?,
+            Key::Trust(prefix) => state.trust.read(prefix, value)?,
+            Key::Job(key) => state.jobs.read(key, value)?,
+            Key::Target(name) => state.targets.read(name, value)?,
+            Key::Rollback(name) => state.rollbacks.read(name, value)?,
+            Key::VolumeIds(name) => state.volume_ids.read(name, value)?,
+            Key::Certificate(host) => state.certificates.read(host, value)?,
+            Key::TokenLabels(id) => state.token_labels.read(id, value)?,
+            Key::User(name) => state.users.read(name, value)?,
+            Key::Login(hash) => state.logins.read(hash, value)?,
+            Key::AuditEntry(number) => state.audit_log.read(number, value)?,
             Key::RestoredSite => state.restored_site = from_slice(value)?,
             Key::Routing => state.routing = from_slice(value)?,
-            Key::Certificate(host) => {
-                _ = (state.certificates.unrecorded()).insert(host, from_slice(value)?)
-            }
-            Key::TokenLabels(id) => {
-                (state.token_labels.unrecorded()).insert(id, from_slice(value)?);
-            }
+            Key::Dashboard => state.dashboard = from_slice(value)?,
             Key::Service(key) => {
                 let service = self.read_with_specs(value)?;
                 let stack = self.state.stacks.unrecorded().get_mut(&key.stack);

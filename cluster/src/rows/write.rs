@@ -58,6 +58,10 @@ impl KnownRows {
         writer.write_table(&mut state.volume_ids, Key::VolumeIds);
         let site = Some(&state.restored_site).filter(|site| !crate::is_default(*site));
         writer.write(&Key::RestoredSite, site, Vec::new());
+        writer.write_table(&mut state.users, Key::User);
+        writer.write_table(&mut state.logins, Key::Login);
+        writer.write(&Key::Dashboard, state.dashboard.as_ref(), Vec::new());
+        writer.write_table(&mut state.audit_log, Key::AuditEntry);
         writer.write_table(&mut state.files, Key::File);
         writer.write_table(&mut state.homes, Key::Homes);
         state

@@ -1,4 +1,4 @@
-//! Permits: what an administrator has given to a restricted source.
+//! Permits: what an administrator has given to a restricted source or a user.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,9 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// The right to use an object that the source does not own. Users write it as `KIND:NAME`.
+use crate::ClusterVersion;
+
+/// The right to use an object that a source or a user does not own. Users write it as `KIND:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Permit {
     pub(crate) kind: Kind,
@@ -34,9 +36,18 @@ pub(crate) enum Kind {
     Login,
     /// A target of backups.
     Target,
+    /// A host port below 1024, or a range of them.
+    Port,
+    /// `services`: connections to the node's own addresses.
+    Host,
+    /// The name of an image that a user builds. Other stacks cannot begin to use that name.
+    Build,
 }
 
-const KINDS: [(Kind, &str); 11] = [
+/// The first port that any user of a host may listen on.
+pub(crate) const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+
+const KINDS: [(Kind, &str); 14] = [
     (Kind::Network, "network"),
     (Kind::Volume, "volume"),
     (Kind::Secret, "secret"),
@@ -48,12 +59,60 @@ const KINDS: [(Kind, &str); 11] = [
     (Kind::Domain, "domain"),
     (Kind::Login, "login"),
     (Kind::Target, "target"),
+    (Kind::Port, "port"),
+    (Kind::Host, "host"),
+    (Kind::Build, "build"),
 ];
 
 impl Permit {
     pub(crate) fn new(kind: Kind, name: &str) -> Self {
         let name = name.to_owned();
         Self { kind, name }
+    }
+
+    pub(crate) fn host() -> Self {
+        Self::new(Kind::Host, "services")
+    }
+
+    pub(crate) fn for_ports(first: u16, last: u16) -> Self {
+        match first == last {
+            true => Self::new(Kind::Port, &first.to_string()),
+            false => Self::new(Kind::Port, &format!("{first}-{last}")),
+        }
+    }
+
+    /// Creates the permit for the key of an external secret or config.
+    pub(crate) fn for_file(key: &str) -> Self {
+        match key.split_once('/').unwrap_or_default() {
+            ("config", name) => Self::new(Kind::Config, name),
+            ("secret", name) => Self::new(Kind::Secret, name),
+            // The URL of a receiver is no secret that anybody could have a permit for.
+            _ => Self::new(Kind::Secret, key),
+        }
+    }
+
+    /// Creates the permit for all tags of an image.
+    pub(crate) fn for_build(image: &str) -> Self {
+        let repository = crate::trust::repository(image);
+        Self::new(
+            Kind::Build,
+            repository.strip_prefix("docker.io/").unwrap_or(&repository),
+        )
+    }
+
+    pub(crate) fn needed_version(&self) -> ClusterVersion {
+        match self.kind {
+            Kind::Port | Kind::Host | Kind::Build => ClusterVersion::ROLES,
+            _ => ClusterVersion::BOUNDARIES,
+        }
+    }
+
+    fn ports(&self) -> Option<(u16, u16)> {
+        let (first, last) = self
+            .name
+            .split_once('-')
+            .unwrap_or((&self.name, &self.name));
+        Some((first.parse().ok()?, last.parse().ok()?))
     }
 
     /// Returns the name or prefix, if this is a permit for images.
@@ -85,6 +144,10 @@ impl Permit {
         self.kind == wanted.kind
             && match self.kind {
                 Kind::Subnet => subnets().is_some_and(|(own, wanted)| own.contains(&wanted)),
+                Kind::Port => {
+                    let ranges = self.ports().zip(wanted.ports());
+                    ranges.is_some_and(|(given, wanted)| given.0 <= wanted.0 && wanted.1 <= given.1)
+                }
                 Kind::Image => is_below(&wanted.name, &self.name),
                 Kind::Domain => crate::routes::is_within(&wanted.name, &self.name),
                 _ => self.name == wanted.name,
@@ -131,11 +194,21 @@ impl FromStr for Permit {
                     .to_owned(),
             );
         }
-        match (1..=255).contains(&name.len())
-            && name.chars().all(|c| c.is_ascii_graphic() || c == ' ')
+        if !(1..=255).contains(&name.len())
+            || !name.chars().all(|c| c.is_ascii_graphic() || c == ' ')
         {
-            true => Ok(Self::new(*kind, name)),
-            false => Err("a name must have 1 to 255 ASCII characters".to_owned()),
+            return Err("a name must have 1 to 255 ASCII characters".to_owned());
+        }
+        let permit = Self::new(*kind, name);
+        let is_low = |(first, last)| 0 < first && first <= last && last < FIRST_UNPRIVILEGED_PORT;
+        match kind {
+            Kind::Port if !permit.ports().is_some_and(is_low) => Err(
+                "expected a port below 1024 like `port:443`, or a range like `port:1-1023`"
+                    .to_owned(),
+            ),
+            Kind::Host if permit != Self::host() => Err("expected `host:services`".to_owned()),
+            Kind::Build => Ok(Self::for_build(name)),
+            _ => Ok(permit),
         }
     }
 }

@@ -161,7 +161,7 @@ impl State {
             let is_mounted = files.any(|(index, mount)| {
                 match keys.iter().find(|(position, _)| *position == index) {
                     Some((_, mounted)) => mounted == key,
-                    None => mount.digest == file.digest,
+                    None => mount.digest == file.digest && self.may_lack_keys(&service.spec),
                 }
             });
             let mut of_routes = service.specs().flat_map(|spec| spec.route_files());

@@ -1,5 +1,6 @@
 //! Renders pages. Pure: from the model and the time. `maud` escapes all values.
 
+mod audit;
 mod backups;
 mod container;
 mod graph;
@@ -14,17 +15,19 @@ mod plot;
 mod problems;
 mod revisions;
 mod routes;
+pub(crate) mod sign_in;
 mod stack;
 mod volumes;
 
+use cluster::access::{Rights, Role};
 use cluster::{StackName, Timestamp};
 use maud::{DOCTYPE, Markup, html};
 
-use crate::Ui;
 use crate::details::Details;
 use crate::limits::ROWS;
 use crate::model::Model;
 use crate::place::{Place, Tab};
+use crate::{Ui, Visitor};
 
 /// The inputs of one page.
 pub(crate) struct View<'a> {
@@ -71,7 +74,11 @@ impl<'a> View<'a> {
                             a href={ (root) "/" } { (self.ui.host) }
                             @if let Some(stack) = stack { a href=(self.link(stack, Tab::Overview, "")) { (stack) } }
                         }
-                        @if self.ui.is_read_only { span.tag { "read-only" } }
+                        @if self.ui.is_read_only() { span.tag { "read-only" } }
+                        @if let Visitor::Shared { user, can_sign_out } = &self.ui.visitor {
+                            span.tag #user { (user) }
+                            @if *can_sign_out { form method="post" action="/logout" { button #sign-out { "Sign out" } } }
+                        }
                         span #connection role="status" {}
                     }
                     main {
@@ -79,7 +86,7 @@ impl<'a> View<'a> {
                         @if self.place.tab == Tab::Logs { (self.log_pane()) }
                         @if self.place.tab == Tab::Shell { (self.shell_pane()) }
                     }
-                    @if !self.ui.is_read_only { (parts::dialog()) }
+                    @if !self.ui.is_read_only() { (parts::dialog()) }
                 }
             }
         }
@@ -102,6 +109,7 @@ impl<'a> View<'a> {
                         Tab::Jobs => (self.jobs()),
                         Tab::Volumes => (self.volumes()),
                         Tab::Nodes => (self.nodes()),
+                        Tab::Audit => (self.audit_log()),
                         _ => (self.overview()),
                     }
                 }
@@ -114,11 +122,23 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns whether the visitor has a role on a stack, or with `None` on any.
+    fn can(&self, role: Role, stack: Option<&StackName>) -> bool {
+        let mut caller = self.model.caller.iter();
+        !self.ui.is_read_only() && caller.all(|caller| caller.can(role, stack))
+    }
+
     fn tabs(&self) -> Markup {
         let stack = self.place.stack.as_ref();
+        let has_audit_log = self
+            .model
+            .caller
+            .as_ref()
+            .is_some_and(|caller| caller.rights != Rights::ReadOnlyKey);
+        let tabs = Tab::all(stack.is_some()).into_iter();
         html! {
             nav.tabs aria-label="Pages" {
-                @for tab in Tab::all(stack.is_some()) {
+                @for tab in tabs.filter(|tab| *tab != Tab::Audit || has_audit_log) {
                     @let link = stack.map_or_else(|| format!("{}/{}", self.ui.root, tab.path()), |stack| self.link(stack, tab, ""));
                     a href=(link) aria-current=[(tab == self.place.tab).then_some("page")] { (format!("{tab:?}")) }
                 }

@@ -1,9 +1,10 @@
 //! The buttons. A page offers only the actions that the engine will accept.
 
+use cluster::access::Role;
 use cluster::compose_spec::manifest::ManualCommand;
 use cluster::jobs::JobView;
 use cluster::view::{ServiceView, StackView};
-use cluster::{ContainerState, RunState};
+use cluster::{ContainerState, RunState, StackName};
 use maud::{Markup, html};
 
 use super::{Tab, View};
@@ -22,6 +23,17 @@ pub(super) struct Action<'a> {
     pub(super) effect: &'a str,
     /// The first value of the field for a number of replicas, if the action has one.
     pub(super) replicas: Option<u32>,
+}
+
+impl Action<'_> {
+    /// Returns the role that the engine will ask for.
+    fn role(&self) -> Role {
+        match self.kind {
+            "record" | "drain" | "activate" => Role::Admin,
+            "rollback" | "restore" => Role::Deploy,
+            _ => Role::Operate,
+        }
+    }
 }
 
 fn can_start(service: &ServiceView) -> bool {
@@ -49,7 +61,7 @@ impl View<'_> {
             .iter()
             .all(|own| own.group.check_quorum().is_ok());
         html! {
-            @if !self.ui.is_read_only {
+            @if self.can(action.role(), Some(&StackName(action.stack.to_owned()))) {
                 button data-action=(action.kind) data-stack=(action.stack) data-name=(action.name) data-effect=(action.effect)
                     data-replicas=[action.replicas] aria-label={ (action.label) " " (action.object.unwrap_or(action.name)) }
                     disabled[self.model.client.is_none() || !has_quorum] { (action.label) }
@@ -63,7 +75,7 @@ impl View<'_> {
             .model
             .source_of(&stack.name)
             .and_then(|source| source.stacks.get(&stack.name));
-        !stack.name.is_proxy()
+        !stack.name.is_system()
             && followed
                 .is_none_or(|own| own.refusal.is_none() || own.allow_manual.contains(&command))
     }
@@ -148,11 +160,11 @@ impl View<'_> {
         };
         let key = &view.key.service;
         html! {
-            @if view.is_backup() && !self.ui.is_read_only {
+            @if view.is_backup() && self.can(Role::Deploy, Some(&key.stack)) {
                 a.button href=(self.link(&key.stack, Tab::Backups, &key.service)) aria-label={ "Backups of " (key) } { "Restore…" } " "
             }
             @if view.can_start {
-                (self.button(&Action { kind: "run", label, name, object: Some(object), effect, ..Action::default() }))
+                (self.button(&Action { kind: "run", label, stack: &key.stack.0, name, object: Some(object), effect, ..Action::default() }))
             }
         }
     }

@@ -113,7 +113,7 @@ impl<'a> View<'a> {
     fn page_about(&self, subject: &Subject) -> String {
         let root = &self.ui.root;
         match subject {
-            Subject::Service { key } if !key.is_proxy() => {
+            Subject::Service { key } if !key.stack.is_system() => {
                 self.link(&key.stack, Tab::Overview, &key.service)
             }
             Subject::Service { .. } | Subject::Route { .. } | Subject::Certificate { .. } => {

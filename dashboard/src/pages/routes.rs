@@ -30,7 +30,9 @@ impl View<'_> {
                                 @for problem in all.problems_of(id, route, self.now) { p.fault.bad { (prose(&problem)) } }
                                 @if route.targets.iter().any(|view| view.ready == 0 && view.wanted > 0) { p.fault.bad { "no replica is ready" } }
                             }
-                            @if is_own_page { td { a href=(self.link(&route.owner.stack, Tab::Overview, "")) { (route.owner.stack) } } }
+                            @if is_own_page { td {
+                                @if route.owner.stack.is_system() { "dashboard" } @else { a href=(self.link(&route.owner.stack, Tab::Overview, "")) { (route.owner.stack) } }
+                            } }
                             td.wide { (Routes::targets_text(route)) }
                             td { (all.traffic(id).requests) }
                             td.ansi1[all.traffic(id).errors > 0] { (all.traffic(id).errors) }

@@ -41,6 +41,7 @@ impl View<'_> {
                 Tab::Revisions => (self.revisions(stack)),
                 Tab::Container => (self.container(stack)),
                 Tab::Backups => (self.backups(stack)),
+                Tab::Audit => (self.audit_log()),
                 Tab::Routes | Tab::Nodes | Tab::Shell => {}
             }
         }
@@ -174,7 +175,7 @@ impl View<'_> {
                 td.wide { (task.container().map_or(0, |container| container.restarts)) }
                 (self.usage_cells(&Plotted { series, whole: None }))
                 td.actions {
-                    @if is_running && !view.is_node_down && !self.ui.is_read_only && !stack.is_proxy() {
+                    @if is_running && !view.is_node_down && self.can(cluster::access::Role::Deploy, Some(stack)) {
                         a href={ (self.link(stack, Tab::Shell, service)) "&slot=" (task.slot) } aria-label={ "Shell in " (name) } { "Shell" }
                     }
                 }

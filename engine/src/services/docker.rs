@@ -1,8 +1,12 @@
-//! Serves Docker's API on the socket of the host, and on those of containers.
+//! Serves Docker's API on the socket of the host, and on those of containers. The dashboard's container gets orc's own API.
 
 use agent::TaskSocket;
+use api::Router;
+use api::access::{Entrance, Peers};
+use api::clients::Clients;
 use client::Client;
 use client::engine::dirs::Dirs;
+use cluster::access::DOCKER_CLIENT;
 use docker_api::{Config, Server};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -18,7 +22,13 @@ impl Services {
             insecure_registries: || {
                 agent::insecure_registries(crate::logins::DOCKER_DAEMON.as_ref())
             },
-            client: Client::over(in_process(self.user_router(), &mut self.tasks), dirs),
+            client: Client::over(
+                in_process(
+                    self.guarded_router(Entrance::Owner(DOCKER_CLIENT)),
+                    &mut self.tasks,
+                ),
+                dirs,
+            ),
             dirs: dirs.clone(),
             engine_id: self.membership.engine_id.clone(),
             node: self.membership.node,
@@ -28,27 +38,42 @@ impl Services {
         self.tasks.spawn(server.clone().follow());
         self.tasks.spawn(server.clone().serve_host(host));
         if let Some(sockets) = self.task_sockets.take() {
-            self.tasks.spawn(serve_tasks(server.clone(), sockets));
+            self.tasks.spawn(serve_tasks(
+                server.clone(),
+                self.guarded_router(Entrance::Users),
+                sockets,
+            ));
         }
         server
     }
 }
 
-async fn serve_tasks(server: Server, mut sockets: UnboundedReceiver<TaskSocket>) {
+async fn serve_tasks(
+    server: Server,
+    for_dashboard: Router,
+    mut sockets: UnboundedReceiver<TaskSocket>,
+) {
     let mut served = JoinSet::new();
     while let Some(TaskSocket {
         task,
+        is_dashboard,
         listener,
         exited,
     }) = sockets.recv().await
     {
         while served.try_join_next().is_some() {}
-        let server = server.clone();
+        let (server, for_dashboard) = (server.clone(), for_dashboard.clone());
         served.spawn(async move {
             match listener
                 .set_nonblocking(true)
                 .and_then(|()| UnixListener::from_std(listener))
             {
+                Ok(listener) if is_dashboard => {
+                    let (peers, exited) = ((Peers::Dashboard, Clients::default()), async {
+                        drop(exited.await)
+                    });
+                    let _ = api::access::serve(listener, for_dashboard, peers, exited).await;
+                }
                 Ok(listener) => tokio::select! {
                     () = server.serve_task(listener, task) => {}
                     _ = exited => {}

@@ -9,10 +9,12 @@ pub(crate) mod start;
 use std::time::Duration;
 
 use agent::Agent;
+use api::access::{Entrance, Guard, Peers};
 use api::clients::Clients;
 use client::Client;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Outcome};
+use cluster::access::OWNER;
 use controllers::Controllers;
 use manager::Manager;
 use tokio::net::UnixListener;
@@ -32,6 +34,7 @@ pub(crate) struct Services {
     /// `None` on a worker.
     controllers: Option<Controllers>,
     agent: Agent,
+    guard: Guard,
     /// `None` on a single machine.
     identity: Option<api::SharedIdentity>,
     /// The sockets of containers, until they are served.
@@ -60,7 +63,7 @@ impl Services {
     pub(crate) async fn serve(
         mut self,
         dirs: &Dirs,
-        sockets: &[std::os::unix::net::UnixListener; 3],
+        sockets: &[std::os::unix::net::UnixListener; 4],
         idle_limit: Option<Duration>,
         end: impl Future<Output = bool>,
         ready: impl FnOnce(),
@@ -71,19 +74,12 @@ impl Services {
             return Ok(true);
         }
         let clients = Clients::default();
-        let [users, readers, docker] = sockets.each_ref().map(|socket| {
+        let [owner, readers, users, docker] = sockets.each_ref().map(|socket| {
             let listener = socket.try_clone().and_then(UnixListener::from_std);
             listener.doing(|| "cannot use the engine's socket".to_owned())
         });
         let docker = self.serve_docker_api(dirs, docker?);
-        let users = api::unix::serve(users?, self.user_router(), clients.clone(), self.stopped());
-        let readers = api::unix::serve(
-            readers?,
-            api::readers::only_reading(self.user_router()),
-            clients.clone(),
-            self.stopped(),
-        );
-        let users = host_ops::task::spawn(async { tokio::join!(users, readers) });
+        let users = self.serve_clients([owner?, readers?, users?], &clients);
         ready();
         tracing::info!("engine {} is ready", self.membership.engine_id);
         let has_metrics = self.serve_metrics(dirs);
@@ -125,6 +121,33 @@ impl Services {
         self.shut_down().await;
         let _ = tokio::time::timeout(LAST_ANSWERS, users).await;
         result
+    }
+
+    /// Serves the engine's own API to its owner, to read-only keys and to users with roles.
+    fn serve_clients(
+        &self,
+        [owner, readers, users]: [UnixListener; 3],
+        clients: &Clients,
+    ) -> JoinHandle<()> {
+        let serve = |listener, entrance| {
+            api::unix::serve(
+                listener,
+                self.guarded_router(entrance),
+                clients.clone(),
+                self.stopped(),
+            )
+        };
+        let (owner, readers) = (
+            serve(owner, Entrance::Owner(OWNER)),
+            serve(readers, Entrance::ReadOnlyKey),
+        );
+        let users = api::access::serve(
+            users,
+            self.guarded_router(Entrance::Users),
+            (Peers::Owner, clients.clone()),
+            self.stopped(),
+        );
+        host_ops::task::spawn(async { drop(tokio::join!(owner, readers, users)) })
     }
 
     /// Starts the work of a manager that needs a client.

@@ -1,5 +1,6 @@
 //! Decides which services users, workers, managers and other hosts can use.
 
+use api::access::{AccessService, Entrance};
 use api::tls::{Members, Routers};
 use api::{Router, control_server, membership_server, node_server, recovery_server};
 use manager::{Group, Manager};
@@ -13,6 +14,11 @@ use crate::uplink::Uplink;
 use crate::worker::WorkerControl;
 
 impl Services {
+    /// Returns the services of [`Services::user_router`] behind the checks and the audit log for one kind of client.
+    pub(super) fn guarded_router(&self, entrance: Entrance) -> Router {
+        self.guard.protect(self.user_router(), entrance)
+    }
+
     /// Returns the services for users of this machine.
     pub(super) fn user_router(&self) -> Router {
         let membership = &self.membership;
@@ -37,7 +43,9 @@ impl Services {
             };
             return router.with(control_server(control)).with(node);
         };
-        let control = Router::new().with(manager.control_service());
+        let control = Router::new()
+            .with(manager.control_service())
+            .with(api::access_server(AccessService(self.guard.clone())));
         let (Some(group), Some(identity)) = (manager.group(), self.identity.clone()) else {
             return router
                 .with_all(&control)

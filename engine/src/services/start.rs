@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::{AgentConfig, MemberConfig, TaskSocket};
+use api::access::Guard;
 use api::{Router, SharedIdentity, tls};
 use client::engine::dirs::Dirs;
 use client::engine::identity;
@@ -86,6 +87,9 @@ impl Services {
             controllers: manager
                 .as_ref()
                 .map(|manager| Controllers::new(manager, dirs)),
+            guard: manager.as_ref().map_or_else(Guard::default, |manager| {
+                Guard::new(Arc::new(manager.state()))
+            }),
             manager,
             agent,
             identity,

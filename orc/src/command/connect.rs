@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use client::Site;
+use client::cluster::access::Credential;
 use client::engine::backend;
 use client::engine::dirs::{Dirs, SYSTEM_DATA};
 use client::failure::{Context, Failure, Outcome};
@@ -18,7 +19,7 @@ use client::remote::Greeting;
 
 use crate::limits::ENGINE_GREETING;
 
-pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool) -> Outcome {
+pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str>) -> Outcome {
     // A deployment must not end up in the user's own engine beside the server's.
     let data = data_dir.or(Some(Path::new(SYSTEM_DATA)).filter(|path| path.exists()));
     if !rustix::process::geteuid().is_root()
@@ -41,12 +42,7 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool) -> Outcome {
     let dirs = Dirs::new(data)?;
     let greeting = super::runtime()?.block_on(greet(&dirs))?;
     let doing = || "cannot reach the engine".to_owned();
-    let engine = UnixStream::connect(if is_read_only {
-        dirs.reader_socket()
-    } else {
-        dirs.socket()
-    })
-    .doing(doing)?;
+    let engine = open(&dirs, is_read_only, user).doing(doing)?;
     let unbuffered = |stream: &dyn AsFd| {
         stream
             .as_fd()
@@ -70,6 +66,20 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool) -> Outcome {
     // The client reports a lost connection.
     let _ = pass_on(engine, output);
     Ok(())
+}
+
+/// Connects to the socket that enforces the rights of the SSH key.
+fn open(dirs: &Dirs, is_read_only: bool, user: Option<&str>) -> io::Result<UnixStream> {
+    match user {
+        Some(name) => {
+            let mut stream = UnixStream::connect(dirs.user_socket())?;
+            let introduction =
+                client::api::access::introduction(&Credential::Name(name.to_owned()));
+            stream.write_all(&introduction).map(|()| stream)
+        }
+        None if is_read_only => UnixStream::connect(dirs.reader_socket()),
+        None => UnixStream::connect(dirs.socket()),
+    }
 }
 
 async fn greet(dirs: &Dirs) -> Outcome<Greeting> {

@@ -82,6 +82,11 @@ pub(crate) enum Command {
         /// Use this in a forced command in `authorized_keys` to create a read-only SSH key.
         #[arg(long)]
         read_only: bool,
+        /// Act as this user, with the roles from `orc access grant`
+        ///
+        /// `orc access key` prints a line for `authorized_keys` that uses this option.
+        #[arg(long = "as", value_name = "USER", conflicts_with = "read_only", value_parser = super::access::user_name)]
+        user: Option<String>,
     },
     /// Print the engine log
     Logs,
@@ -103,8 +108,8 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         _ => global.local_dirs("engine"),
     };
     match command {
-        Command::Connect { read_only } => {
-            super::connect::run(global.data_dir.as_deref(), *read_only)
+        Command::Connect { read_only, user } => {
+            super::connect::run(global.data_dir.as_deref(), *read_only, user.as_deref())
         }
         Command::Run { idle, child } => {
             let idle = (*idle > 0).then(|| Duration::from_secs(*idle));

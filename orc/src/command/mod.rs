@@ -1,5 +1,6 @@
 //! One file per command. Each has a function that takes its flags, the global flags and the output.
 
+pub(crate) mod access;
 pub(crate) mod attach;
 pub(crate) mod audit;
 pub(crate) mod backup;
@@ -182,6 +183,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Backup(command) => run_async(backup::run(&command, global, output)),
         Command::Job(command) => run_async(job::run(&command, global, output)),
         Command::Route(command) => run_async(route::run(&command, global, output)),
+        Command::Access(command) => run_async(access::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),

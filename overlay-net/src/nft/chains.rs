@@ -1,7 +1,9 @@
 //! The chains and rules of an engine's table for IP packets.
 
 use super::data::protocol_number;
-use super::names::{FamilyNames, KEPT_FROM, KEPT_OUT, Names, OPEN, SAME, V4, V6, WITHIN};
+use super::names::{
+    FamilyNames, KEPT_FROM, KEPT_FROM6, KEPT_OUT, KEPT_OUT6, Names, OPEN, SAME, V4, V6, WITHIN,
+};
 use super::overlay;
 use super::routing::{between_others, guard_rule};
 use super::rule::{Family, Field, Rule, Statement};
@@ -55,6 +57,11 @@ fn host_chains(names: &Names) -> Vec<Chain> {
                     in_set(&[Saddr4], KEPT_OUT),
                     RejectProhibited,
                 ]),
+                rule([
+                    Statement::IsFamily(Family::V6),
+                    in_set(&[Field::Saddr6], KEPT_OUT6),
+                    RejectProhibited,
+                ]),
                 rule([in_set(&[Iifname], OPEN), goto("to-host")]),
                 rule([RejectProhibited]),
             ],
@@ -98,6 +105,11 @@ fn forward_chains(names: &Names) -> Vec<Chain> {
                 rule([
                     Statement::IsFamily(Family::V4),
                     in_set(&[Saddr4, Daddr4], KEPT_FROM),
+                    RejectProhibited,
+                ]),
+                rule([
+                    Statement::IsFamily(Family::V6),
+                    in_set(&[Field::Saddr6, Field::Daddr6], KEPT_FROM6),
                     RejectProhibited,
                 ]),
                 overlay::forged(&V4),

@@ -246,8 +246,12 @@ pub(crate) const OPEN: &str = "open";
 pub(crate) const WITHIN: &str = "within";
 /// IPv4 addresses of members that must not reach the host.
 pub(crate) const KEPT_OUT: &str = "kept_out";
+/// Their IPv6 addresses.
+pub(crate) const KEPT_OUT6: &str = "kept_out6";
 /// Pairs of such a member and an address that leads to the host through the relay.
 pub(crate) const KEPT_FROM: &str = "kept_from";
+/// The same pairs for IPv6.
+pub(crate) const KEPT_FROM6: &str = "kept_from6";
 /// Address families for which an engine turned on forwarding.
 pub(crate) const GUARDED: &str = "guarded";
 /// (UDP . port) for traffic between nodes.

@@ -9,8 +9,8 @@ use std::fmt;
 
 use super::chains::{base_chains, family_chains};
 use super::names::{
-    DATA_PORT, FamilyNames, GUARDED, KEPT_FROM, KEPT_OUT, Names, OPEN, ROUTED, ROUTERS, SAME, V4,
-    V6, WITHIN,
+    DATA_PORT, FamilyNames, GUARDED, KEPT_FROM, KEPT_FROM6, KEPT_OUT, KEPT_OUT6, Names, OPEN,
+    ROUTED, ROUTERS, SAME, V4, V6, WITHIN,
 };
 use super::rule::{Family, Field, Rule, Statement};
 
@@ -112,7 +112,9 @@ fn inet(names: &Names) -> Table {
         set(OPEN, vec![Iifname]),
         set(WITHIN, vec![Iifname, Oifname]),
         set(KEPT_OUT, vec![Saddr4]),
+        set(KEPT_OUT6, vec![Field::Saddr6]),
         set(KEPT_FROM, vec![Saddr4, Field::Daddr4]),
+        set(KEPT_FROM6, vec![Field::Saddr6, Field::Daddr6]),
         set(GUARDED, vec![NfProto]),
         set(ROUTED, vec![Iifname]),
         set(DATA_PORT, vec![L4Proto, DestPort]),

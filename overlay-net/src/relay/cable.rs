@@ -81,11 +81,11 @@ pub(super) fn lay(run_dir: &Path) -> Result<()> {
     outer.wait_for_carrier(CABLE)
 }
 
-/// Returns the IPv4 addresses at which containers reach the host. The calling thread must be in the host's network.
+/// Returns the addresses at which containers reach the host. The calling thread must be in the host's network.
 pub(crate) fn host_addresses() -> Result<Vec<IpAddr>> {
     let mut links = Links::open().map_err(|source| Error::system("open route netlink", source))?;
     let own = links.addresses()?.into_iter().map(|(_, address)| address);
-    Ok(own.filter(IpAddr::is_ipv4).chain([OUTER_END[0]]).collect())
+    Ok(own.chain(OUTER_END).collect())
 }
 
 /// The two ends of a connection that the relay opens.

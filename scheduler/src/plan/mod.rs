@@ -4,6 +4,7 @@
 mod cause;
 mod jobs;
 mod routes;
+mod scope;
 mod simulate;
 #[cfg(test)]
 mod tests;
@@ -13,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use cluster::{
-    Change, ChangeKind, DesiredState, Forgotten, Gate, Refusal, Service, ServiceKey, State, Task,
-    TaskId, Timestamp,
+    Change, ChangeKind, DesiredState, Forgotten, Gate, Refusal, Service, ServiceKey, StackName,
+    State, Task, TaskId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +113,7 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
     };
     let mut planner = Planner {
         state: state.clone(),
+        stack: stack.clone(),
         plan: Plan::default(),
         replaced: BTreeMap::new(),
     };
@@ -159,6 +161,8 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
 
 struct Planner {
     state: State,
+    /// The stack that the change is about, if there is one.
+    stack: Option<StackName>,
     plan: Plan,
     /// Why the former tasks of slots were removed.
     replaced: BTreeMap<(ServiceKey, u32), String>,
@@ -231,7 +235,7 @@ impl Planner {
 
     fn take(&mut self, decision: Decision, now: Timestamp) {
         for kind in decision.changes {
-            if !routes::is_of_proxy(&self.state, &kind) {
+            if self.is_shown(&kind) {
                 self.note(&kind, &decision.blocked);
             }
             self.apply(kind, now);

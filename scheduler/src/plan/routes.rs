@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::compose_spec::Route;
-use cluster::{ChangeKind, Forgotten, ServiceKey, State};
+use cluster::{ServiceKey, State};
 
 use super::{Step, StepKind};
 
@@ -102,18 +102,4 @@ fn changed_keys(old: &Route, new: &Route) -> String {
             .map(|(key, _)| *key),
     );
     changed.join(", ")
-}
-
-/// Returns whether a decision is about the containers or the network of the proxy, which are in no file.
-pub(super) fn is_of_proxy(state: &State, kind: &ChangeKind) -> bool {
-    let stack = match kind {
-        ChangeKind::PutNetwork(network) => Some(&network.stack),
-        ChangeKind::CreateTask { service, .. } => Some(&service.stack),
-        ChangeKind::SetDesired { task, .. } => state.tasks.get(task).map(|own| &own.service.stack),
-        ChangeKind::Forget(Forgotten::Network(name)) => {
-            state.networks.get(name).map(|own| &own.stack)
-        }
-        _ => None,
-    };
-    stack.is_some_and(|stack| stack.is_proxy())
 }

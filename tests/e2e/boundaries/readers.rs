@@ -61,6 +61,30 @@ services: {job: {image: orc/demo, command: demo cat /proc/self/environ /missing,
     });
 }
 
+fn list_everything(site: &Site, host: &str) {
+    let lines = "ls, -p shop ps -a, -p shop why, -p shop history, -p job history, -p shop images, image ls, volume ls, \
+        volume inspect shop_share, -p shop inspect, secret ls, notify ls, route ls, git ls, git ls infra, df";
+    for line in lines.split(", ") {
+        site.run_at(host, line).never_says("error:");
+    }
+}
+
+/// Makes requests with secret values, which succeed, fail or are refused. Returns the whole audit log.
+fn use_secrets_in_requests(site: &Site) -> String {
+    let server = site.cluster.on(1);
+    for line in [
+        "-p shop exec -T -e TOKEN=canary-exec built demo echo canary-argument",
+        "run --rm -e TOKEN=canary-run built demo cat canary-missing",
+        "secret update stored key",
+        "up -d --build built",
+        "notify add http://127.0.0.1:7000/canary-second",
+    ] {
+        server.run(line);
+        site.run_at("operate-n1", line);
+    }
+    server.run("access log --format json").ok().to_owned()
+}
+
 #[test]
 #[ignore = "downloads an SSH server"]
 fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
@@ -72,6 +96,8 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
         .run("notify add http://127.0.0.1:7000/canary-receiver")
         .ok();
     server.run("engine metrics 127.0.0.1:9323").ok();
+    // The audit log starts with the first user.
+    server.run("access grant first read other").ok();
     plant(server);
     let check = |place: &str, text: &str, proof: &str| {
         assert!(text.contains(proof), "{place} lacks `{proof}`: {text}");
@@ -96,18 +122,18 @@ fn no_secret_reaches_a_reader_a_notification_a_metric_or_the_dashboard() {
     laptop
         .as_user("cd; mv reader key; mv reader.pub key.pub")
         .ok();
-    let lines = "ls, -p shop ps -a, -p shop why, -p shop history, -p job history, -p shop images, image ls, volume ls, \
-        volume inspect shop_share, -p shop inspect, secret ls, notify ls, route ls, git ls, git ls infra, df";
-    for line in lines.split(", ") {
-        laptop
-            .run(&format!("-H ssh://git@n1 {line}"))
-            .never_says("error:");
+    list_everything(&site, "n1");
+    for role in ["read", "operate"] {
+        site.add_key(role);
+        server.run(&format!("access grant {role} {role} *")).ok();
+        list_everything(&site, &format!("{role}-n1"));
     }
     check(
         "ssh",
         &String::from_utf8_lossy(&std::fs::read(sent).expect("a log")),
         "PASSWORD",
     );
+    check("the audit log", &use_secrets_in_requests(&site), "refused");
 
     let pid = server.pids_of("demo sleep 777")[0];
     let containers =

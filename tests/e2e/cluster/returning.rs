@@ -19,24 +19,28 @@ const RESTORE_SNAPSHOT: &str =
 #[ignore = "slow"]
 fn a_manager_from_an_old_snapshot_catches_up() {
     let mut cluster = Cluster::with_managers("old-follower", 3, 0);
-    // A new leader would not know what the manager has confirmed.
     cluster.on(1).run("cluster set --election 5s").ok();
-    let follower = cluster.leader(1) % 3 + 1;
-    reboot_with(&mut cluster, follower, TAKE_SNAPSHOT);
-    cluster.becomes_healthy(follower, 3);
-    cluster.on(follower).run("node set n1 --label day=2").ok();
-    cluster.on(follower).run("node ls").ok();
-    reboot_with(&mut cluster, follower, RESTORE_SNAPSHOT);
+    let mut day = 0;
+    // Only the leader to which the manager has confirmed the entries can tell. After an election, the manager catches up
+    // like any other, and the scenario tries again.
     eventually("the manager notices its loss", || {
-        cluster
-            .on(follower)
-            .run("engine logs")
-            .stdout
-            .contains("has lost part of its log")
+        day += 1;
+        let follower = cluster.leader(1) % 3 + 1;
+        reboot_with(&mut cluster, follower, TAKE_SNAPSHOT);
+        cluster.becomes_healthy(follower, 3);
+        let change = format!("node set n1 --label day={day}");
+        cluster.on(follower).run(&change).ok();
+        cluster.on(follower).run("node ls").ok();
+        reboot_with(&mut cluster, follower, RESTORE_SNAPSHOT);
+        eventually("it has the change again", || {
+            let nodes = cluster.on(follower).run("node ls");
+            nodes.stdout.contains(&format!("day={day}"))
+        });
+        cluster.becomes_healthy(follower, 3);
+        let log = cluster.on(follower).run("engine logs");
+        log.never_says("panic");
+        log.stdout.contains("has lost part of its log")
     });
-    cluster.becomes_healthy(follower, 3);
-    cluster.on(follower).run("node inspect n1").says("\"day\"");
-    cluster.on(follower).run("engine logs").never_says("panic");
 }
 
 #[test]

@@ -59,3 +59,34 @@ pub(super) fn a_cluster_is_created_and_used_from_a_laptop(section: &mut Section)
     shell.finish();
     assert!(!n2.work().join("nodes").exists());
 }
+
+pub(super) fn a_ci_key_deploys_one_stack_and_nothing_else(section: &mut Section) {
+    let site = Site::new("ci-key", 1);
+    let (laptop, server) = (&site.laptop, site.cluster.on(1));
+    let file = "services: {web: {image: orc/demo, command: demo sleep, stop_grace_period: 0s}}";
+    server.compose(file).run("-p blog up -d").ok();
+    server.own_etc("echo deploy:x:0:0::$PWD/deploy:/bin/sh >>etc/passwd");
+    server
+        .shell("mkdir deploy; ln -s ../served deploy/.ssh")
+        .ok();
+    let mut shell = section.on_all(vec![("laptop", laptop), ("server", server)]);
+    // On the laptop, an ordinary user runs these programs. The SSH server has one account for both purposes.
+    let wrap = "for name in ssh-keygen ssh-agent ssh-add scp; do
+        printf '#!/bin/sh\\nexec %s/as-user /usr/bin/%s \"$@\"\\n' ~ $name | install /dev/stdin .bin/$name; done";
+    laptop.compose(file).shell(wrap).ok();
+    laptop
+        .as_user("sed -i '/IdentitiesOnly/d' ~/.ssh/config")
+        .ok();
+    shell.fill_in(
+        "admin@server.example.org:",
+        &format!("git@n1:{}", server.work().display()),
+    );
+    shell.fill_in("deploy@server.example.org", "git@n1");
+    shell.through("orc -p blog down").exits(1);
+    assert_eq!(server.pids_of("demo sleep").len(), 2);
+    shell
+        .through("orc access log")
+        .exits(0)
+        .says("accepted")
+        .says("refused");
+}

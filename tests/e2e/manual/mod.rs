@@ -41,6 +41,9 @@ scenarios! {
     "docs/guides/remote-access.md": "Deploy from a laptop",
     "docs/guides/clusters.md": "Try a cluster on one machine"
         => cluster::a_cluster_is_created_and_used_from_a_laptop,
+    #[ignore = "downloads an SSH server"]
+    "docs/guides/deploy-from-ci.md": "Create a key that can deploy one stack"
+        => cluster::a_ci_key_deploys_one_stack_and_nothing_else,
     "docs/guides/gitops.md": "Try GitOps with a local repository"
         => machine::a_commit_changes_a_followed_stack,
     "docs/guides/monitoring.md": "Try it with an example stack"

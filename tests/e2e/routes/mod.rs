@@ -3,6 +3,7 @@
 mod certificates;
 mod clients;
 mod cluster;
+mod dashboard;
 mod load_balancers;
 mod one_machine;
 mod options;

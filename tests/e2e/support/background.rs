@@ -12,7 +12,8 @@ impl Machine {
     /// Starts `orc` with arguments that the shell leaves as they are.
     pub(crate) fn start(&self, line: &str) -> Background<'_> {
         self.shell(&format!(
-            "exec >'../{line}.out' 2>&1; {} {line} &",
+            "exec >'../{}' 2>&1; {} {line} &",
+            output_file(line),
             self.orc_path()
         ))
         .ok();
@@ -23,11 +24,14 @@ impl Machine {
     }
 }
 
+fn output_file(line: &str) -> String {
+    format!("{}.out", line.replace('/', "_"))
+}
+
 impl Background<'_> {
     /// Returns its output and its messages so far.
     pub(crate) fn text(&self) -> String {
-        std::fs::read_to_string(self.machine.path(&format!("{}.out", self.line)))
-            .expect("its output")
+        std::fs::read_to_string(self.machine.path(&output_file(&self.line))).expect("its output")
     }
 
     /// Waits for a line with the text, and returns it.

@@ -67,6 +67,10 @@ pub(crate) struct Browser<'a> {
 
 impl<'a> Browser<'a> {
     pub(crate) fn start(machine: &'a Machine) -> Self {
+        Self::with_flags(machine, &[])
+    }
+
+    pub(crate) fn with_flags(machine: &'a Machine, further: &[&str]) -> Self {
         skip::unless_installed(&["chromium", "chromedriver", "curl"]);
         let mut driver = machine.command(Path::new("chromedriver"));
         let driver = driver
@@ -88,6 +92,7 @@ impl<'a> Browser<'a> {
             "--disable-component-update",
             "--window-size=1280,900",
         ];
+        flags.extend(further);
         // Chromium refuses to run as root with its sandbox.
         flags.extend((machine.shell("id -u").ok() == "0").then_some("--no-sandbox"));
         let options = json!({"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "SEVERE"}});

@@ -19,7 +19,7 @@ kinds! {
     CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container ConnectTask GrantDockerApi Trust Routes Jobs
     Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
-    SetRole Renumber SetElection Certificates
+    SetRole Renumber SetElection Certificates Access
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -45,6 +45,7 @@ impl Kind {
             ChangeKind::SetSource { action, .. } => Self::of_source(action),
             ChangeKind::Membership(action) => Self::of_membership(action)?,
             ChangeKind::Managers(action) => Self::of_managers(action)?,
+            ChangeKind::Access(_) => Self::Access,
             ChangeKind::Once(_, change) => Self::of(change)?,
             // The leader creates these itself.
             ChangeKind::RollBack { .. }

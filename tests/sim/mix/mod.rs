@@ -1,6 +1,7 @@
 //! Features in any combination: despite all faults, followers forward each kind of request for stacks with global services,
 //! jobs and scaling. One of the stacks follows a source.
 
+mod access;
 mod kinds;
 mod requests;
 

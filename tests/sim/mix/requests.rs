@@ -68,6 +68,7 @@ impl Requests<'_> {
             Kind::ConnectTask => SetResource(self.connect_task(network)?),
             Kind::GrantDockerApi => SetResource(GrantDockerApi(self.service(|_| true)?, false)),
             Kind::Trust | Kind::Routes | Kind::Jobs | Kind::Permit if self.is_old() => return None,
+            Kind::Access => super::access::request(self.rng, self.state)?,
             Kind::Trust => SetResource(self.trust()),
             Kind::Routes => SetResource(self.routes()),
             Kind::Jobs => SetResource(crate::jobs::toggle_target(self.state)),

@@ -111,7 +111,7 @@ impl LogAuthor {
     pub(crate) fn of(task: &cluster::Task) -> Option<Self> {
         let (stack, one_off) = (&task.service.stack, task.spec.one_off.as_ref());
         let service = one_off.map_or(&task.service.service, |one_off| &one_off.service);
-        (!stack.is_standalone() && !stack.is_proxy() && !stack.is_copy()).then(|| Self {
+        (!stack.is_standalone() && !stack.is_system() && !stack.is_copy()).then(|| Self {
             service: ServiceKey::new(stack, service),
             is_one_off: one_off.is_some(),
             slot: task.slot,

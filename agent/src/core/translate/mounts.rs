@@ -213,9 +213,9 @@ pub(super) fn mounts(
     Ok(list)
 }
 
-/// Returns the places at which the container expects Docker's API. The proxy gets its routes there instead.
+/// Returns the places at which the container expects Docker's API. The proxy and the dashboard reach the engine in the same way.
 pub(super) fn api_sockets(task: &Task) -> Vec<ApiSocket> {
-    if task.service.is_proxy() {
+    if task.service.stack.is_system() {
         let target = cluster::routes::SOCKET.to_owned();
         return vec![ApiSocket {
             target,

@@ -119,7 +119,7 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
                 .map(|attachment| attachment.link_local.clone())
                 .unwrap_or_default(),
             open_ports: compose.ports.iter().filter_map(open_port).collect(),
-            is_kept_from_host: false,
+            is_kept_from_host: task.spec.is_kept_from_host(),
             is_router: has_net_admin(compose),
         });
     }

@@ -35,6 +35,7 @@ use crate::{Client, Kind, Reply, Site};
 pub use orphans::remove as remove_orphans;
 pub(crate) use orphans::request_without;
 pub use request::{Options, load, load_at};
+pub(crate) use routes::wait as await_routes;
 pub use several_nodes::warn_of_ports;
 
 /// The treatment of a tag that points to another image than the one that a service runs.

@@ -33,20 +33,33 @@ pub(super) async fn check(client: &mut Client, put: &ApplyStack) -> Outcome<Opti
     if routed(put).next().is_none() {
         return Ok(None);
     }
-    let mut settings = client.route_settings().await?;
-    let lowest = client.lowest_port().await;
-    let has_new_ports = settings.ports.is_none() && lowest > settings.ports().0;
-    if has_new_ports {
-        settings.ports = Some(UNPRIVILEGED_PORTS);
-    }
-    client.check_ports_from(lowest, &settings).await?;
-    Ok(Some(Checked {
-        settings,
-        has_new_ports,
-    }))
+    client.check_proxy_ports().await.map(Some)
 }
 
 impl Client {
+    async fn check_proxy_ports(&mut self) -> Outcome<Checked> {
+        let mut settings = self.route_settings().await?;
+        let lowest = self.lowest_port().await;
+        let has_new_ports = settings.ports.is_none() && lowest > settings.ports().0;
+        if has_new_ports {
+            settings.ports = Some(UNPRIVILEGED_PORTS);
+        }
+        self.check_ports_from(lowest, &settings).await?;
+        Ok(Checked {
+            settings,
+            has_new_ports,
+        })
+    }
+
+    /// Makes sure that the proxy can have its ports, for a route that does not come from a stack.
+    #[doc(hidden)]
+    pub async fn prepare_route_ports(&mut self, output: &dyn Report) -> Outcome {
+        self.check_proxy_ports()
+            .await?
+            .store_ports(self, output)
+            .await
+    }
+
     /// Refuses settings whose ports this node cannot publish.
     pub async fn check_route_ports(&mut self, settings: &Settings) -> Outcome {
         let lowest = self.lowest_port().await;
@@ -95,13 +108,8 @@ impl Client {
 }
 
 impl Checked {
-    /// Stores ports that were chosen for the user. Returns the first URL of each service.
-    pub(super) async fn prepare(
-        self,
-        client: &mut Client,
-        put: &ApplyStack,
-        output: &dyn Report,
-    ) -> Outcome<BTreeMap<String, String>> {
+    /// Stores ports that were chosen for the user.
+    async fn store_ports(&self, client: &mut Client, output: &dyn Report) -> Outcome {
         if self.has_new_ports {
             client
                 .change_routing(Action::Set(self.settings.clone()))
@@ -109,6 +117,17 @@ impl Checked {
             let (http, https) = self.settings.ports();
             output.note(&format!("routes use the ports {http} and {https}, because only root may publish 80; see `orc route set`"));
         }
+        Ok(())
+    }
+
+    /// Does that, and returns the first URL of each service.
+    pub(super) async fn prepare(
+        self,
+        client: &mut Client,
+        put: &ApplyStack,
+        output: &dyn Report,
+    ) -> Outcome<BTreeMap<String, String>> {
+        self.store_ports(client, output).await?;
         let url = |(name, spec): (&String, &ServiceSpec)| {
             let first = spec
                 .routes()
@@ -122,7 +141,7 @@ impl Checked {
 
 /// Waits until the proxies serve the routes of some services, and warns about their problems. To be healthy, the hosts also
 /// need their first certificates.
-pub(super) async fn wait(
+pub(crate) async fn wait(
     client: &mut Client,
     view: Option<&StackView>,
     condition: &WaitCondition,

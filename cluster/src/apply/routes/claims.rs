@@ -23,6 +23,15 @@ impl State {
                 limits::ROUTES
             )));
         }
+        let dashboard = self.dashboard.as_ref().filter(|_| !stack.is_dashboard());
+        // A route for any path of that host would get the cookies of the dashboard's users.
+        if let Some(route) = routes
+            .iter()
+            .find(|route| dashboard.is_some_and(|dashboard| dashboard.host == route.host))
+        {
+            let message = format!("the host `{}` belongs to the dashboard", route.host);
+            return Err(conflict_with_hint(message, "choose another host"));
+        }
         let may_take_over = self.restricted_directory(stack).is_none();
         let taken_over = routes
             .iter()
@@ -55,8 +64,24 @@ impl State {
         Ok(())
     }
 
+    /// Refuses a host for the dashboard if a stack has a route for any of its paths.
+    pub(in crate::apply) fn check_host_is_unused(&self, host: &str) -> Result<(), Refusal> {
+        let claims = self.claimed_routes().into_iter();
+        let of_host = claims.filter(|(claim, _)| claim.split('/').next() == Some(host));
+        match of_host
+            .flat_map(|(_, owners)| owners.into_keys())
+            .find(|key| !key.stack.is_dashboard())
+        {
+            Some(owner) => Err(conflict_with_hint(
+                format!("{} has a route for `{host}`", owner.describe()),
+                "the dashboard needs a host of its own",
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the owners of each route that runs, or that an update or a rollback may bring back.
-    pub(in crate::apply) fn claimed_routes(&self) -> BTreeMap<String, Owners> {
+    pub(crate) fn claimed_routes(&self) -> BTreeMap<String, Owners> {
         let mut claims = BTreeMap::<_, Owners>::new();
         for (key, service) in self.services().filter(|(_, service)| !service.removing) {
             for route in service.specs().flat_map(|spec| spec.routes()) {

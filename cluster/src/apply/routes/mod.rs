@@ -12,8 +12,8 @@ use crate::apply::conflict::{check_subnets, is_unaffected};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::routes::{Action, Settings};
 use crate::{
-    ApplyStack, Event, Refusal, Service, ServiceKey, ServiceSpec, Stack, StackName, State,
-    StopOptions, Timestamp, limits,
+    ApplyStack, Event, Refusal, Service, ServiceKey, ServiceSpec, StackName, State, Timestamp,
+    limits,
 };
 
 const OTHER_PORTS: &str = "stop publishing that port, or choose others with `orc route set --http-port PORT --https-port PORT`";
@@ -245,45 +245,5 @@ impl Step<'_> {
                 .map(|task| task.node),
         );
         self.state.touched.nodes.extend(nodes);
-    }
-
-    /// Creates, updates or removes the proxy's stack after a change of routes or nodes. It has no history.
-    pub(super) fn update_proxy(&mut self) {
-        let is_of_nodes = |event: &Event| matches!(event, Event::Node(_) | Event::Membership);
-        let is_needed = !self.state.lookup.routes.is_empty();
-        if self.state.routing.version != self.version
-            && !(is_needed && self.events.iter().any(is_of_nodes))
-        {
-            return;
-        }
-        let key = ServiceKey::proxy();
-        if !is_needed {
-            // It fails only if there is no such stack.
-            let _ = self.remove_stack(&key.stack, false, None, &StopOptions::default());
-            return;
-        }
-        // The settings were checked with the same function.
-        let Ok(spec) = self.state.proxy_spec(&self.state.routing.settings) else {
-            return;
-        };
-        let wanted = spec.services[&key.service].clone();
-        let stack = self.state.stacks.get(&key.stack);
-        let has_other_subnet = self.state.cluster_version >= crate::ClusterVersion::ROUTE_OPTIONS
-            && stack.is_some_and(|stack| stack.networks != spec.networks);
-        let service = self.state.service(&key);
-        if !has_other_subnet && service.is_some_and(|old| !old.removing && old.spec == wanted) {
-            return;
-        }
-        let new = || Stack::new(self.version, self.at);
-        let stack = self
-            .state
-            .stacks
-            .entry(key.stack.clone())
-            .or_insert_with(new);
-        (stack.removing, stack.version) = (false, self.version);
-        let request = ApplyStack::new(spec);
-        self.apply_service(&key, &wanted, &request);
-        self.apply_networks(&request);
-        self.touch_stack(&key.stack);
     }
 }

@@ -1,6 +1,8 @@
 //! Requests of users, and the messages of refusals.
 
+mod access;
 mod any_order;
+mod audit;
 mod brought;
 mod history;
 mod membership;

@@ -11,12 +11,12 @@ fn act(state: &mut State, action: SourceAction) {
     apply(state, ChangeKind::SetSource { name, action }).unwrap();
 }
 
-fn mount(key: &str) -> Value {
+pub(super) fn mount(key: &str) -> Value {
     json!([{"type": "volume", "source": key, "target": "/data"}])
 }
 
 /// Returns a state with the stack `shop`, the data of the removed stack `old`, a secret, and the restricted source `guest`.
-fn site() -> State {
+pub(super) fn site() -> State {
     let mut state = State::new();
     state.cluster_version = ClusterVersion::CURRENT;
     let db = json!({"image": "shop-db", "build": {"context": "."}, "volumes": mount("db_data")});
@@ -234,6 +234,8 @@ fn a_permit_covers_parts_of_subnets_and_of_repositories() {
         ("image:r.example/shop", "image:r.example/shop/web:1", true),
         ("image:r.example/shop", "image:r.example/shopping", false),
         ("network:a", "volume:a", false),
+        ("port:80-443", "port:443", true),
+        ("port:80", "port:80-81", false),
     ] {
         assert_eq!(
             permit(own).unwrap().covers(&permit(wanted).unwrap()),
@@ -242,7 +244,7 @@ fn a_permit_covers_parts_of_subnets_and_of_repositories() {
         );
     }
     assert!(
-        ["a", "port:80", "subnet:lan", "name:"]
+        ["a", "port:8080", "host:all", "subnet:lan", "name:"]
             .iter()
             .all(|text| permit(text).is_err())
     );
@@ -261,4 +263,25 @@ fn a_restricted_source_cannot_join_a_macvlan_network() {
         let found = push(&mut state, "blog", project);
         assert!(found.contains("direct access to the node's LAN"), "{found}");
     }
+}
+
+#[test]
+fn low_ports_and_the_host_need_a_permit_unless_an_earlier_release_has_restricted_the_source() {
+    let project = || {
+        (
+            json!({"ports": [{"target": 80, "published": "80"}]}),
+            json!({}),
+        )
+    };
+    assert_needs("port:80", "blog", project());
+    let web = ServiceKey::new(&StackName("blog".into()), "web");
+    let mut state = site();
+    assert_eq!(push(&mut state, "blog", (json!({}), json!({}))), "");
+    assert!(state.service(&web).unwrap().spec.is_kept_from_host());
+
+    let mut state = site();
+    state.cluster_version = ClusterVersion::DATA;
+    apply(&mut state, ChangeKind::RaiseVersion(ClusterVersion::ROLES)).unwrap();
+    assert_eq!(push(&mut state, "blog", project()), "");
+    assert!(!state.service(&web).unwrap().spec.is_kept_from_host());
 }

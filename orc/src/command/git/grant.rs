@@ -20,7 +20,8 @@ pub(crate) struct Args {
     /// KIND is `network`, `volume`, `secret`, `config`, `image`, `name` (a container or DNS name),
     /// `subnet`, `stack` (the name and leftover volumes of a removed stack), `domain` (route
     /// hostnames, including subdomains), `login` (another stack's authentication service, as
-    /// STACK/SERVICE) or `target` (a backup target).
+    /// STACK/SERVICE), `target` (a backup target), `port` (a host port below 1024, or a range) or
+    /// `host` (`host:services` allows connections to the node).
     #[arg(value_name = "KIND:NAME")]
     permits: Vec<Permit>,
 }

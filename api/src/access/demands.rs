@@ -1,0 +1,334 @@
+//! Reads from a request which role it needs on which target, and how the audit log describes it.
+//!
+//! Invariant: a description has only names. Commands, variables and options can contain secrets.
+
+use cluster::access::{self, Role, Target};
+use cluster::jobs::{self, Cause};
+use cluster::{
+    ApplyStack, DataAction, ResourceAction, Retry, RevisionOrigin, SourceAction, StackName,
+};
+use prost::bytes::Bytes;
+use tonic::Status;
+
+use super::demand::Demand;
+use super::frames::decode;
+use crate::control::set_run_request::Action as RunAction;
+use crate::convert::from_json;
+use crate::{control, node, sources};
+
+type Demanded = Result<Demand, Status>;
+
+/// For calls whose message only a check needs.
+pub(super) fn unchanged(_: &Bytes, demand: Demand) -> Demanded {
+    Ok(demand)
+}
+
+pub(super) fn list(bytes: &Bytes, demand: Demand) -> Demanded {
+    let stack = decode::<control::ListRequest>(bytes)?.stack;
+    Ok(stack.into_iter().fold(demand, Demand::stack))
+}
+
+pub(super) fn watch(bytes: &Bytes, demand: Demand) -> Demanded {
+    let stack = decode::<control::WatchRequest>(bytes)?.stack;
+    Ok(stack.into_iter().fold(demand, Demand::stack))
+}
+
+pub(super) fn set_run(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::SetRunRequest = decode(bytes)?;
+    let demand = match request.action() {
+        RunAction::Start => demand,
+        RunAction::Stop => demand.named("stop"),
+        RunAction::Restart | RunAction::RestartNoDeps => demand.named("restart"),
+        RunAction::Remove => demand.needs(Role::Deploy, "rm"),
+    };
+    let replicas = request
+        .replicas
+        .iter()
+        .map(|replica| format!("{}-{}", replica.service, replica.slot));
+    let names = Vec::from_iter(request.services.iter().cloned().chain(replicas));
+    Ok(demand.stack(request.stack).detail(names.join(" ")))
+}
+
+pub(super) fn scale(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::ScaleRequest = decode(bytes)?;
+    // Commands send an empty request to learn whether the managers accept changes.
+    if request.replicas.is_empty() {
+        return Ok(demand.recorded_if(false));
+    }
+    let mut sizes = Vec::from_iter(
+        request
+            .replicas
+            .iter()
+            .map(|(name, count)| format!("{name}={count}")),
+    );
+    sizes.sort();
+    Ok(demand.stack(request.stack).detail(sizes.join(" ")))
+}
+
+pub(super) fn apply(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::ApplyStackRequest = decode(bytes)?;
+    let put: ApplyStack = from_json(&request.apply_stack_json, "the stack")?;
+    let demand = match put.note.origin {
+        _ if request.dry_run => demand.named("plan").recorded_if(false),
+        RevisionOrigin::Rollback => demand.named("rollback"),
+        _ => demand,
+    };
+    Ok(demand.stack(put.spec.name.0).detail(put.services.join(" ")))
+}
+
+pub(super) fn remove(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::RemoveStackRequest = decode(bytes)?;
+    let volumes = request.volumes.iter().map(|name| format!("volume {name}"));
+    Ok(demand
+        .stack(request.stack)
+        .detail(Vec::from_iter(volumes).join(", ")))
+}
+
+pub(super) fn one_off(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::CreateOneOffRequest = decode(bytes)?;
+    Ok(demand.stack(request.stack).detail(request.service))
+}
+
+pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
+    use ResourceAction as Action;
+    let request: control::SetResourceRequest = decode(bytes)?;
+    let deploy = |action| demand.clone().needs(Role::Deploy, action);
+    let admin = |action| demand.clone().named(action);
+    Ok(match from_json(&request.action_json, "the action")? {
+        Action::RemoveNetwork(name) => deploy("network rm").on(Target::Network(name)),
+        Action::RemoveVolume(name) => deploy("volume rm").volume(name),
+        Action::CreateFile { key, .. } => deploy("secret create").on(Target::File(key)),
+        Action::UpdateFile { key, .. } => deploy("secret update").on(Target::File(key)),
+        Action::RemoveFile(key) => deploy("secret rm").on(Target::File(key)),
+        Action::Data(DataAction::RemoveAnonymous(key, _)) => {
+            deploy("volume rm").stack(key.stack.0).detail(key.service)
+        }
+        Action::Jobs(action) => match *action {
+            jobs::Action::Start(key, Cause::Command) => {
+                demand.needs(Role::Operate, "job run").job(key)
+            }
+            jobs::Action::Start(key, Cause::Restore(..)) => deploy("backup restore").job(key),
+            jobs::Action::Cancel { job, .. } => demand.needs(Role::Operate, "job stop").job(job),
+            jobs::Action::Target(name, _) => admin("change backup target").detail(name),
+            _ => admin("change jobs"),
+        },
+        Action::CreateNetwork(spec) => admin("network create").detail(spec.name),
+        Action::CreateVolume(spec) => admin("volume create").detail(spec.name),
+        Action::Data(_) => admin("move data"),
+        Action::Container(name, _) => admin("change container").detail(name),
+        Action::ConnectTask { task, network, .. } => admin("network connect")
+            .task(task.to_string())
+            .detail(network),
+        Action::GrantDockerApi(key, true) => {
+            admin("docker grant").stack(key.stack.0).detail(key.service)
+        }
+        Action::GrantDockerApi(key, false) => admin("docker revoke")
+            .stack(key.stack.0)
+            .detail(key.service),
+        Action::Trust(prefix, _) => admin("change trust").detail(prefix),
+        Action::Routes(_) => admin("route set"),
+    })
+}
+
+/// Describes a change of nodes or managers by the name of its variant, because the other fields can hold tokens.
+pub(super) fn membership(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::SetMembershipRequest = decode(bytes)?;
+    let action: serde_json::Value =
+        serde_json::from_slice(&request.action_json).unwrap_or_default();
+    let variant = action.as_object().and_then(|fields| fields.keys().next());
+    Ok(demand.detail(variant.map_or("", String::as_str).replace('_', " ")))
+}
+
+pub(super) fn run_output(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::RunOutputRequest = decode(bytes)?;
+    Ok(match Vec::from_iter(request.job.split('/'))[..] {
+        [stack, _, _] if !stack.is_empty() => demand.stack(stack.to_owned()),
+        // The job of a backup target belongs to no stack.
+        _ => demand.on(Target::Cluster),
+    })
+}
+
+pub(super) fn pause(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::PauseRequest = decode(bytes)?;
+    Ok(demand
+        .named(if request.paused { "pause" } else { "unpause" })
+        .task(request.task))
+}
+
+fn no_target() -> Status {
+    Status::invalid_argument("the first message must name the container")
+}
+
+pub(super) fn exec(bytes: &Bytes, demand: Demand) -> Demanded {
+    let Some(node::exec_input::Kind::Start(start)) = decode::<node::ExecInput>(bytes)?.kind else {
+        return Err(no_target());
+    };
+    let role = if start.privileged {
+        Role::Admin
+    } else {
+        demand.role
+    };
+    let program = start
+        .args
+        .first()
+        .and_then(|first| first.split([' ', '=']).next());
+    Ok(Demand { role, ..demand }
+        .detail(program.unwrap_or_default())
+        .task(start.task))
+}
+
+pub(super) fn forward(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::ForwardPart = decode(bytes)?;
+    Ok(demand
+        .task(request.task)
+        .detail(format!("port {}", request.port)))
+}
+
+pub(super) fn copy_out(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::CopyRequest = decode(bytes)?;
+    Ok(demand.task(request.task).detail(request.path))
+}
+
+pub(super) fn copy_in(bytes: &Bytes, demand: Demand) -> Demanded {
+    let Some(node::copy_part::Kind::Target(target)) = decode::<node::CopyPart>(bytes)?.kind else {
+        return Err(no_target());
+    };
+    Ok(demand.task(target.task).detail(target.path))
+}
+
+/// The filter needs the name that was asked for.
+pub(super) fn image_list(bytes: &Bytes, demand: Demand) -> Demanded {
+    Ok(demand.detail(
+        decode::<node::ImageListRequest>(bytes)?
+            .reference
+            .unwrap_or_default(),
+    ))
+}
+
+pub(super) fn pull(bytes: &Bytes, demand: Demand) -> Demanded {
+    Ok(demand.detail(decode::<node::ImagePullRequest>(bytes)?.reference))
+}
+
+pub(super) fn build(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::ImageBuildRequest = decode(bytes)?;
+    Ok(demand
+        .detail(request.names.join(" "))
+        .recorded_if(!request.check && !request.dry_run))
+}
+
+pub(super) fn follow_run(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: control::FollowRunRequest = decode(bytes)?;
+    Ok(demand.job(from_json(&request.job_json, "the job")?))
+}
+
+pub(super) fn jobs_call(bytes: &Bytes, demand: Demand) -> Demanded {
+    use jobs::Call;
+    let request: control::JobsCall = decode(bytes)?;
+    let listing = demand
+        .clone()
+        .needs(Role::Operate, "backup ls")
+        .recorded_if(false);
+    let deploy = |action| demand.clone().needs(Role::Deploy, action);
+    let admin = |action| demand.clone().named(action);
+    Ok(match from_json(&request.call_json, "the call")? {
+        Call::Check(_) => listing.named("check backup target"),
+        Call::List(key) => listing.stack(key.stack.0),
+        Call::ListRepository { repository } => listing.repository(&repository),
+        Call::AwaitRollback { stack, .. } => listing.named("rollback").stack(stack.0),
+        Call::Dump(key, _) => deploy("backup dump").stack(key.stack.0).detail(key.service),
+        Call::Read { repository, .. } => deploy("backup extract").repository(&repository),
+        Call::ListFiles { repository, .. } => deploy("backup files").repository(&repository),
+        Call::RollBack { plan } => deploy("rollback with data")
+            .detail(format!("r{}", plan.revision))
+            .stack(plan.request.spec.name.0),
+        // A stolen key must not be able to delete the backups, too.
+        Call::Remove { repository, .. } => admin("backup rm").repository(&repository),
+        Call::Catalog { .. } => admin("backup ls").recorded_if(false),
+        Call::AddTarget(name, _) => admin("backup target add").detail(name),
+        Call::Repair { target } => admin("backup repair").detail(target),
+        Call::FetchSite(..) | Call::FetchDrill { .. } => admin("cluster restore"),
+    })
+}
+
+pub(super) fn sync(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: sources::SyncRequest = decode(bytes)?;
+    let Some(retry) = from_json::<Option<Retry>>(&request.retry_json, "the retry")? else {
+        // This only makes the engine look for a commit a little earlier.
+        return Ok(demand.detail(request.name).recorded_if(false));
+    };
+    let role = match retry {
+        // The client chooses the ids of these images, also for privileged services.
+        Retry { ref images, .. } if !images.is_empty() => Role::Admin,
+        Retry { prune: true, .. } => Role::Deploy,
+        _ => demand.role,
+    };
+    Ok(of_source(
+        Demand { role, ..demand },
+        request.name,
+        retry.stack,
+    ))
+}
+
+fn of_source(demand: Demand, source: String, stack: Option<StackName>) -> Demand {
+    match stack {
+        Some(stack) => demand.stack(stack.0).detail(source),
+        None => demand.on(Target::Source(source)),
+    }
+}
+
+pub(super) fn source(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: sources::ChangeRequest = decode(bytes)?;
+    let (demand, stack) = match from_json(&request.action_json, "the action")? {
+        SourceAction::Suspend(stack, _) => (demand.needs(Role::Operate, "git suspend"), stack),
+        SourceAction::Resume(stack) => (demand.needs(Role::Operate, "git resume"), stack),
+        SourceAction::Unfollow => (demand.named("git rm"), None),
+        SourceAction::Permit(permits, is_given) => {
+            let demand = demand.named(if is_given { "git grant" } else { "git revoke" });
+            (
+                demand.detail(Vec::from_iter(permits.iter().map(ToString::to_string)).join(" ")),
+                None,
+            )
+        }
+        _ => (demand.named("git set"), None),
+    };
+    Ok(of_source(demand, request.name, stack))
+}
+
+pub(super) fn link(bytes: &Bytes, demand: Demand) -> Demanded {
+    let user = decode::<crate::access_control::LinkRequest>(bytes)?.user;
+    Ok(match user.is_empty() {
+        true => demand,
+        false => demand
+            .needs(Role::Admin, "ui login")
+            .detail(format!("as {user}")),
+    })
+}
+
+pub(super) fn access(bytes: &Bytes, demand: Demand) -> Demanded {
+    use access::Action;
+    let request: crate::access_control::ChangeRequest = decode(bytes)?;
+    let describe = |user: String, rights: access::User| {
+        let roles = rights
+            .roles
+            .iter()
+            .map(|(pattern, role)| format!(" {role} {pattern}"));
+        let permits = rights.permits.iter().map(|permit| format!(" {permit}"));
+        user + &String::from_iter(roles.chain(permits))
+    };
+    Ok(match from_json(&request.action_json, "the action")? {
+        Action::Grant { user, rights } => {
+            demand.named("access grant").detail(describe(user, rights))
+        }
+        Action::Revoke { user, rights } => demand
+            .named("access revoke")
+            .detail(describe(user, rights.unwrap_or_default())),
+        Action::SetDashboard(Some(settings)) => demand.named("ui enable").detail(settings.host),
+        Action::SetDashboard(None) => demand.named("ui disable"),
+        // Not even an admin may write entries or sessions.
+        _ => {
+            return Err(Status::invalid_argument(
+                "only the engine takes this action",
+            ));
+        }
+    })
+}

@@ -1,0 +1,119 @@
+//! Requests about users, the audit log and the shared dashboard.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::access_control::{ChangeRequest, Empty, LinkRequest, LogRequest, Token};
+use api::convert::{from_json, to_json};
+use cluster::access::{Action, AuditEntry, AuditQuery, Caller, User, dashboard_service};
+use tonic::{Code, Response, Status};
+
+use crate::convergence::Goal;
+use crate::failure::{Failure, Outcome};
+use crate::ops::wait::{self, WaitCondition};
+use crate::report::Report;
+use crate::watch::StackWatch;
+use crate::{Client, incompatible_reply, refusal};
+
+/// The longest wait for the containers of the dashboard.
+const DASHBOARD_START: Duration = Duration::from_secs(60);
+
+/// The users that a caller may know of.
+pub struct Users {
+    pub by_name: BTreeMap<String, User>,
+    /// `None` while the shared dashboard is off.
+    pub dashboard_url: Option<String>,
+}
+
+impl Client {
+    /// Returns the name and the rights of this client. Fails with `Unimplemented` on a worker and on an earlier release.
+    #[doc(hidden)]
+    pub async fn identify(&mut self) -> Result<Caller, Status> {
+        let identity = self.access.identify(Empty {}).await?.into_inner();
+        from_json(&identity.caller_json, "the caller")
+    }
+
+    #[doc(hidden)]
+    pub async fn users(&mut self) -> Outcome<Users> {
+        let reply = self.access.list_users(Empty {}).await;
+        let users = self.access_reply(reply, "cannot list the users").await?;
+        Ok(Users {
+            by_name: from_json(&users.users_json, "the users")
+                .map_err(|status| incompatible_reply(&status))?,
+            dashboard_url: Some(users.dashboard_url).filter(|url| !url.is_empty()),
+        })
+    }
+
+    #[doc(hidden)]
+    pub async fn change_access(&mut self, action: &Action, doing: &str) -> Outcome {
+        let action_json = to_json(action);
+        let reply = self.access.change(ChangeRequest { action_json }).await;
+        self.access_reply(reply, doing).await.map(drop)
+    }
+
+    /// Returns entries of the audit log, the oldest first.
+    #[doc(hidden)]
+    pub async fn audit_log(&mut self, query: &AuditQuery) -> Outcome<Vec<AuditEntry>> {
+        let query_json = to_json(query);
+        let reply = self.access.read_log(LogRequest { query_json }).await;
+        let log = self
+            .access_reply(reply, "cannot read the audit log")
+            .await?;
+        from_json(&log.entries_json, "the audit log").map_err(|status| incompatible_reply(&status))
+    }
+
+    /// Returns a link that signs a user in to the dashboard, and that user. `None` means this client's user.
+    #[doc(hidden)]
+    pub async fn login_link(&mut self, user: Option<&str>) -> Outcome<(String, String)> {
+        let user = user.unwrap_or_default().to_owned();
+        let reply = self.access.create_link(LinkRequest { user }).await;
+        let link = self
+            .access_reply(reply, "cannot create a login link")
+            .await?;
+        Ok((link.url, link.user))
+    }
+
+    /// Exchanges the token of a link for that of a session.
+    #[doc(hidden)]
+    pub async fn sign_in(&mut self, token: &str) -> Outcome<String> {
+        let text = token.to_owned();
+        let reply = self.access.sign_in(Token { text }).await;
+        Ok(self.access_reply(reply, "cannot sign in").await?.text)
+    }
+
+    #[doc(hidden)]
+    pub async fn sign_out(&mut self) -> Outcome {
+        let reply = self.access.sign_out(Empty {}).await;
+        self.access_reply(reply, "cannot sign out").await.map(drop)
+    }
+
+    /// Waits until the shared dashboard and the reverse proxy in front of it run.
+    #[doc(hidden)]
+    pub async fn await_dashboard(&mut self, output: &dyn Report) -> Outcome {
+        let key = dashboard_service();
+        let mut watch = StackWatch::open(self, &key.stack.0).await?;
+        let condition = WaitCondition {
+            timeout: Some(DASHBOARD_START),
+            ..WaitCondition::new([key.service.clone()], Goal::Healthy)
+        };
+        wait::until_converged(&mut watch, &condition, output, "cannot start the dashboard").await?;
+        crate::ops::up::await_routes(self, watch.view(), &condition, output).await
+    }
+
+    async fn access_reply<T>(
+        &mut self,
+        reply: Result<Response<T>, Status>,
+        doing: &str,
+    ) -> Outcome<T> {
+        match reply {
+            Ok(reply) => Ok(self.unpack(reply)),
+            Err(status) if status.code() == Code::Unimplemented => {
+                let outdated =
+                    Failure::new(format!("{doing}: the engine is of an earlier release"))
+                        .hint("upgrade orc on its machine, and run `orc engine restart` there");
+                Err(self.explain_refusal(doing, outdated).await)
+            }
+            Err(status) => Err(refusal(doing, &status)),
+        }
+    }
+}

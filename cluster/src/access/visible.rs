@@ -1,0 +1,123 @@
+//! Lists the objects of a caller's stacks, for responses that do not say which stack each belongs to.
+
+use std::collections::BTreeSet;
+
+use super::{Caller, Role};
+use crate::trust::repository;
+use crate::{Permit, ServiceSpec, StackName, State, TaskId};
+
+/// The objects that a caller may know of. Each function that creates this fills only some of the sets.
+#[derive(Clone, Debug, Default)]
+pub struct Visible {
+    /// The tasks of the caller's stacks.
+    pub tasks: BTreeSet<TaskId>,
+    /// The names of their volumes.
+    pub volumes: BTreeSet<String>,
+    /// The ids of their routes, and the host names in them.
+    pub(super) routes: BTreeSet<String>,
+    /// The keys of the secrets and configs that belong to them.
+    pub(super) files: BTreeSet<String>,
+    /// The repositories and ids of their images.
+    images: BTreeSet<String>,
+    /// The repositories of those in the stacks that the caller deploys.
+    deployed_images: BTreeSet<String>,
+    /// The repositories of the images that others build.
+    foreign_images: BTreeSet<String>,
+}
+
+impl Visible {
+    /// Returns whether an image with this name or id belongs to the caller's stacks.
+    #[must_use]
+    pub fn has_image(&self, name: &str) -> bool {
+        self.images.contains(name) || self.images.contains(&repository(name))
+    }
+
+    /// Returns whether the image with this name belongs to a stack that the caller deploys.
+    #[must_use]
+    pub fn deploys_image(&self, name: &str) -> bool {
+        self.deployed_images.contains(&repository(name))
+    }
+
+    /// Returns whether another stack builds the image with this name.
+    #[must_use]
+    pub fn is_foreign_image(&self, name: &str) -> bool {
+        !self.has_image(name) && self.foreign_images.contains(&repository(name))
+    }
+}
+
+impl State {
+    /// Returns the tasks, volumes and routes of a caller's stacks.
+    #[must_use]
+    pub fn visible_objects(&self, caller: &Caller) -> Visible {
+        let stacks = BTreeSet::from_iter(self.stacks.keys().filter(|stack| caller.sees(stack)));
+        let tasks = self
+            .tasks
+            .values()
+            .filter(|task| stacks.contains(&task.service.stack));
+        let volumes = self
+            .volumes
+            .iter()
+            .filter(|(_, volume)| caller.sees(&volume.stack));
+        let routes = self.served_routes().into_iter();
+        let routes = routes.filter(|(_, served)| stacks.contains(&served.owner.stack));
+        Visible {
+            tasks: tasks.map(|task| task.id).collect(),
+            volumes: volumes.map(|(name, _)| name.0.clone()).collect(),
+            routes: routes
+                .flat_map(|(id, served)| [id, served.route.host])
+                .collect(),
+            ..Visible::default()
+        }
+    }
+
+    /// Returns those objects, and also the secrets and configs.
+    #[must_use]
+    pub fn visible_files(&self, caller: &Caller) -> Visible {
+        let is_own = |key: &&String| {
+            caller
+                .limited()
+                .is_some_and(|user| self.owns_file(user, key))
+        };
+        Visible {
+            files: self.files.keys().filter(is_own).cloned().collect(),
+            ..self.visible_objects(caller)
+        }
+    }
+
+    /// Returns the images of a caller's stacks.
+    #[must_use]
+    pub fn visible_images(&self, caller: &Caller) -> Visible {
+        let mut visible = Visible::default();
+        for stack in self
+            .known_stacks()
+            .into_iter()
+            .filter(|stack| caller.sees(stack))
+        {
+            let names = self.known_specs(stack).flat_map(ServiceSpec::images);
+            let names = BTreeSet::from_iter(names.map(repository));
+            if caller.can(Role::Deploy, Some(stack)) {
+                visible.deployed_images.extend(names.iter().cloned());
+            }
+            visible.images.extend(names);
+            visible
+                .images
+                .extend(self.known_image_ids(stack).into_iter().map(str::to_owned));
+        }
+        let foreign = self.images_built_outside(|stack: &StackName| caller.sees(stack));
+        visible.foreign_images = foreign.into_iter().map(repository).collect();
+        // An image has its name before the first revision uses it.
+        for name in self.built_names() {
+            let is_own = caller.limited().is_some_and(|user| {
+                user.has(&Permit::for_build(name))
+                    || self.is_named_after_stack(user, name, &['-', '_'])
+            });
+            if is_own && !visible.foreign_images.contains(&repository(name)) {
+                visible.images.insert(repository(name));
+                visible.deployed_images.insert(repository(name));
+            } else {
+                visible.foreign_images.insert(repository(name));
+            }
+        }
+        visible
+    }
+}

@@ -1,0 +1,43 @@
+//! The shared dashboard behind an authentication service.
+
+use super::{ECHO, certify, curl, expect};
+use crate::support::{Machine, eventually};
+
+#[test]
+#[ignore = "downloads Debian packages for images"]
+fn an_authentication_service_names_the_user_of_the_dashboard() {
+    let machine = Machine::with_images("dashboard-auth");
+    machine
+        .run("route set --http-port 8080 --https-port 8443")
+        .ok();
+    certify(&machine, "ops", "DNS:ops.shop.test");
+    machine.run("secret create ops ops.pem").ok();
+    machine.compose(&format!("name: login\nservices:\n  sso: {ECHO}"));
+    machine.run("up -d --wait").ok();
+    machine
+        .run("ui enable ops.shop.test --certificate ops --auth login/sso:80/verify")
+        .ok();
+    machine
+        .run("ui login")
+        .exits(1)
+        .says("authentication service");
+    let page = "--cacert ops.crt --resolve ops.shop.test:8443:127.0.0.1 https://ops.shop.test:8443/audit -H 'Remote-User: root'";
+    expect(&machine, page, &[" 302", "location: /login"]);
+    // The service names the user `reader`.
+    let signed_in = format!("{page} -b session=1");
+    expect(&machine, &signed_in, &[" 403", "orc access grant reader"]);
+    machine.run("access grant reader read shop").ok();
+    expect(&machine, &signed_in, &[" 200", ">reader<", "!login"]);
+
+    // Any process of the node can connect to the container.
+    let pid = machine.pids_of("demo dashboard")[0];
+    let direct = format!(
+        "nsenter -nt {pid} curl -si 127.0.0.1:8080 -H 'Host: ops.shop.test' -H 'Remote-User: reader' -H 'Orc-Proxy-Proof: guess'"
+    );
+    machine.shell(&direct).says(" 403").says("has not passed");
+    machine.run("ui disable").ok();
+    eventually("the dashboard is gone", || {
+        machine.pids_of("demo dashboard").is_empty() && !curl(&machine, &signed_in).contains(" 200")
+    });
+    machine.leaves_nothing();
+}

@@ -1,0 +1,123 @@
+//! The shared dashboard in real browsers, behind the reverse proxy.
+
+use super::{add_user, entries};
+use crate::remote::Site;
+use crate::support::{Browser, Machine, eventually};
+
+const URL: &str = "https://ops.example.org";
+
+/// Runs `shop`, and `blog`, whose pages are on a sibling subdomain of the dashboard.
+fn start_stacks(server: &Machine) {
+    let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example \
+        -addext subjectAltName=DNS:*.example.org -keyout key.pem -out cert.pem && cat key.pem >>cert.pem";
+    server.shell(certificate).ok();
+    server.run("secret create certificate cert.pem").ok();
+    let name = server.shell("hostname").ok().to_owned();
+    let base = format!(
+        "image: orc/demo, stop_grace_period: 0s, deploy: {{placement: {{constraints: [node.hostname == {name}]}}}}"
+    );
+    let route = "x-routes: [{host: blog.example.org, port: 80, certificate: certificate}]";
+    let secrets = "secrets: {certificate: {external: true}}";
+    for file in [
+        format!("name: shop\nservices: {{web: {{{base}, command: demo sleep 1001}}}}"),
+        format!(
+            "name: blog\nservices: {{web: {{{base}, command: demo serve, {route}}}}}\n{secrets}"
+        ),
+    ] {
+        server.compose(&file).run("up -d --wait").ok();
+    }
+}
+
+/// Starts a browser for which all of `example.org` is one node.
+fn browser(machine: &Machine, node: usize) -> Browser<'_> {
+    let hosts = format!("--host-resolver-rules=MAP *.example.org 10.0.0.1{node}");
+    Browser::with_flags(machine, &[&hosts, "--ignore-certificate-errors"])
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn each_user_of_the_shared_dashboard_gets_exactly_their_role() {
+    let site = Site::with_managers("shared-dashboard");
+    let leader = site.cluster.leader(1);
+    let node = leader % 3 + 1;
+    let server = site.cluster.on(node);
+    start_stacks(server);
+    add_user(&site, "alice", "operate shop");
+    add_user(&site, "bob", "read blog");
+    let link = |user: &str| site.run_at(&format!("{user}-n{node}"), "ui login");
+    link("alice").exits(1).says("orc ui enable");
+    server
+        .run("ui enable ops.example.org --certificate certificate")
+        .exits(0)
+        .says(URL);
+    let (alice, bob) = (browser(&site.laptop, node), browser(server, node));
+    alice.open(URL);
+    alice.shows("main", "Run orc ui login");
+
+    let used = link("alice").ok().to_owned();
+    alice.open(&used);
+    alice.shows("#user", "alice");
+    bob.open(&used);
+    bob.shows("#reason", "already used");
+    bob.open(link("bob").ok());
+    for (browser, own, other) in [(&alice, "shop", "blog"), (&bob, "blog", "shop")] {
+        browser.shows("#stacks", own);
+        assert!(!browser.text("body").contains(other));
+        assert_eq!(browser.eval("document.cookie"), "");
+        browser.open(&format!("{URL}/stacks/{other}"));
+        browser.shows("h1", &format!("There is no stack {other}"));
+        browser.open(&format!("{URL}/stacks/{own}"));
+        browser.shows("[data-service=web]", "1 of 1");
+    }
+    alice.perform("Restart web", "web has restarted");
+    assert_eq!(bob.text("main button[aria-label]"), "");
+    let stop = |stack: &str| {
+        format!(
+            "fetch('{URL}/actions', {{method: 'POST', mode: 'no-cors', credentials: 'include', \
+            body: new URLSearchParams('action=stop&name=web&stack={stack}')}}).then(answer => answer.text(), () => '')"
+        )
+    };
+    assert!(
+        bob.eval(&stop("blog"))
+            .to_string()
+            .contains("needs the role `operate`")
+    );
+
+    // The browser sends Alice's cookie with these requests, because a sibling subdomain is the same site.
+    let running = server.pids_of("demo sleep 1001");
+    alice.open("https://blog.example.org");
+    alice.eval(&stop("shop"));
+    alice.eval(&format!(
+        "(document.body.innerHTML = '<form method=post action={URL}/actions><input name=action value=stop-stack>\
+         <input name=stack value=shop></form>', document.forms[0].submit())"
+    ));
+    alice.shows("body", "The request comes from another site");
+    assert_eq!(server.pids_of("demo sleep 1001"), running);
+
+    alice.open(&format!("{URL}/audit"));
+    alice.shows("#audit", "alice restart shop web accepted");
+    assert!(!alice.text("#audit").contains("blog"));
+    site.cluster.cut(leader);
+    eventually("another manager leads", || {
+        site.cluster.leader(node) != leader
+    });
+    eventually("the session works with the new leader", || {
+        alice.open(&format!("{URL}/stacks/shop"));
+        alice.text("[data-service=web]").contains("1 of 1")
+    });
+    alice.perform("Stop web", "web has stopped");
+    alice.has_no_errors();
+
+    server.run("access revoke bob").ok();
+    bob.shows("main", "Sign in");
+    alice.click("#sign-out");
+    alice.shows("main", "Sign in");
+    let log = entries(&server.run("access log --format json"));
+    for entry in [
+        "alice sign in  accepted",
+        "alice stop shop accepted",
+        "bob stop blog refused",
+    ] {
+        assert!(log.iter().any(|found| found == entry), "{entry}: {log:#?}");
+    }
+}

@@ -1,0 +1,179 @@
+//! A user with the role `deploy` works with one stack, and gets nothing else.
+
+use super::{add_user, entries};
+use crate::remote::Site;
+use crate::support::{Outcome, Receiver, eventually};
+
+const SHOP: &str = "name: shop
+services:
+  web:
+    build: app
+    command: demo serve
+    stop_grace_period: 0s
+    ports: ['8080:80']
+    secrets: [token, stored]
+    volumes: [./conf:/conf:ro, data:/data]
+    x-jobs: {tidy: {command: demo echo tidied, schedule: '@yearly'}}
+volumes: {data: }
+secrets: {token: {file: token}, stored: {name: shop_stored, external: true}}";
+
+/// Returns a server with the stack `blog`, and the user `ci`, who may deploy `shop*`.
+fn site(name: &str) -> Site {
+    let site = Site::new(name, 1);
+    let blog = "name: blog
+services: {db: {image: orc/demo, command: demo sleep, volumes: ['data:/data']}}
+volumes: {data: }";
+    site.cluster.on(1).compose(blog).run("up -d").ok();
+    add_user(&site, "ci", "deploy shop*");
+    site
+}
+
+fn ci(site: &Site, line: &str) -> Outcome {
+    site.run_at("ci-n1", line)
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_user_deploys_and_operates_one_stack_until_the_role_is_revoked() {
+    let site = site("deploy-role");
+    let (laptop, server) = (&site.laptop, site.cluster.on(1));
+    laptop
+        .compose(SHOP)
+        .file("token", "first")
+        .file("conf/a", "setting");
+    laptop.file(
+        "app/Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"write\", \"/built\", \"yes\"]",
+    );
+    ci(&site, "secret create shop_stored token").ok();
+    ci(&site, "plan").exits(2).says("web");
+    ci(&site, "up -d --build --wait --rollback").ok();
+    laptop.answers("10.0.0.11:8080");
+    let read = |path: &str| {
+        ci(&site, &format!("exec -T web demo cat {path}"))
+            .ok()
+            .to_owned()
+    };
+    assert_eq!(
+        ["/built", "/conf/a", "/run/secrets/stored"].map(read),
+        ["yes", "setting", "first"]
+    );
+    laptop.file("token", "second");
+    ci(&site, "up -d --wait").ok();
+    assert_eq!(read("/run/secrets/token"), "second");
+    ci(&site, "rollback r1").ok();
+    assert_eq!(read("/run/secrets/token"), "first");
+    let lines = "secret update shop_stored token, cp token web:/data/copy, cp web:/data/copy back, run --rm web demo exit 0, \
+        stop, start, restart, job run tidy, ls, ps, logs, top, why, status, stats --no-stream, images, image ls, volume ls, \
+        network ls, secret ls, job ls, route ls, git ls, df, access ls, access log";
+    for line in lines.split(", ") {
+        ci(&site, line).exits(0).never_says("blog");
+    }
+    ci(&site, "history").says(" ci ").never_says("tester");
+    ci(&site, "-p blog logs")
+        .exits(1)
+        .says("orc access grant ci read blog");
+
+    let sessions = ["exec -T web demo count", "forward web 9000:80", "logs -f"];
+    let sessions = sessions.map(|line| laptop.start(&format!("-H ssh://git@ci-n1 {line}")));
+    sessions[0].says("1");
+    laptop.answers("127.0.0.1:9000");
+    ci(&site, "exec -T web demo write /proc/1/fd/1 greeting\n");
+    sessions[2].says("greeting");
+    server.run("access revoke ci").ok();
+    for session in &sessions {
+        session.says("user `ci` needs the role");
+    }
+    eventually("nothing of the user is left", || {
+        laptop.pids_of("engine connect").is_empty() && server.pids_of("demo count").is_empty()
+    });
+    laptop.answers("10.0.0.11:8080");
+    let log = entries(&server.run("access log --format json"));
+    for entry in [
+        "ci up shop accepted",
+        "orc rollout shop succeeded",
+        "ci exec shop accepted",
+        "ci forward shop accepted",
+        "root access revoke  accepted",
+    ] {
+        assert!(log.iter().any(|found| found == entry), "{entry}: {log:#?}");
+    }
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn the_role_deploy_does_not_lead_to_root() {
+    let site = site("deploy-not-root");
+    let (laptop, server) = (&site.laptop, site.cluster.on(1));
+    let stack = |attributes: &str, top: &str| {
+        format!(
+            "name: shop\nservices: {{web: {{image: orc/demo, command: demo sleep, stop_grace_period: 0s, {attributes}}}}}\n{top}"
+        )
+    };
+    laptop.file("app/Dockerfile", "FROM orc/demo");
+    for (attributes, top, refusal) in [
+        ("privileged: true", "", "needs the role `admin`"),
+        ("volumes: ['/:/host']", "", "needs the role `admin`"),
+        ("ports: ['80:80']", "", "orc access grant ci port:80"),
+        (
+            "volumes: ['data:/data']",
+            "volumes: {data: {name: blog_data, external: true}}",
+            "volume:blog_data",
+        ),
+        (
+            "build: {context: app, tags: [blog-db]}",
+            "",
+            "orc access grant ci build:",
+        ),
+    ] {
+        laptop.compose(&stack(attributes, top));
+        ci(&site, "up -d --build").exits(1).says(refusal);
+    }
+
+    // An admin's privileged service stays out of reach, also as an earlier revision.
+    server
+        .compose(&stack("privileged: true", ""))
+        .run("up -d --wait")
+        .ok();
+    laptop.compose(&stack("", ""));
+    for line in [
+        "exec -T web demo id",
+        "cp compose.yaml web:/",
+        "run --rm web demo id",
+        "up -d",
+    ] {
+        ci(&site, line).exits(1).says("needs the role `admin`");
+    }
+    ci(&site, "restart").ok();
+    server.compose(&stack("", "")).run("up -d --wait").ok();
+    ci(&site, "rollback r1")
+        .exits(1)
+        .says("needs the role `admin`");
+    ci(&site, "exec -T --privileged web demo id")
+        .exits(1)
+        .says("needs the role `admin`");
+    ci(&site, "run --rm --cap-add SYS_ADMIN web demo id")
+        .exits(1)
+        .says("needs the role `admin`");
+
+    let _service = Receiver::new(server.listen("0.0.0.0:7000"), 0);
+    let request = "demo put http://10.0.0.11:7000/ text";
+    let reaches_host = || {
+        ci(&site, "up -d --wait").ok();
+        [format!("exec -T web {request}"), "job run call".to_owned()]
+            .map(|line| ci(&site, &line).code == 0)
+    };
+    laptop.compose(&stack(
+        &format!("x-jobs: {{call: {{command: '{request}', schedule: '@yearly'}}}}, hostname: new"),
+        "",
+    ));
+    assert_eq!(reaches_host(), [false, false]);
+    ci(&site, "exec -T web demo cat /proc/self/uid_map")
+        .exits(0)
+        .never_says("4294967295");
+    server.run("access grant ci host:services port:80").ok();
+    assert_eq!(reaches_host(), [true, true]);
+    laptop.compose(&stack("ports: ['80:80']", ""));
+    ci(&site, "up -d").ok();
+    ci(&site, "down -v").ok();
+}
