@@ -64,6 +64,10 @@ pub fn refusal(doing: &str, status: &Status) -> Failure {
         Code::FailedPrecondition | Code::NotFound | Code::InvalidArgument => {
             Failure::new(status.message())
         }
+        // It is clear without the step that has met it, which may be an internal one.
+        Code::PermissionDenied if Details::of(status).hint.is_some() => {
+            Failure::new(status.message())
+        }
         Code::Unimplemented if status.message().is_empty() => {
             Failure::new(format!("{doing}: the engine is of an earlier release"))
                 .hint("upgrade orc on its machine, and run `orc engine restart` there")

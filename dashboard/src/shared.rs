@@ -200,7 +200,10 @@ impl Shared {
                 Kind::Denied if self.user_header.is_none() => {
                     (StatusCode::UNAUTHORIZED, status.message().to_owned())
                 }
-                Kind::Denied => (StatusCode::FORBIDDEN, status.message().to_owned()),
+                Kind::Denied => (
+                    StatusCode::FORBIDDEN,
+                    client::refusal("cannot sign in", &status).in_one_line(),
+                ),
                 _ => unavailable(client::refusal("cannot reach the engine", &status)),
             })?;
         let mut sessions = self.sessions();

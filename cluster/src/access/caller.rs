@@ -144,6 +144,14 @@ impl Caller {
         let is_grantable = stack.is_none_or(|stack| compose_spec::is_project_name(&stack.0));
         Err(match stack {
             _ if role == Role::Admin || !is_grantable => self.lacks("the role `admin`", "admin"),
+            // Most commands read a stack before they change it.
+            Some(stack) if role == Role::Read => conflict_with_hint(
+                format!("user `{}` has no role on stack `{stack}`", self.name),
+                &format!(
+                    "an admin can grant one with `orc access grant {} read {stack}`, or with `operate` or `deploy` in place of `read`",
+                    self.name
+                ),
+            ),
             Some(stack) => self.lacks(
                 &format!("the role `{role}` on stack `{stack}`"),
                 &format!("{role} {stack}"),

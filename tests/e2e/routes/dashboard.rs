@@ -1,12 +1,13 @@
 //! The shared dashboard behind an authentication service.
 
-use super::{ECHO, certify, curl, expect};
+use super::{ECHO, certify, curl, expect, needs_websockets};
 use crate::support::{Machine, eventually};
 
 #[test]
-#[ignore = "downloads Debian packages for images"]
+#[ignore = "slow"]
 fn an_authentication_service_names_the_user_of_the_dashboard() {
-    let machine = Machine::with_images("dashboard-auth");
+    let machine = Machine::new("dashboard-auth");
+    needs_websockets(&machine);
     machine
         .run("route set --http-port 8080 --https-port 8443")
         .ok();
@@ -32,7 +33,7 @@ fn an_authentication_service_names_the_user_of_the_dashboard() {
     // Any process of the node can connect to the container.
     let pid = machine.pids_of("demo dashboard")[0];
     let direct = format!(
-        "nsenter -nt {pid} curl -si 127.0.0.1:8080 -H 'Host: ops.shop.test' -H 'Remote-User: reader' -H 'Orc-Proxy-Proof: guess'"
+        "nsenter -n -t {pid} curl -si 127.0.0.1:8080 -H 'Host: ops.shop.test' -H 'Remote-User: reader' -H 'Orc-Proxy-Proof: guess'"
     );
     machine.shell(&direct).says(" 403").says("has not passed");
     machine.run("ui disable").ok();

@@ -77,7 +77,7 @@ fn expect(machine: &Machine, arguments: &str, texts: &[&str]) {
 }
 
 /// Writes a self-signed certificate to `NAME.crt`, and the same with its key to `NAME.pem`.
-fn certify(machine: &Machine, name: &str, subjects: &str) {
+pub(crate) fn certify(machine: &Machine, name: &str, subjects: &str) {
     certify_for_days(machine, name, subjects, 9);
 }
 

@@ -205,7 +205,7 @@ fn each_role_may_make_exactly_its_calls_and_learns_nothing_of_other_stacks() {
     for entry in [
         "deploy exec shop accepted",
         "deploy exec blog refused",
-        "read start shop refused",
+        "read cluster init  refused",
         "admin access grant  accepted",
     ] {
         assert!(log.iter().any(|found| found == entry), "{entry}: {log:#?}");

@@ -2,15 +2,14 @@
 
 use super::{add_user, entries};
 use crate::remote::Site;
+use crate::routes::certify;
 use crate::support::{Browser, Machine, eventually};
 
 const URL: &str = "https://ops.example.org";
 
 /// Runs `shop`, and `blog`, whose pages are on a sibling subdomain of the dashboard.
 fn start_stacks(server: &Machine) {
-    let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example \
-        -addext subjectAltName=DNS:*.example.org -keyout key.pem -out cert.pem && cat key.pem >>cert.pem";
-    server.shell(certificate).ok();
+    certify(server, "cert", "DNS:*.example.org");
     server.run("secret create certificate cert.pem").ok();
     let name = server.shell("hostname").ok().to_owned();
     let base = format!(

@@ -1,5 +1,9 @@
 //! A user with the role `deploy` works with one stack, and gets nothing else.
 
+use std::io::{ErrorKind, Read};
+use std::net::TcpStream;
+use std::time::Duration;
+
 use super::{add_user, entries};
 use crate::remote::Site;
 use crate::support::{Outcome, Receiver, eventually};
@@ -80,9 +84,26 @@ fn a_user_deploys_and_operates_one_stack_until_the_role_is_revoked() {
     laptop.answers("127.0.0.1:9000");
     ci(&site, "exec -T web demo write /proc/1/fd/1 greeting\n");
     sessions[2].says("greeting");
+    let tunnel = laptop.in_network(|| TcpStream::connect("127.0.0.1:9000"));
+    let mut tunnel = tunnel.expect("a connection");
+    eventually("the tunnel is open", || {
+        server
+            .run("access log --user ci --tail 1")
+            .ok()
+            .contains("forward")
+    });
     server.run("access revoke ci").ok();
-    for session in &sessions {
-        session.says("user `ci` needs the role");
+    tunnel
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .expect("a socket");
+    let end = tunnel.read(&mut [0]).map_err(|error| error.kind());
+    assert!(
+        matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)),
+        "{end:?}"
+    );
+    assert!(laptop.get("127.0.0.1:9000", "/").is_err());
+    for session in sessions {
+        session.says("orc access grant ci");
     }
     eventually("nothing of the user is left", || {
         laptop.pids_of("engine connect").is_empty() && server.pids_of("demo count").is_empty()
