@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use api::access_control::{ChangeRequest, Empty, LinkRequest, LogRequest, Token};
 use api::convert::{from_json, to_json};
-use cluster::access::{Action, AuditEntry, AuditQuery, Caller, User, dashboard_service};
+use cluster::StackName;
+use cluster::access::{Action, AuditEntry, AuditQuery, Caller, Role, User, dashboard_service};
 use tonic::{Code, Response, Status};
 
 use crate::convergence::Goal;
@@ -31,6 +32,14 @@ impl Client {
     pub async fn identify(&mut self) -> Result<Caller, Status> {
         let identity = self.access.identify(Empty {}).await?.into_inner();
         from_json(&identity.caller_json, "the caller")
+    }
+
+    /// Returns whether this client has a role, so that a command can leave out an optional step. The engine decides in
+    /// any case, so this is true if it cannot tell.
+    #[doc(hidden)]
+    pub async fn can(&mut self, role: Role, stack: Option<&StackName>) -> bool {
+        let caller = self.identify().await.ok();
+        caller.is_none_or(|caller| caller.can(role, stack))
     }
 
     #[doc(hidden)]

@@ -64,7 +64,7 @@ pub fn refusal(doing: &str, status: &Status) -> Failure {
         Code::FailedPrecondition | Code::NotFound | Code::InvalidArgument => {
             Failure::new(status.message())
         }
-        // It is clear without the step that has met it, which may be an internal one.
+        // The message names the missing role. The step that failed may be internal, so it is left out.
         Code::PermissionDenied if Details::of(status).hint.is_some() => {
             Failure::new(status.message())
         }

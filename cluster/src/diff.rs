@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::ServiceSpec;
+use crate::attributes::user_namespace::OPTIONAL;
+use crate::jobs::MARK;
 
 /// Attributes whose values are never shown, because they may contain variables of the Compose file.
 const HIDDEN: [&str; 15] = [
@@ -32,6 +34,12 @@ const HIDDEN: [&str; 15] = [
 const NAMED: [&str; 3] = ["annotations", "environment", "labels"];
 /// Attributes that do not affect what runs.
 const IGNORED: [&str; 3] = ["env_file", "profiles", "pull_policy"];
+/// Extensions that the engine adds.
+const MARKS: [&str; 3] = [
+    MARK,
+    ServiceSpec::UNDERSCORE_NAMES,
+    ServiceSpec::KEPT_FROM_HOST,
+];
 /// Number of services that a summary names.
 const SUMMARY_SERVICES: usize = 2;
 /// Number of hexadecimal digits of an image's id that are shown.
@@ -53,21 +61,15 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let new = concealed.as_ref().unwrap_or(new);
     let (before, after) = (attributes(old), attributes(new));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let is_of_guest = old.host_mark().or(new.host_mark()).is_some();
     let mut found = Vec::new();
     for name in names {
         let (old, new) = (before.get(name), after.get(name));
-        let marks = [
-            crate::jobs::MARK,
-            ServiceSpec::UNDERSCORE_NAMES,
-            ServiceSpec::KEPT_FROM_HOST,
-        ];
-        // The engine adds this user namespace itself, so no file has it.
-        let is_added_namespace = name == "userns_mode"
-            && [old, new]
-                .into_iter()
-                .flatten()
-                .all(|mode| mode == crate::attributes::user_namespace::OPTIONAL);
-        if old == new || marks.contains(&name.as_str()) || is_added_namespace {
+        // The engine adds this user namespace to the specs of users and restricted sources.
+        let is_added_namespace = is_of_guest
+            && name == "userns_mode"
+            && old.into_iter().chain(new).all(|mode| mode == OPTIONAL);
+        if old == new || MARKS.contains(&name.as_str()) || is_added_namespace {
             continue;
         }
         let mut texts = Vec::new();
@@ -140,7 +142,11 @@ pub(crate) fn summary(
     }
     let removed = old.keys().filter(|name| !new.contains_key(*name));
     parts.extend(removed.map(|name| format!("{name} removed")));
+    let mut pairs = old.values().zip(new.values());
     match parts.len() {
+        0 if pairs.any(|(old, new)| old.host_mark() != new.host_mark()) => {
+            "restrictions for new containers".to_owned()
+        }
         0 => "networks or volumes".to_owned(),
         count if count > SUMMARY_SERVICES => format!("{count} services"),
         _ => parts.join("; "),

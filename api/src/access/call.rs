@@ -133,7 +133,9 @@ impl Call {
                 Target::Volume(name) => name.to_string(),
                 Target::Network(name) => name.to_string(),
                 Target::File(name) | Target::Source(name) => name.clone(),
-                Target::Any | Target::Cluster | Target::Stack(_) => String::new(),
+                Target::Any | Target::Cluster | Target::Stack(_) | Target::Image(_) => {
+                    String::new()
+                }
             };
             let detail = format!("{object} {}", demand.detail);
             AuditEntry::new(&user, demand.action, stack, detail.trim(), result)
@@ -148,7 +150,7 @@ impl Call {
         };
         let (guard, caller, demand) = (self.guard.clone(), self.caller.clone(), demand.clone());
         // A stream that can cover several stacks was checked or filtered for the old roles.
-        let depends_on_all_roles = demand.target == Target::Any;
+        let depends_on_all_roles = matches!(demand.target, Target::Any | Target::Image(_));
         let watch = async move {
             // Most calls have ended by then.
             sleep(ACCESS_CHECK_PAUSE).await;

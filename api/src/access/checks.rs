@@ -1,4 +1,4 @@
-//! Checks and confines the requests that a role alone does not make safe, and signs them with the authenticated name.
+//! Checks and confines the requests that a role alone does not make safe, and sets their author to the authenticated name.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ impl Call {
     /// Checks the request of a named user who has its role.
     pub(super) async fn check(&self, incoming: &mut Incoming) -> Result<(), Status> {
         match self.rule.check {
-            // These four also sign the requests of admins.
+            // These four also set the author in the requests of admins.
             Check::Apply => {
                 let mut request: control::ApplyStackRequest = incoming.decode()?;
                 let put = from_json(&request.apply_stack_json, "the stack")?;
@@ -49,7 +49,7 @@ impl Call {
                 Ok(())
             }
             Check::Resource => self.check_resource(incoming).await,
-            Check::Source => self.sign_suspension(incoming),
+            Check::Source => self.set_suspension_author(incoming),
             Check::JobsCall => self.check_jobs_call(incoming).await,
             _ if self.caller.limited().is_none() => Ok(()),
             Check::Nothing => Ok(()),
@@ -198,7 +198,7 @@ impl Call {
         Ok(())
     }
 
-    fn sign_suspension(&self, incoming: &mut Incoming) -> Result<(), Status> {
+    fn set_suspension_author(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: sources::ChangeRequest = incoming.decode()?;
         let mut action = from_json(&request.action_json, "the action")?;
         if let SourceAction::Suspend(_, suspension) = &mut action {

@@ -46,7 +46,7 @@ impl Demand {
             .on(Target::Stack(key.service.stack))
     }
 
-    /// An invalid path stands for the engine's own stack, which only an admin may use.
+    /// A name without a service maps to the standalone stack, on which only admins have a role.
     pub(super) fn repository(self, name: &RepositoryName) -> Self {
         let stack = name
             .service()

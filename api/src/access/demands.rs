@@ -212,6 +212,9 @@ pub(super) fn pull(bytes: &Bytes, demand: Demand) -> Demanded {
 pub(super) fn build(bytes: &Bytes, demand: Demand) -> Demanded {
     let request: node::ImageBuildRequest = decode(bytes)?;
     Ok(demand
+        .on(Target::Image(
+            request.names.first().cloned().unwrap_or_default(),
+        ))
         .detail(request.names.join(" "))
         .recorded_if(!request.check && !request.dry_run))
 }

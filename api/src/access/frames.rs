@@ -103,6 +103,8 @@ pub(super) fn outgoing<F: Future<Output = Status> + Send>(
             status = end.clone() => Err(status),
             next = outgoing.next() => next,
         };
+        // The service may already have answered the failure of its input with an ordinary end.
+        let next = end.peek().map_or(next, |status| Err(status.clone()));
         // An error in the body would reset the stream, and the client would not learn the reason.
         Some(match next {
             Ok(frame) => (Ok(frame?), Some((outgoing, end, failed))),

@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use cluster::access::{Action, AuditEntry, Caller, Credential};
 use cluster::{ChangeKind, Refusal, State};
 use tokio::sync::{oneshot, watch};
+use tonic::transport::server::UdsConnectInfo;
 use tonic::{Code, Status};
 
 use self::call::Call;
@@ -121,6 +122,7 @@ impl Guard {
             Entrance::Owner(_) if path == rules::CHANGE_ACCESS => false,
             Entrance::Owner(_) => {
                 !rule.as_ref().is_some_and(|rule| rule.is_recorded)
+                    || is_from_engine(&request)
                     || !self.read(State::is_audited).await.unwrap_or(false)
             }
             Entrance::ReadOnlyKey => false,
@@ -220,13 +222,20 @@ impl Guard {
 
     /// Adds an entry to the audit log, if that is kept.
     async fn record(&self, entry: AuditEntry) -> Result<(), Status> {
-        if self.replica.is_none() || !self.read(State::is_audited).await? {
+        if !self.read(State::is_audited).await? {
             return Ok(());
         }
         let recorded = tokio::time::timeout(AUDIT_WAIT, self.change(Action::Record(entry))).await;
         recorded
             .unwrap_or_else(|_| Err(Status::unavailable("the audit log does not accept entries")))
     }
+}
+
+/// Returns whether the engine has called itself. It does so for Git sources, whose deployments the state records.
+fn is_from_engine(request: &Request) -> bool {
+    let peer = request.extensions().get::<UdsConnectInfo>();
+    let pid = peer.and_then(|peer| peer.peer_cred?.pid());
+    pid == Some(std::process::id().cast_signed())
 }
 
 /// Converts the reason why a caller may not do something.

@@ -289,7 +289,8 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
         ("membership.v1.Membership", "Describe" | "Diagnose") => query(Read, "doctor"),
         ("membership.v1.Membership", "CheckHost") => query(Deploy, "up")
             .about(demands::unchanged)
-            .checked(Check::Host),
+            .checked(Check::Host)
+            .probe(),
         ("membership.v1.Membership", "Create") => change(Admin, "cluster init"),
         ("membership.v1.Membership", "Join") => change(Admin, "join"),
         ("membership.v1.Membership", "Leave") => change(Admin, "leave"),

@@ -15,7 +15,7 @@ type Answer<T> = Result<Response<T>, Status>;
 /// See `proto/access.proto`. It must be served behind [`Guard::protect`].
 pub struct AccessService(pub Guard);
 
-/// Returns the caller that the guard has found. It passes the owner's queries on without looking at them.
+/// Returns the caller that the guard has authenticated. It sets none for the owner's queries.
 fn caller_of<T>(request: &Request<T>) -> Caller {
     let caller = request.extensions().get::<Caller>().cloned();
     caller.unwrap_or_else(|| Caller::with_full_rights(OWNER))

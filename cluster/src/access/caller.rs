@@ -30,8 +30,7 @@ impl Credential {
     /// Returns the form in which the state keeps a token.
     #[must_use]
     pub fn hash(token: &str) -> String {
-        let digest = Sha256::digest(token);
-        digest.iter().map(|byte| format!("{byte:02x}")).collect()
+        format!("{:x}", Sha256::digest(token))
     }
 }
 
@@ -76,6 +75,8 @@ pub enum Target {
     Network(NetworkName),
     /// An external secret or config, by its key.
     File(String),
+    /// The image of a build. Like [`Target::Any`], because [`State::check_image_name`] decides for each of its names.
+    Image(String),
     /// All stacks of a source.
     Source(String),
 }
@@ -187,6 +188,7 @@ impl Caller {
     }
 }
 
+#[doc(hidden)]
 impl State {
     /// Returns the caller behind a credential. A user without roles is a caller who may do nothing.
     ///
@@ -256,9 +258,11 @@ impl State {
         match target {
             Target::Stack(stack) => Some(stack),
             Target::Task(id) => Some(&self.task_with_id(id)?.service.stack),
-            Target::Volume(name) => Some(&self.volumes.get(name)?.stack),
+            Target::Volume(name) => Some(self.owner_of_volume(self.volumes.get(name)?)),
             Target::Network(name) => Some(&self.networks.get(name)?.stack),
-            Target::Any | Target::Cluster | Target::File(_) | Target::Source(_) => None,
+            Target::File(key) => self.stack_in_name(key.split_once('/')?.1, &['_']),
+            Target::Image(name) => self.stack_in_name(name, &['-', '_']),
+            Target::Any | Target::Cluster | Target::Source(_) => None,
         }
     }
 
@@ -285,9 +289,9 @@ impl State {
                 .and(Err(Refusal::NotFound { object })),
         };
         match target {
-            Target::Any => caller.require(role, None),
+            Target::Any | Target::Image(_) => caller.require(role, None),
             Target::Cluster => caller.require(Role::Admin, None),
-            // Commands for any stack look at these. The first appears empty, and the second has no secrets.
+            // Most commands also read these. Users see the standalone stack as empty, and the proxy's stack has no secrets.
             Target::Stack(stack)
                 if role == Role::Read && (stack.is_standalone() || stack.is_proxy()) =>
             {

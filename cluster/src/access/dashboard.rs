@@ -73,9 +73,7 @@ impl State {
     }
 
     /// Returns the authentication service that names the users of the dashboard, if there is one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn dashboard_login_service(&self) -> Option<&ServiceKey> {
+    pub(crate) fn dashboard_login_service(&self) -> Option<&ServiceKey> {
         Some(&self.dashboard.as_ref()?.auth.as_ref()?.service)
     }
 

@@ -1,10 +1,12 @@
 //! Removes from responses and messages whatever a caller must not see.
 
 use super::{Caller, Role, Visible};
+use crate::Permit;
 use crate::jobs;
 use crate::load::LoadView;
 use crate::problems::{Problem, Subject};
 use crate::routes::{self, ProxyStatus};
+use crate::source::permit::Kind;
 use crate::view::{
     ClusterView, Move, Object, Outlook, Resources, Rules, ServiceView, StackView, TaskView,
 };
@@ -181,8 +183,10 @@ impl View for Resources {
                 .retain(|member| visible.tasks.contains(&member.task));
             disown(&mut view.network.stack) | keep_own(&mut view.users)
         });
-        self.volumes
-            .retain_mut(|view| disown(&mut view.volume.stack) | keep_own(&mut view.users));
+        self.volumes.retain_mut(|view| {
+            let is_own = visible.volumes.contains(&view.volume.spec.name.0);
+            is_own | disown(&mut view.volume.stack) | keep_own(&mut view.users)
+        });
         self.files
             .retain_mut(|view| keep_own(&mut view.users) || visible.files.contains(&view.key));
         self.homes.retain(|stack, _| caller.sees(stack));
@@ -294,9 +298,12 @@ impl View for jobs::Overview {
         self.jobs
             .retain(|view| caller.sees(&view.key.service.stack));
         self.targets.retain(|name, _| {
-            self.jobs
-                .iter()
-                .any(|view| view.target.as_ref() == Some(name))
+            let permit = Permit::new(Kind::Target, name);
+            caller.limited().is_some_and(|user| user.has(&permit))
+                || self
+                    .jobs
+                    .iter()
+                    .any(|view| view.target.as_ref() == Some(name))
         });
         if let Some(rollbacks) = &mut self.rollbacks {
             rollbacks.retain(|stack, _| caller.sees(stack));

@@ -32,7 +32,7 @@ pub const OWNER: &str = "root";
 /// The name for clients of Docker's API.
 pub const DOCKER_CLIENT: &str = "docker-api";
 /// The name for read-only SSH keys.
-pub const READ_ONLY_KEY: &str = "read-only";
+pub(crate) const READ_ONLY_KEY: &str = "read-only";
 /// The name for the results of rollouts.
 pub(crate) const ENGINE: &str = "orc";
 
@@ -86,8 +86,7 @@ pub struct User {
 
 impl User {
     /// Returns the highest role on any stack.
-    #[must_use]
-    pub fn highest_role(&self) -> Option<Role> {
+    pub(crate) fn highest_role(&self) -> Option<Role> {
         self.roles.values().copied().max()
     }
 

@@ -6,7 +6,10 @@ use super::specs::node_access;
 use super::{Caller, Role, User};
 use crate::apply::conflict_with_hint;
 use crate::source::permit::Kind;
-use crate::{FileKind, Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, pinned};
+use crate::{
+    FileKind, Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
+    pinned,
+};
 
 impl ServiceSpec {
     /// Returns the keys of the external secrets and configs, before or after their lookup.
@@ -20,6 +23,7 @@ impl ServiceSpec {
     }
 }
 
+#[doc(hidden)]
 impl State {
     /// Returns the specs that a stack runs, or that an update may return to.
     pub(crate) fn live_specs(&self, stack: &StackName) -> Vec<(ServiceKey, &ServiceSpec)> {
@@ -47,9 +51,10 @@ impl State {
         live.chain(earlier)
     }
 
-    /// Returns the stacks that exist or have a history.
+    /// Returns the stacks that exist or have a history, except for the copies that test backups.
     pub(crate) fn known_stacks(&self) -> BTreeSet<&StackName> {
-        self.stacks.keys().chain(self.histories.keys()).collect()
+        let all = self.stacks.keys().chain(self.histories.keys());
+        all.filter(|stack| !stack.is_copy()).collect()
     }
 
     /// Returns the ids of the images that a stack runs or has run.
@@ -153,16 +158,34 @@ impl State {
         name: &str,
         separators: &[char],
     ) -> bool {
-        let prefixes = name.match_indices(separators);
-        let stacks = Vec::from_iter(prefixes.map(|(end, _)| StackName(name[..end].to_owned())));
-        // `shop_admin_key` belongs to the stack `shop_admin` if that exists, and not to `shop`.
-        let is_known = |stack: &&StackName| {
-            self.stacks.contains_key(*stack) || self.histories.contains_key(*stack)
-        };
-        match stacks.iter().rfind(is_known) {
+        match self.stack_in_name(name, separators) {
             Some(longest) => user.deploys(longest),
-            None => stacks.iter().any(|stack| user.deploys(stack)),
+            None => prefixes(name, separators).any(|stack| user.deploys(&stack)),
         }
+    }
+
+    /// Returns the known stack that an object is named after: `shop_admin_key` belongs to `shop_admin` if that exists, and
+    /// not to `shop`.
+    pub(super) fn stack_in_name(&self, name: &str, separators: &[char]) -> Option<&StackName> {
+        let known = self.known_stacks();
+        prefixes(name, separators)
+            .filter_map(|stack| known.get(&stack).copied())
+            .last()
+    }
+
+    /// Returns the stack of a volume. The data that a restore has replaced belongs to the stack of the restored volume.
+    pub(super) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
+        let replaced = volume
+            .spec
+            .name
+            .0
+            .rsplit_once("-before-")
+            .filter(|_| volume.tracking.is_undeclared);
+        let restored =
+            replaced.and_then(|(name, _)| self.volumes.get(&VolumeName(name.to_owned())));
+        // A later volume with that name may be someone else's.
+        let restored = restored.filter(|restored| restored.created_at <= volume.created_at);
+        &restored.unwrap_or(volume).stack
     }
 
     /// Returns the stacks with a spec for which `uses` is true, in use or in the history.
@@ -262,8 +285,7 @@ impl State {
     }
 
     /// Returns whether the image with this name was built for the caller's stacks, by any user.
-    #[must_use]
-    pub fn is_built_for(&self, caller: &Caller, name: &str) -> bool {
+    pub(crate) fn is_built_for(&self, caller: &Caller, name: &str) -> bool {
         let permit = Permit::for_build(name);
         self.users.values().any(|user| user.has(&permit))
             && self.check_image_name(caller, name).is_ok()
@@ -319,6 +341,11 @@ impl State {
     }
 }
 
+fn prefixes(name: &str, separators: &[char]) -> impl Iterator<Item = StackName> {
+    let ends = name.match_indices(separators);
+    ends.map(|(end, _)| StackName(name[..end].to_owned()))
+}
+
 fn with_tag(name: &str) -> String {
     let last_part = name.rsplit('/').next().unwrap_or(name);
     match last_part.contains([':', '@']) {
@@ -333,6 +360,6 @@ pub(super) fn needs_admin(caller: &Caller, key: &ServiceKey, reason: &str) -> Re
             "user `{}` needs the role `admin`, because service `{}` {reason}",
             caller.name, key.service
         ),
-        "an admin can move privileged services to a stack of their own",
+        "the deployed version counts, too; ask an admin to run this command, or to deploy the stack without that access",
     )
 }

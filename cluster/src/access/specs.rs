@@ -43,6 +43,7 @@ pub(super) fn node_access(spec: &ServiceSpec) -> Option<String> {
         .next()
 }
 
+#[doc(hidden)]
 impl State {
     /// Checks and confines the request of a user who may deploy its stack.
     ///

@@ -45,6 +45,7 @@ impl Visible {
     }
 }
 
+#[doc(hidden)]
 impl State {
     /// Returns the tasks, volumes and routes of a caller's stacks.
     #[must_use]
@@ -57,7 +58,7 @@ impl State {
         let volumes = self
             .volumes
             .iter()
-            .filter(|(_, volume)| caller.sees(&volume.stack));
+            .filter(|(_, volume)| caller.sees(self.owner_of_volume(volume)));
         let routes = self.served_routes().into_iter();
         let routes = routes.filter(|(_, served)| stacks.contains(&served.owner.stack));
         Visible {

@@ -5,7 +5,7 @@ use crate::access::{
     check_pattern, check_user_name, dashboard_service,
 };
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::{ApplyStack, Event, Refusal, StackName, StopOptions, limits};
+use crate::{ApplyStack, Event, Refusal, RevisionOrigin, StackName, StopOptions, limits};
 
 impl Step<'_> {
     pub(super) fn change_access(&mut self, action: Action) -> Result<(), Refusal> {
@@ -41,9 +41,11 @@ impl Step<'_> {
             .get(stack)
             .and_then(|history| history.newest());
         let revision = format!("r{}", newest.map_or(0, |newest| newest.number));
+        let is_rollback =
+            newest.is_some_and(|newest| newest.note.origin == RevisionOrigin::Rollback);
         self.audit(AuditEntry::new(
             ENGINE,
-            "rollout",
+            if is_rollback { "rollback" } else { "rollout" },
             Some(stack),
             &revision,
             result,

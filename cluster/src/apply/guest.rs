@@ -95,12 +95,9 @@ impl<'a> Guest<'a> {
     /// Keeps a service from connecting to its node, unless the guest has the permit. The hash stays the same.
     pub(crate) fn mark_host_access(&self, spec: &mut Arc<ServiceSpec>) {
         let is_kept = !self.has(&Permit::host());
-        if spec.is_kept_from_host() != is_kept {
+        if spec.host_mark() != Some(is_kept) {
             let extensions = &mut Arc::make_mut(spec).compose.extensions.0;
-            match is_kept {
-                true => extensions.insert(ServiceSpec::KEPT_FROM_HOST.to_owned(), true.into()),
-                false => extensions.remove(ServiceSpec::KEPT_FROM_HOST),
-            };
+            extensions.insert(ServiceSpec::KEPT_FROM_HOST.to_owned(), is_kept.into());
         }
     }
 

@@ -160,7 +160,8 @@ impl State {
 
     /// Refuses an image that a user may have built, if it would give that user another stack or a privileged service.
     fn check_images_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
-        if self.users.is_empty() {
+        // The copy that tests a backup runs the images of its own stack.
+        if self.users.is_empty() || request.spec.name.is_copy() {
             return Ok(());
         }
         let stack = &request.spec.name;
@@ -222,14 +223,24 @@ impl State {
 }
 
 impl ServiceSpec {
-    /// The extension that marks a service whose containers must not connect to their node.
+    /// The extension that says whether a service's containers must not connect to their node. Only the specs of users and
+    /// restricted sources have it.
     pub(crate) const KEPT_FROM_HOST: &str = "x-no-host-access";
 
-    /// Returns whether the service has that mark.
+    /// Returns the value of [`Self::KEPT_FROM_HOST`].
+    pub(crate) fn host_mark(&self) -> Option<bool> {
+        self.compose
+            .extensions
+            .0
+            .get(Self::KEPT_FROM_HOST)?
+            .as_bool()
+    }
+
+    /// Returns whether the service's containers must not connect to their node.
     #[doc(hidden)]
     #[must_use]
     pub fn is_kept_from_host(&self) -> bool {
-        self.compose.extensions.0.contains_key(Self::KEPT_FROM_HOST)
+        self.host_mark() == Some(true)
     }
 
     /// Returns the names of all images that the containers of a service need.

@@ -238,14 +238,16 @@ fn permit(
     permits: BTreeSet<Permit>,
     is_given: bool,
 ) -> Result<(), Refusal> {
+    // This permit is stored in each service's spec, so the stacks must be deployed again.
+    if permits.contains(&Permit::host()) && is_given != source.permits.contains(&Permit::host()) {
+        for stack in source.stacks.values_mut() {
+            stack.is_outdated |= stack.is_owned;
+        }
+    }
     if is_given {
-        // The mark for the host is in the specs, so the stacks must be applied again.
-        let opens_host =
-            permits.contains(&Permit::host()) && !source.permits.contains(&Permit::host());
         source.permits.extend(permits);
         for stack in source.stacks.values_mut() {
             stack.rejection = None;
-            stack.is_outdated |= opens_host && stack.is_owned;
         }
     } else if let Some(missing) = permits.iter().find(|own| !source.permits.remove(own)) {
         return Err(conflict_with_hint(

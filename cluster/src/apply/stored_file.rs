@@ -159,8 +159,8 @@ impl State {
         (!request.spec.services.is_empty()).then_some(request)
     }
 
-    /// Returns whether a file of this spec may be an external one with the same content, as in orc 0.1. A user or a
-    /// restricted source, whose specs ask for a user namespace, must gain nothing from knowing a former content.
+    /// Returns whether the external files of this spec may be matched by content, because orc 0.1 stored no keys. Users
+    /// and restricted sources are excluded, so that they cannot obtain a new secret by supplying its old value.
     pub(crate) fn may_lack_keys(&self, spec: &ServiceSpec) -> bool {
         self.cluster_version < ClusterVersion::ROLES
             || !crate::attributes::user_namespace::is_requested(&spec.compose)

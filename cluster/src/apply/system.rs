@@ -4,7 +4,7 @@ use crate::apply::Step;
 use crate::{ApplyStack, ClusterVersion, Event, ServiceKey, Stack, StackSpec, StopOptions};
 
 impl Step<'_> {
-    /// Creates, updates or removes them after a change of routes or nodes.
+    /// Creates, updates or removes these stacks after a change of routes or nodes.
     pub(super) fn update_system_stacks(&mut self) {
         let is_of_nodes = |event: &Event| matches!(event, Event::Node(_) | Event::Membership);
         let has_node_change = self.events.iter().any(is_of_nodes);
@@ -19,8 +19,8 @@ impl Step<'_> {
         if !needs_proxy {
             // It fails only if there is no such stack.
             let _ = self.remove_stack(&key.stack, false, None, &StopOptions::default());
-        // The settings were checked with the same function.
         } else if let Ok(spec) = self.state.proxy_spec(&self.state.routing.settings) {
+            // It cannot fail, because the settings were checked with the same function.
             self.keep_system_stack(&key, spec);
         }
     }

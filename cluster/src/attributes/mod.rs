@@ -145,7 +145,7 @@ pub(crate) fn of_stack(spec: &StackSpec) -> Vec<Found<'_>> {
     walk.found
 }
 
-/// Does the same for one service of a spec.
+/// Returns the attributes of one service that a restricted source must not use.
 pub(crate) fn of_service(service: &Service) -> Vec<Found<'static>> {
     let mut walk = Walk::new(Kind::Restricted(None));
     service.visit(&mut walk);

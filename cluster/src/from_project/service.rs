@@ -97,6 +97,10 @@ fn add_route_secrets(
     files: &FileDigests,
 ) -> Result<(), String> {
     service.extensions.0.remove(routes::SECRETS);
+    service
+        .extensions
+        .0
+        .remove(crate::ServiceSpec::KEPT_FROM_HOST);
     let all = service.routes().map_err(|error| error.to_string())?;
     let mut secrets = serde_json::Map::new();
     for name in all.iter().flat_map(compose_spec::Route::secrets) {

@@ -86,7 +86,7 @@ impl Permit {
         match key.split_once('/').unwrap_or_default() {
             ("config", name) => Self::new(Kind::Config, name),
             ("secret", name) => Self::new(Kind::Secret, name),
-            // The URL of a receiver is no secret that anybody could have a permit for.
+            // Other keys, such as those of notification URLs, keep their prefix, so that no permit for a secret covers them.
             _ => Self::new(Kind::Secret, key),
         }
     }

@@ -27,7 +27,7 @@ impl View<'_> {
                     thead { tr { th { "Time" } th { "User" } th { "Action" } th { "Stack" } th.wide { "Detail" } th { "Result" } } }
                     tbody { @for entry in shown { tr {
                         @let time = client::docker::rfc3339(entry.at);
-                        td { time datetime=(time) title=(time) { (client::docker::ago(self.now, entry.at)) } }
+                        td { time datetime=(time) title=(time) { (client::docker::ago(self.now, entry.at)) " ago" } }
                         th { (entry.user) }
                         td { (entry.action) }
                         td { @if let Some(stack) = &entry.stack { (stack) } }

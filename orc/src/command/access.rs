@@ -34,7 +34,7 @@ Examples:
   orc access grant ci domain:example.org     Let those stacks have routes for a domain
   orc access grant alice admin               Let alice do everything")]
     Grant {
-        /// Name of the user, who is created by the first role
+        /// Name of the user; granting the first role creates the user
         #[arg(value_parser = user_name)]
         user: String,
         /// A role followed by stack names, in which `*` matches any text; or permissions

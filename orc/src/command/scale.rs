@@ -4,6 +4,8 @@ use super::up::{self, parse_scale};
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
+use client::cluster::StackName;
+use client::cluster::access::Role;
 use client::failure::Outcome;
 use client::ops::lifecycle::scale;
 use client::ops::scope::Scope;
@@ -24,7 +26,7 @@ pub(crate) struct Args {
 }
 
 /// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services, unless a
-/// rollback has restored them.
+/// rollback has restored them, or the user may not deploy.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output).await?;
     let scope = Scope::with_file(stack.clone(), &project::request(global, &[])?);
@@ -38,7 +40,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         && names
             .iter()
             .all(|name| scope.stack().declared.contains(name))
-        && client.followed(&stack.name).await.is_none();
+        && client.followed(&stack.name).await.is_none()
+        && client
+            .can(Role::Deploy, Some(&StackName(stack.name.clone())))
+            .await;
     let affected = match &view {
         Some(view) if !args.no_deps => {
             // The rollback may have removed a service, so that only the file knows its dependencies.

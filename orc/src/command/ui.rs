@@ -36,7 +36,7 @@ enum Command {
     ///
     /// The link works once, within five minutes.
     Login {
-        /// Create the link for another user; only admins can
+        /// Create the link for another user (admins only)
         #[arg(long = "as", value_name = "USER", value_parser = super::access::user_name)]
         user: Option<String>,
     },
@@ -50,7 +50,7 @@ struct EnableArgs {
     /// External secret with a certificate and its key [default: order a certificate]
     #[arg(long, value_name = "SECRET")]
     certificate: Option<String>,
-    /// Let an authentication service name the user, instead of login links
+    /// Sign users in through a forward authentication service instead of login links
     ///
     /// For example, `login/sso:9091/verify` asks the service `sso` of the stack `login`.
     #[arg(long, value_name = "STACK/SERVICE:PORT/PATH", value_parser = auth_service)]

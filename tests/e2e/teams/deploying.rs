@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{add_user, entries};
 use crate::remote::Site;
-use crate::support::{Outcome, Receiver, eventually};
+use crate::support::{GitServer, Outcome, Receiver, eventually, eventually_some};
 
 const SHOP: &str = "name: shop
 services:
@@ -197,4 +197,54 @@ fn the_role_deploy_does_not_lead_to_root() {
     laptop.compose(&stack("ports: ['80:80']", ""));
     ci(&site, "up -d").ok();
     ci(&site, "down -v").ok();
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn an_operator_scales_and_saves_a_stack_and_a_deployer_restores_it() {
+    let site = site("operate-role");
+    let (laptop, server) = (&site.laptop, site.cluster.on(1));
+    add_user(&site, "oncall", "operate shop");
+    let oncall = |line: &str| site.run_at("oncall-n1", line);
+    crate::jobs::add_directory(server, "local");
+    server.run("access grant ci target:local").ok();
+    let file = "name: shop
+services:
+  web: {build: app, command: demo sleep, stop_grace_period: 0s}
+  db: {image: orc/demo, command: demo sleep, stop_grace_period: 0s, volumes: ['data:/data'], x-backup: {to: local, schedule: '@yearly'}}
+volumes: {data: }";
+    laptop.compose(file).file("app/Dockerfile", "FROM orc/demo");
+    ci(&site, "up -d --wait").ok();
+    ci(&site, "exec -T db demo write /data/row saved").ok();
+    for line in ["scale web=2", "backup run", "backup ls", "backup verify"] {
+        oncall(line).ok();
+    }
+    oncall("backup restore db --yes")
+        .exits(1)
+        .says("orc access grant oncall deploy shop");
+    ci(&site, "exec -T db demo write /data/row lost").ok();
+    ci(&site, "backup restore db --yes").ok();
+    assert_eq!(ci(&site, "exec -T db demo cat /data/row").ok(), "saved");
+    let replaced = eventually_some("the replaced data is listed", || {
+        let names = ci(&site, "volume ls -q").ok().to_owned();
+        names
+            .lines()
+            .find(|name| name.contains("-before-"))
+            .map(str::to_owned)
+    });
+    ci(&site, &format!("volume rm {replaced}")).ok();
+
+    let git = GitServer::local(server);
+    git.push(
+        "name: wiki\nservices: {web: {image: orc/demo, command: demo sleep}}",
+        "Add the wiki",
+    );
+    server
+        .run(&format!("git add {} --interval 1h", git.url))
+        .ok();
+    let log = entries(&server.run("-p wiki access log --format json"));
+    assert_eq!(
+        log,
+        ["git:infra up wiki accepted", "orc rollout wiki succeeded"]
+    );
 }

@@ -150,6 +150,7 @@ impl Built {
         up.wait(&up.condition(&self.request.put, &self.options), &output)
             .await?;
         if let Some(former) = self.former.filter(|_| context.options.prune)
+            && up.client.can(cluster::access::Role::Admin, None).await
             && up
                 .client
                 .images(Some(former.clone()))

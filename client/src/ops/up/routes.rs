@@ -120,7 +120,7 @@ impl Checked {
         Ok(())
     }
 
-    /// Does that, and returns the first URL of each service.
+    /// Stores the chosen ports, and returns the first URL of each service.
     pub(super) async fn prepare(
         self,
         client: &mut Client,

@@ -227,7 +227,7 @@ pub(super) fn targets<'a>(overview: &'a Overview, name: Option<&str>) -> Outcome
     if found.is_empty() {
         let name = name.map(|name| format!(" `{}`", name.escape_debug()));
         return Err(Failure::new(format!("there is no backup target{}", name.unwrap_or_default()))
-            .hint("`orc backup target ls` lists the targets, and `orc backup target add NAME LOCATION` adds one"));
+            .hint("`orc backup target ls` lists the targets that you may use, and `orc backup target add NAME LOCATION` adds one"));
     }
     Ok(found)
 }

@@ -238,6 +238,10 @@ async fn save(client: &mut Client, views: &[&JobView], output: &Output) -> Outco
             Err(failure) => failures.push(failure),
         }
     }
+    // The leader saves the cluster state in any case, but only admins may follow that job.
+    if !client.can(client::cluster::access::Role::Admin, None).await {
+        targets.clear();
+    }
     for key in targets.into_iter().map(|name| JobKey::of_target(name)) {
         failures.extend(save_state(client, &key, output).await.err());
     }
