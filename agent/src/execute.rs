@@ -21,7 +21,9 @@ use crate::backend::{Backend, Containers, ExecEvent};
 use crate::blobs::fetch;
 use crate::chain;
 use crate::core::translate::network_id;
-use crate::core::{Action, ActionId, CheckOutput, Failure, FailureKind, LogAuthor, Outcome};
+use crate::core::{
+    Action, ActionId, CheckOutput, Failure, FailureKind, LogAuthor, Outcome, Record,
+};
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
 use crate::obtain;
 use crate::peers::Peers;
@@ -199,14 +201,16 @@ impl Tools {
                 .await
                 .map(Outcome::Balanced)
                 .map_err(|e| net_failure(&e)),
-            Action::SaveRecord(task, record) => {
-                let saved = self.store.save_record(task, record).await;
-                saved.map(|()| Outcome::Done).map_err(|message| Failure {
-                    message,
-                    kind: FailureKind::Transient,
-                })
-            }
+            Action::SaveRecord(task, record) => self.save_record(task, record).await,
         }
+    }
+
+    async fn save_record(&self, task: TaskId, record: Option<Record>) -> ActionResult {
+        let saved = self.store.save_record(task, record).await;
+        saved.map(|()| Outcome::Done).map_err(|message| Failure {
+            message,
+            kind: FailureKind::Transient,
+        })
     }
 
     async fn create_netns(

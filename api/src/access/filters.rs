@@ -91,7 +91,10 @@ impl Audience {
         change: impl FnOnce(&mut M),
     ) -> Filtered {
         edit(bytes, |message| {
-            Ok(self.caller.limited().map_or((), |_| change(message)))
+            if self.caller.limited().is_some() {
+                change(message);
+            }
+            Ok(())
         })
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use client::Client;
 use client::cluster::access::{
     Action, AuditEntry, AuditQuery, Role, User, check_pattern, check_user_name,
 };
@@ -97,25 +96,13 @@ Examples:
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
-    let connect = async || {
-        let mut client = global.connect().await?;
-        client.restart_if_outdated(output).await?;
-        Outcome::Ok(client)
-    };
     match command {
         Command::Grant { user, rights } => {
             let action = Action::Grant {
                 user: user.clone(),
                 rights: parse_rights(rights)?,
             };
-            change(
-                &mut connect().await?,
-                user,
-                &action,
-                "cannot grant the rights",
-                output,
-            )
-            .await
+            change(user, &action, global, output).await
         }
         Command::Revoke { user, rights } => {
             let rights = (!rights.is_empty())
@@ -125,14 +112,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 user: user.clone(),
                 rights,
             };
-            change(
-                &mut connect().await?,
-                user,
-                &action,
-                "cannot revoke the rights",
-                output,
-            )
-            .await
+            change(user, &action, global, output).await
         }
         Command::Key { user, file } => {
             let key = read_public_key(file)?;
@@ -222,14 +202,12 @@ fn parse_rights(words: &[String]) -> Outcome<User> {
 }
 
 /// Applies a change, and says what the user may do afterwards.
-async fn change(
-    client: &mut Client,
-    name: &str,
-    action: &Action,
-    doing: &str,
-    output: &Output,
-) -> Outcome {
-    client.change_access(action, doing).await?;
+async fn change(name: &str, action: &Action, global: &Global, output: &Output) -> Outcome {
+    let mut client = global.connect().await?;
+    client.restart_if_outdated(output).await?;
+    client
+        .change_access(action, "cannot change the rights")
+        .await?;
     // Admins who have revoked their own role can no longer ask.
     let users = client
         .users()
