@@ -6,6 +6,7 @@ import { showLogs } from "./logs.js";
 import { showValue } from "./plots.js";
 
 const RECONNECT_MS = 1000;
+const SILENCE_MS = 10_000;
 
 /**
  * Makes the children of a node equal to those of another. Nodes that stay keep their focus and selection.
@@ -75,13 +76,23 @@ function connect() {
     status.textContent = isLost ? "Reconnecting" : "Live";
     showValue();
   });
-  events.addEventListener("error", () => {
+  const reconnect = () => {
     events.close();
     document.body.classList.add("lost");
     status.textContent = document.body.dataset.root ? "Reconnecting: is orc ui still running?" : "Reconnecting";
     reloadIfSignedOut();
     setTimeout(() => stream === events && connect(), RECONNECT_MS);
-  });
+  };
+  events.addEventListener("error", reconnect);
+  // If the manager that serves the shared dashboard is lost, the stream falls silent without an error.
+  if (!document.body.dataset.root) {
+    const expectHeartbeat = () => setTimeout(() => events.readyState !== EventSource.CLOSED && reconnect(), SILENCE_MS);
+    let timer = expectHeartbeat();
+    events.addEventListener("heartbeat", () => {
+      clearTimeout(timer);
+      timer = expectHeartbeat();
+    });
+  }
   if (document.querySelector("#log")) showLogs(events);
 }
 

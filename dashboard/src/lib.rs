@@ -128,6 +128,15 @@ impl Ui {
         matches!(self.visitor, Visitor::Local { is_read_only: true })
     }
 
+    /// Waits until the first attempt to reach the engine has ended.
+    async fn await_state(&self) {
+        let mut model = self.model.subscribe();
+        // The sender is part of `self`.
+        let _ = model
+            .wait_for(|model| model.client.is_some() || model.lost.is_some())
+            .await;
+    }
+
     fn client(&self) -> Outcome<Client> {
         let client = self.model.borrow().client.clone();
         client.ok_or_else(|| Failure::new("the engine does not respond"))

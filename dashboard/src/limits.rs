@@ -19,6 +19,8 @@ pub(crate) const SHELL_BACKLOG: usize = 16;
 
 /// The shortest time between two updates of a page.
 pub(crate) const PUSH_PAUSE: Duration = Duration::from_millis(150);
+/// The time between two events that tell a page that its connection works. `page.js` expects one within 10 seconds.
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(3);
 /// The delay before the next attempt to reach the engine.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(500);
 /// The shortest time between two requests for the parts of the state that a watch does not carry.

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::details::{self, Details};
 use crate::guard::TERMINAL_POLICY;
-use crate::limits::{FIRST_STATE, PUSH_PAUSE};
+use crate::limits::{FIRST_STATE, HEARTBEAT, PUSH_PAUSE};
 use crate::pages::View;
 use crate::place::{Place, Tab};
 use crate::{Fields, Ui, Visitor, logs};
@@ -57,11 +57,7 @@ pub(crate) async fn page(
     };
     let place = Place { stack, tab, query };
     let mut model = ui.model.subscribe();
-    let _ = timeout(
-        FIRST_STATE,
-        model.wait_for(|model| model.client.is_some() || model.lost.is_some()),
-    )
-    .await;
+    let _ = timeout(FIRST_STATE, ui.await_state()).await;
     if tab == Tab::Logs && place.query.has("download") {
         return logs::download(&ui, &place).await;
     }
@@ -94,6 +90,8 @@ pub(crate) async fn page(
 
 async fn push(ui: &Ui, place: &Place, mut details: watch::Receiver<Details>, events: &Events) {
     let (mut model, mut sent) = (ui.model.subscribe(), String::new());
+    let mut heartbeats = tokio::time::interval(HEARTBEAT);
+    heartbeats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let html = View::new(
             ui,
@@ -110,9 +108,12 @@ async fn push(ui: &Ui, place: &Place, mut details: watch::Receiver<Details>, eve
         // The next update combines all changes of this time.
         sleep(PUSH_PAUSE).await;
         // The senders outlive this function.
-        let _ = tokio::select! {
-            changed = model.changed() => changed,
-            changed = details.changed() => changed,
-        };
+        loop {
+            tokio::select! {
+                _ = model.changed() => break,
+                _ = details.changed() => break,
+                _ = heartbeats.tick() => events.send("heartbeat", &json!(null)).await,
+            }
+        }
     }
 }

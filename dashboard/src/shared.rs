@@ -88,6 +88,8 @@ async fn authenticate(
     };
     match timeout(ENGINE_ANSWER, shared.clone().session(credential)).await {
         Ok(Ok(ui)) => {
+            // An action can be the first request of its session that reaches this replica.
+            let _ = timeout(ENGINE_ANSWER, ui.await_state()).await;
             request.extensions_mut().insert(ui);
             next.run(request).await
         }

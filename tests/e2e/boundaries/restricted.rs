@@ -42,7 +42,7 @@ volumes: {data: }";
         .exits(1)
         .says("`orc git grant infra network:proxy`");
     machine
-        .run("git grant infra port:8080")
+        .run("git grant infra device:sda")
         .exits(2)
         .says("the kinds are network");
     machine.run("git grant infra network:proxy").ok();

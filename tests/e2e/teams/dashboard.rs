@@ -100,6 +100,10 @@ fn each_user_of_the_shared_dashboard_gets_exactly_their_role() {
     eventually("another manager leads", || {
         site.cluster.leader(node) != leader
     });
+    eventually("the proxy no longer uses the lost manager", || {
+        let nodes = server.run("node ls --format json").json();
+        nodes.iter().any(|node| node["Status"] != "Ready")
+    });
     eventually("the session works with the new leader", || {
         alice.open(&format!("{URL}/stacks/shop"));
         alice.text("[data-service=web]").contains("1 of 1")
