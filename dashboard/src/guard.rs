@@ -85,7 +85,7 @@ fn refusal(ui: &Ui, request: &Request) -> Option<(StatusCode, &'static str)> {
         .chain([b'/'])
         .zip(given)
         .fold(0, |sum, (own, given)| sum | (own ^ given));
-    // Another name may be that of a site which has pointed it to this host.
+    // Any other name may belong to a site that has pointed its DNS record at this host.
     if !["127.0.0.1", "localhost", "[::1]"].contains(&host_name(request))
         || !is_same_origin(request, "http")
     {

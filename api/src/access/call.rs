@@ -178,6 +178,7 @@ impl Call {
                 }
                 // A session also expires without any change.
                 let _ = timeout(ACCESS_CHECK_INTERVAL, changes.changed()).await;
+                // One check covers all changes of this time.
                 sleep(ACCESS_CHECK_PAUSE).await;
             }
         };

@@ -71,7 +71,7 @@ impl Call {
             .map(drop)
     }
 
-    /// Checks that some node has an image with this id in the repository of `name`. The id could otherwise be that of any image.
+    /// Checks that some node has an image with this id in the repository of `name`. The id could otherwise select any image.
     pub(super) async fn check_image_id(&self, id: &str, name: &str) -> Result<(), Status> {
         let others = self.guard.read(|state| {
             let nodes = state.nodes.values().filter(|node| !node.state.is_down());

@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// Returns whether a name is that of one of the user's stacks, followed by a separator.
+    /// Returns whether a name starts with the name of one of the user's stacks and a separator.
     pub(super) fn is_named_after_stack(
         &self,
         user: &User,

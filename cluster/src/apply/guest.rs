@@ -311,7 +311,7 @@ fn dns_names(key: &ServiceKey, spec: &ServiceSpec, network: &NetworkName) -> Vec
     all.map(|name| name.to_lowercase()).collect()
 }
 
-/// Returns whether a name begins with that of a stack, as default names do.
+/// Returns whether a name begins with a stack's name, as default names do.
 fn has_prefix(name: &str, stack: &StackName) -> bool {
     // The test of another stack would restore its backup into a volume with such a name.
     let is_own =
