@@ -22,7 +22,7 @@ services:
   hooked:
     <<: *base
     post_start: [{command: [demo, cat, /proc/self/environ, /run/secrets/key, /missing], environment: {HOOK: canary-hook}}]
-  routed: {<<: *base, x-routes: [{host: shop.localhost, headers: {request: {Token: canary-header}}}]}
+  routed: {<<: *base, command: demo serve 80, x-routes: [{host: shop.localhost, headers: {request: {Token: canary-header}}}]}
   mounted: {<<: *base, volumes: ['share:/share']}
 volumes: {share: {driver_opts: {type: tmpfs, device: '//user:canary-login@host', o: 'size=1m,password=canary-option'}}}
 secrets: {key: {file: key}}
