@@ -20,6 +20,18 @@ pub const PORTS: usize = 10_000;
 pub const LINK_LOCAL: usize = 4;
 /// Sources that an engine follows.
 pub const SOURCES: usize = 1_000;
+/// Previews of all sources. They do not count as sources.
+pub(crate) const PREVIEWS: usize = 200;
+/// Containers of one preview. This limit and the next keep previews from using up those of the cluster.
+pub(crate) const PREVIEW_CONTAINERS: usize = 100;
+/// Routes, jobs and networks of one preview, each.
+pub(crate) const PREVIEW_OBJECTS: usize = 20;
+/// Milliseconds that the containers of a removed preview get to stop.
+pub(crate) const PREVIEW_STOP_MS: u64 = 10_000;
+/// Milliseconds between two looks for the listing that confirms an expiry.
+pub(crate) const PREVIEW_EXPIRY_CHECK_MS: u64 = 2_000;
+/// Branches of one source that are considered for previews.
+pub(crate) const PREVIEW_BRANCHES: usize = 1_000;
 /// Milliseconds without a leader after which an election starts at the latest, unless the user sets another time.
 pub const ELECTION_MS: u64 = 1_000;
 /// The values that users can set for [`ELECTION_MS`].

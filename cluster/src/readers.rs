@@ -106,6 +106,11 @@ impl Conceal for History {
 
 impl Conceal for SourceView {
     fn conceal(&mut self) {
+        let previews = &mut self.preview_settings;
+        for variables in [&mut previews.env, &mut previews.secret_env] {
+            *variables = names_only(std::mem::take(variables), &[]);
+        }
+        previews.age_key = None;
         let own = std::mem::take(&mut self.settings);
         self.settings = SourceSettings {
             url: own.url,

@@ -80,6 +80,8 @@ impl ClusterVersion {
     pub(crate) const ROUTE_OPTIONS: Self = Self(0, 4);
     /// Adds users, the audit log and the shared dashboard. Restricted sources need permits for low ports and the host.
     pub(crate) const ROLES: Self = Self(0, 4);
+    /// Adds previews.
+    pub(crate) const PREVIEWS: Self = Self(0, 4);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 4);
 
@@ -222,6 +224,7 @@ impl SourceAction {
                 let versions = permits.iter().map(crate::Permit::needed_version);
                 versions.max().unwrap_or(ClusterVersion::BOUNDARIES)
             }
+            _ if self.concerns_previews() => ClusterVersion::PREVIEWS,
             _ if self.has_secret_values() => ClusterVersion::DATA,
             _ => ClusterVersion::FIRST,
         }

@@ -36,6 +36,10 @@ pub(crate) const FINDINGS: usize = 100;
 pub(crate) const USER_ID: u32 = 2_147_483_647;
 /// Stacks in `orc.yaml`.
 pub(crate) const STACKS: usize = 1_000;
+/// Previews of one stack.
+pub(crate) const PREVIEWS: usize = 100;
+/// Patterns in `previews.branches`.
+pub(crate) const BRANCH_PATTERNS: usize = 32;
 /// Paths that `discover` looks at on one level. Symbolic links can multiply them.
 pub(crate) const DISCOVERED_PATHS: usize = 100_000;
 /// Bytes of a value in one of orc's own attributes. A header such as `Content-Security-Policy` can be long.

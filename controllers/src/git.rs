@@ -45,7 +45,9 @@ impl Controller for SyncController {
         let due = gitops::Agenda::of(input.state, &self.fetched, &self.done, input.now);
         self.done = due.done;
         agenda.wake_by(due.wake_at);
-        agenda.keep(|running| !due.jobs.iter().any(|job| job.replaces(running)));
+        agenda.keep(|running| {
+            !running.is_obsolete(input.state) && !due.jobs.iter().any(|job| job.replaces(running))
+        });
         for job in due.jobs {
             agenda.run(job.clone(), job);
         }

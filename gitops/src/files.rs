@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster::compose_spec::Files;
 
-use crate::limits::{LINK_BYTES, MAX_LINKS};
-use crate::unsupported::{Checked, has_sops_checksum, unsupported};
+use crate::limits::{LINK_BYTES, MAX_LINKS, SUBMODULES};
+use crate::unsupported::{Checked, has_sops_checksum};
 
 /// The entries of a commit by their path. The root has the empty path, and the parent of each entry is a directory.
 pub(crate) type Tree = BTreeMap<PathBuf, Entry>;
@@ -31,7 +31,7 @@ pub(crate) enum Kind {
     Executable,
     Link,
     Directory,
-    /// A commit of another repository.
+    /// A submodule whose files are missing. One that was fetched is a directory.
     Submodule,
 }
 
@@ -65,6 +65,8 @@ pub(crate) struct CommitFiles {
     root: PathBuf,
     tree: Arc<Tree>,
     contents: Arc<Mutex<dyn Contents>>,
+    /// The reason for each submodule that could not be fetched.
+    missing: Arc<BTreeMap<PathBuf, String>>,
 }
 
 impl CommitFiles {
@@ -73,7 +75,40 @@ impl CommitFiles {
             root,
             tree,
             contents: Arc::new(Mutex::new(contents)),
+            missing: Arc::default(),
         }
+    }
+
+    pub(crate) fn with_missing(self, missing: BTreeMap<PathBuf, String>) -> Self {
+        let missing = Arc::new(missing);
+        Self { missing, ..self }
+    }
+
+    /// Explains why the files of a submodule are missing.
+    fn missing_submodule(&self, path: &Path) -> io::Error {
+        let unlisted =
+            format!("it is not in a valid `.gitmodules`, or there are more than {SUBMODULES}");
+        let reason = self.missing.get(path).unwrap_or(&unlisted);
+        let message = format!("cannot fetch submodule `{}`: {reason}", path.display());
+        io::Error::new(io::ErrorKind::Unsupported, message)
+    }
+
+    /// Adds the cause to a mistake in `orc.yaml` that names a submodule whose files are missing.
+    pub(crate) fn explain_missing_directory(&self, mistake: String) -> String {
+        let is_named = |path: &&PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            mistake.ends_with("does not exist") && mistake.contains(&*name)
+        };
+        match self.missing.keys().find(is_named) {
+            Some(path) => format!("{mistake}; {}", self.missing_submodule(path)),
+            None => mistake,
+        }
+    }
+
+    /// Returns the error for a path that leads into a submodule whose files are missing.
+    pub(crate) fn obstacle(&self, path: &Path) -> Option<String> {
+        let error = self.resolve(path).err()?;
+        (error.kind() == io::ErrorKind::Unsupported).then(|| error.to_string())
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -116,9 +151,7 @@ impl CommitFiles {
             }
             let here = found.join(next);
             match self.tree.get(&here).map(|entry| (entry.kind, entry)) {
-                Some((Kind::Submodule, _)) => {
-                    return Err(unsupported(&format!("`{}` is a submodule", here.display())));
-                }
+                Some((Kind::Submodule, _)) => return Err(self.missing_submodule(&here)),
                 Some((Kind::Link, entry)) => {
                     links += 1;
                     let target = self.link_target(&here, entry)?;
@@ -157,7 +190,7 @@ impl CommitFiles {
             .collect()
     }
 
-    /// Visits the entries of [`Self::below`]. Fails at submodules and at links that leave the repository.
+    /// Visits the entries of [`Self::below`]. Fails at missing submodules and at links that leave the repository.
     pub(crate) fn walk(
         &self,
         top: &Path,
@@ -322,7 +355,7 @@ mod tests {
             check(outside, "outside the repository");
         }
         check("loop", "symbolic links");
-        check("module/x", "`module` is a submodule");
+        check("module/x", "cannot fetch submodule `module`");
         check("missing", "No such file");
         check("large", "it has 10 bytes; the limit is 9");
         assert!(files.is_dir(files.root()) && !files.is_file(Path::new("/src/shop/web")));

@@ -13,9 +13,11 @@ mod inputs;
 mod limits;
 mod load;
 mod manager;
+mod manifest;
 mod names;
 mod plan;
 mod prepare;
+mod preview;
 mod remotes;
 mod restricted;
 mod service;
@@ -56,15 +58,34 @@ struct Inner {
     caches: Mutex<BTreeMap<String, sync::SharedCache>>,
     /// The warnings of `up`, by source and stack.
     warnings: Mutex<BTreeMap<(String, StackName), Vec<String>>>,
+    /// Previews have turns of their own, so that no other stack waits for them.
+    turns: Turns,
+    preview_turns: Turns,
+    preview_builds: Semaphore,
+}
+
+/// Limits the work that runs at the same time.
+struct Turns {
     reading: Semaphore,
     applying: Semaphore,
+}
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self {
+            reading: Semaphore::new(limits::PARALLEL_READS),
+            applying: Semaphore::new(limits::PARALLEL_APPLIES),
+        }
+    }
 }
 
 /// A piece of work. Equal jobs never run at the same time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Job {
-    /// Reads a commit of a source with a version of its options.
-    Read(String, String, Version),
+    /// Reads a commit of a source, with the number of its fetched submodules and a version of the options.
+    Read(String, String, usize, Version),
+    /// Records the branches of a source that match its rules for previews.
+    RecordBranches(String),
     /// Performs a step for a source.
     Step(String, SyncStep),
     /// Adds the output of a container to a revision that has failed.
@@ -90,8 +111,9 @@ impl Follower {
             site: Site::local(dirs),
             caches: Mutex::default(),
             warnings: Mutex::default(),
-            reading: Semaphore::new(limits::PARALLEL_READS),
-            applying: Semaphore::new(limits::PARALLEL_APPLIES),
+            turns: Turns::default(),
+            preview_turns: Turns::default(),
+            preview_builds: Semaphore::new(limits::PARALLEL_PREVIEWS),
         }))
     }
 
@@ -125,14 +147,22 @@ impl Follower {
     pub async fn run_job(&self, job: &Job) -> Result<(), Status> {
         let (object, result) = match job {
             Job::Read(source, ..) => (source, self.read_newest(source, false).await),
+            Job::RecordBranches(source) => (source, self.record_branches(source).await),
             Job::Step(source, step) => (source, self.perform(source, step).await),
             Job::Explain(stack, revision) => (&stack.0, self.explain(stack, *revision).await),
         };
+        self.forget_removed().await;
         result.inspect_err(|status| tracing::warn!("cannot sync `{object}`: {}", status.message()))
     }
 }
 
 impl Job {
+    /// Returns whether this job applies a commit of a source that is gone, or of a preview that is being removed.
+    pub fn is_obsolete(&self, state: &State) -> bool {
+        matches!(self, Self::Step(source, SyncStep::Apply { .. })
+            if state.sources.get(source).is_none_or(cluster::Source::is_ending))
+    }
+
     /// Returns whether this job applies a newer commit to the same stack. It must not wait for an outdated build.
     pub fn replaces(&self, old: &Job) -> bool {
         matches!(
@@ -149,23 +179,33 @@ impl Agenda {
         let mut agenda = Self::default();
         for (name, source) in &state.sources {
             let mut has_files = false;
-            if let Some(commit) = fetched.newest(name, &source.settings) {
-                let read = Job::Read(name.clone(), commit.id.clone(), source.version);
+            let results = fetched
+                .of(name, &source.settings)
+                .filter(|_| !source.is_ending());
+            if let Some((commit, submodules)) = results.and_then(|it| it.newest.as_ref()) {
+                let read = Job::Read(name.clone(), commit.id.clone(), *submodules, source.version);
                 has_files = done.contains(&read) && source.commit.as_ref() == Some(commit);
                 match has_files {
                     true => agenda.done.insert(read),
                     false => agenda.jobs.insert(read),
                 };
             }
-            let decision = state.decide_sync(source, now);
-            let steps = decision
-                .steps
-                .into_iter()
-                .filter(|step| has_files || step.action().is_some());
-            agenda
-                .jobs
-                .extend(steps.map(|step| Job::Step(name.clone(), step)));
-            agenda.wake_at = agenda.wake_at.into_iter().chain(decision.wake_at).min();
+            if results.is_some_and(|results| results.to_record(source).is_some()) {
+                agenda.jobs.insert(Job::RecordBranches(name.clone()));
+            }
+            for decision in [
+                state.decide_sync(source, now),
+                state.decide_previews(name, now),
+            ] {
+                let steps = decision
+                    .steps
+                    .into_iter()
+                    .filter(|step| has_files || step.action().is_some());
+                agenda
+                    .jobs
+                    .extend(steps.map(|step| Job::Step(name.clone(), step)));
+                agenda.wake_at = agenda.wake_at.into_iter().chain(decision.wake_at).min();
+            }
         }
         agenda
             .jobs

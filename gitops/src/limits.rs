@@ -6,13 +6,31 @@ use std::time::Duration;
 pub(crate) const PARALLEL_READS: usize = 4;
 /// Followed stacks that are built and applied at the same time.
 pub(crate) const PARALLEL_APPLIES: usize = 16;
+/// Previews that are fetched at the same time, and previews that are built at the same time.
+pub(crate) const PARALLEL_PREVIEWS: usize = 2;
+/// The longest time for the builds and pulls of a preview. Other previews may be waiting for its turn.
+pub(crate) const PREVIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The shortest time between two messages about the progress of a sync.
 pub(crate) const SYNC_VIEW_PAUSE: Duration = Duration::from_millis(25);
 
 /// The longest time for listing the refs of a repository.
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(45);
-/// The longest time for fetching a commit.
+/// The longest time for fetching a commit, and again for all its submodules.
 pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// Bytes that are fetched for a preview, and for all submodules of a commit.
+pub(crate) const FETCH_BYTES: u64 = 2 << 30;
+/// The time between two looks at the size of such a fetch.
+pub(crate) const FETCH_SIZE_PERIOD: Duration = Duration::from_millis(200);
+/// Submodules of a commit, including nested ones.
+pub(crate) const SUBMODULES: usize = 100;
+/// The time in which the server of a submodule must answer, if it is not that of the source.
+pub(crate) const SUBMODULE_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Levels of submodules.
+pub(crate) const SUBMODULE_DEPTH: usize = 5;
+/// The pause after a failed fetch of a submodule, as a multiple of the time that it took.
+pub(crate) const SUBMODULE_PAUSE_FACTOR: u64 = 20;
+/// Bytes of the name of a branch that can have a preview.
+pub(crate) const BRANCH_BYTES: usize = 255;
 /// Characters that are kept of an error of `git`, and of a commit's author and subject.
 pub(crate) const GIT_TEXT_CHARS: usize = 300;
 /// Concurrent calls of one server. OpenSSH allows ten sessions on a connection.

@@ -1,12 +1,11 @@
 //! Reads the stacks that a commit defines. A stack is loaded only if one of its inputs has changed. All functions block.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use client::Site;
 use client::failure::Failure;
-use client::source::{self, StackLoader};
-use cluster::compose_spec::manifest::{Manifest, Repository, StackEntry};
+use client::source::StackLoader;
+use cluster::compose_spec::manifest::{Manifest, StackEntry};
 use cluster::{
     Commit, Definition, ResourceAction, RevisionNote, RevisionOrigin, RolloutPolicy, Source,
     SourceAction, StackName,
@@ -58,7 +57,10 @@ pub(crate) struct Reading {
 impl CommitReader<'_> {
     /// Updates the known stacks. Fails with a mistake that concerns them all.
     pub(crate) fn read(&self, known: &mut KnownStacks) -> Result<Reading, String> {
-        let (manifest, shared) = self.manifest()?.unzip();
+        let (manifest, shared, mut rules) = match self.manifest()? {
+            Some((manifest, shared, rules)) => (Some(manifest), shared, rules),
+            None => Default::default(),
+        };
         let prune = manifest.as_ref().is_some_and(|manifest| manifest.prune);
         self.load_changed(manifest, known)?;
         let checked = known.iter().try_for_each(|(name, stack)| {
@@ -77,9 +79,13 @@ impl CommitReader<'_> {
         });
         // Otherwise the next commit would not load the new stack again.
         checked.inspect_err(|_| known.clear())?;
-        let definitions = known
-            .iter()
-            .map(|(name, stack)| (name.clone(), stack.definition.clone()));
+        let definitions = known.iter().map(|(name, stack)| {
+            let definition = Definition {
+                previews: rules.remove(&name.0).map(Box::new),
+                ..stack.definition.clone()
+            };
+            (name.clone(), definition)
+        });
         let mut action = self
             .source
             .read(self.commit.clone(), Ok((definitions.collect(), prune)));
@@ -94,30 +100,14 @@ impl CommitReader<'_> {
                     .any(|stack| stack.definition.mistake.is_some()),
             );
         }
-        let shared = shared.unwrap_or_default();
         Ok(Reading { shared, action })
-    }
-
-    fn manifest(&self) -> Result<Option<(Manifest, Vec<ResourceAction>)>, String> {
-        let path = &self.source.settings.path;
-        let children = |directory: &Path| self.files.children(directory);
-        let repository = Repository {
-            files: &self.files,
-            root: self.files.root(),
-            children: &children,
-        };
-        let name_of = |name: &str, entry: &StackEntry| {
-            let declared = || self.loader(&self.recorder()).declared_name(entry);
-            self.names.of_directory(name, entry, declared)
-        };
-        source::read_manifest(&repository, path, &name_of, self.source.settings.restricted)
     }
 
     pub(crate) fn recorder(&self) -> Recorder<'_> {
         Recorder::new(&self.files, &self.host, self.age_key.as_deref())
     }
 
-    fn loader<'a>(&'a self, files: &'a Recorder<'_>) -> StackLoader<'a> {
+    pub(crate) fn loader<'a>(&'a self, files: &'a Recorder<'_>) -> StackLoader<'a> {
         StackLoader {
             files,
             root: self.files.root(),
@@ -227,6 +217,7 @@ impl CommitReader<'_> {
             depends_on: entry.depends_on.iter().cloned().map(StackName).collect(),
             policy: RolloutPolicy::new(entry.timeout.to_std(), entry.rolls_back),
             allow_manual: entry.allow_manual.clone(),
+            previews: None,
         };
         Ok((
             name,
@@ -272,11 +263,15 @@ impl CommitReader<'_> {
         entry: &StackEntry,
     ) -> Result<Box<Prepared>, String> {
         let root = files.commit().root();
-        let (loaded, warnings) =
+        let (loaded, mut warnings) =
             self.loader(files)
                 .load_at(&self.site, name.map(|name| name.0.as_str()), entry)?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
-        let mut prepared = prepare(&self.site, files, &loaded, project, &self.storage)
+        let mut project = project.clone();
+        if self.source.preview.is_some() {
+            warnings.extend(crate::preview::adapt(&mut project));
+        }
+        let mut prepared = prepare(&self.site, files, &loaded, &project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
         if self.source.has_user_namespaces {
             crate::restricted::add_user_namespaces(&mut prepared.request.put.spec, &loaded, root)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::sources::StackPlan;
-use cluster::{Change, ChangeKind, Refusal, SourceAction, SourceSettings, State};
+use cluster::{Change, ChangeKind, Refusal, Source, SourceAction, SourceSettings, State};
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
@@ -36,8 +36,12 @@ pub trait Manager: Send + Sync + 'static {
 /// The manager, as all jobs share it.
 pub(crate) type Sources = Arc<dyn Manager>;
 
-/// The options of all sources, by name.
-type Settings = Arc<BTreeMap<String, SourceSettings>>;
+/// The options of all sources, by name. A preview also has the name of its source.
+type Settings = Arc<BTreeMap<String, (SourceSettings, Option<String>)>>;
+
+fn parent_of(source: &Source) -> Option<&String> {
+    Some(&source.preview.as_ref()?.source)
+}
 
 impl dyn Manager {
     /// Returns the options of all sources.
@@ -45,8 +49,13 @@ impl dyn Manager {
         self.read(|state| {
             let all = state.sources.iter();
             Arc::new(
-                all.map(|(name, source)| (name.clone(), source.settings.clone()))
-                    .collect(),
+                all.map(|(name, source)| {
+                    (
+                        name.clone(),
+                        (source.settings.clone(), parent_of(source).cloned()),
+                    )
+                })
+                .collect(),
             )
         })
         .await
@@ -57,8 +66,9 @@ impl dyn Manager {
         let mut changes = self.changes().await?;
         let are_known = move |state: &State| {
             let all = state.sources.iter();
-            all.map(|(name, source)| (name, &source.settings))
-                .eq(&*known)
+            let known = known.iter();
+            all.map(|(name, source)| (name, &source.settings, parent_of(source)))
+                .eq(known.map(|(name, (settings, parent))| (name, settings, parent.as_ref())))
         };
         while self.read(are_known.clone()).await? && changes.changed().await.is_ok() {}
         self.settings().await

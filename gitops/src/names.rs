@@ -85,6 +85,15 @@ impl Names {
         names
     }
 
+    /// Returns the directories from which a followed stack runs.
+    pub(crate) fn directories_of(&self, name: &StackName) -> impl Iterator<Item = &Path> {
+        let found = self
+            .by_directory
+            .iter()
+            .filter(|(_, stack)| *stack == name.0);
+        found.map(|(directory, _)| directory.as_path())
+    }
+
     /// Returns the name of a discovered stack. A stack that runs under the name of its directory keeps that one, which
     /// orc 0.1 has given it in spite of `name`. `declared` is that of `StackLoader::declared_name`.
     pub(crate) fn of_directory(

@@ -80,9 +80,7 @@ impl Sources for Follower {
             _ => {}
         }
         self.0.sources.change(&name, action).await?;
-        if self.source(&name).await.is_err() {
-            self.forget(&name);
-        }
+        self.forget_removed().await;
         self.0.remotes.refresh().await;
         Ok(Response::new(ChangeReply {}))
     }
@@ -111,6 +109,7 @@ impl Sources for Follower {
         host_ops::task::spawn(async move {
             let result = async {
                 follower.read_newest(&name, true).await?;
+                follower.record_branches(&name).await?;
                 if let Some(retry) = retry {
                     follower
                         .0
@@ -137,7 +136,7 @@ impl Sources for Follower {
         } = request.into_inner();
         let settings = from_json(&settings_json, "the options of a source")?;
         check_source(&name, &settings)?;
-        let snapshot = self.0.remotes.preview(&name, &settings).await;
+        let snapshot = self.0.remotes.fetch_once(&name, &settings).await;
         let snapshot = snapshot.map_err(|failure| status_of(failure, "plan", &name))?;
         let (mut state, now) = (
             self.0.sources.read(State::clone).await?,

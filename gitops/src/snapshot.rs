@@ -1,5 +1,6 @@
 //! A commit of a source, whose files can be read.
 
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -9,7 +10,8 @@ use std::sync::Arc;
 use cluster::Commit;
 use tempfile::TempDir;
 
-use crate::files::{CommitFiles, Tree};
+use crate::files::{CommitFiles, Consumer, Contents, Entry, Kind, Tree};
+use crate::limits::{COMMIT_ENTRIES, PATH_DEPTH};
 use crate::remotes::{DirectoryReader, Repository};
 
 /// The directory in which the files of all sources appear to be. It must not exist on the disk.
@@ -23,6 +25,42 @@ pub(crate) struct Snapshot {
     pub(crate) commit: Commit,
     pub(crate) source: String,
     pub(crate) store: Store,
+    /// Parents come before the submodules in them.
+    pub(crate) submodules: Arc<[Submodule]>,
+}
+
+/// A commit of another repository, which appears as a directory.
+#[derive(Clone)]
+pub(crate) struct Submodule {
+    /// Its path from the root of the source.
+    pub(crate) path: PathBuf,
+    /// Empty if the source must not use the declared one.
+    pub(crate) url: String,
+    pub(crate) commit: String,
+    pub(crate) content: Content,
+}
+
+/// The files of a submodule.
+#[derive(Clone)]
+pub(crate) enum Content {
+    Fetched(Arc<Repository>),
+    /// It has `update = none`, so its directory is empty.
+    Skipped,
+    Missing {
+        reason: String,
+        retry_at_ms: u64,
+    },
+}
+
+impl Content {
+    /// Returns whether it must be fetched again. A user's request does not wait for the end of a pause.
+    pub(crate) fn is_due(&self, is_manual: bool) -> bool {
+        match self {
+            Self::Fetched(copy) => copy.is_damaged(),
+            Self::Skipped => false,
+            Self::Missing { retry_at_ms, .. } => is_manual || *retry_at_ms <= client::now_ms(),
+        }
+    }
 }
 
 /// The place that has the files of a commit.
@@ -34,18 +72,96 @@ pub(crate) enum Store {
 }
 
 impl Snapshot {
+    /// Returns the submodules that were fetched.
+    pub(crate) fn fetched_submodules(&self) -> impl Iterator<Item = &Submodule> {
+        let all = self.submodules.iter();
+        all.filter(|submodule| matches!(submodule.content, Content::Fetched(_)))
+    }
+
+    /// Returns a value that changes whenever the files do: the commit, and the number of fetched submodules.
+    pub(crate) fn identity(&self) -> (Commit, usize) {
+        (self.commit.clone(), self.fetched_submodules().count())
+    }
+
     /// Returns the files of the commit. This blocks.
     pub(crate) fn open(&self) -> io::Result<CommitFiles> {
         let root = Path::new(ROOT).join(&self.source);
         Ok(match &self.store {
             Store::Repository(repository) => {
-                let tree = Arc::new(repository.tree(&self.commit.id)?);
-                CommitFiles::new(root, tree, repository.reader())
+                let mut tree = repository.tree(&self.commit.id)?;
+                let mut readers = Readers(vec![(PathBuf::new(), repository.reader())]);
+                let mut missing = BTreeMap::new();
+                for Submodule {
+                    path,
+                    commit,
+                    content,
+                    ..
+                } in self.submodules.iter()
+                {
+                    match content {
+                        Content::Fetched(copy) => {
+                            match attach(&mut tree, path, copy.tree(commit)) {
+                                Ok(()) => readers.0.push((path.clone(), copy.reader())),
+                                Err(error) => _ = missing.insert(path.clone(), error.to_string()),
+                            }
+                        }
+                        Content::Skipped => leave_empty(&mut tree, path),
+                        Content::Missing { reason, .. } => {
+                            _ = missing.insert(path.clone(), reason.clone())
+                        }
+                    }
+                }
+                CommitFiles::new(root, Arc::new(tree), readers).with_missing(missing)
             }
             Store::Directory(path, tree) => {
                 CommitFiles::new(root, tree.clone(), DirectoryReader::open(path)?)
             }
         })
+    }
+}
+
+/// Replaces the entry of a submodule with a directory. Its id stays the pinned commit.
+fn attach(tree: &mut Tree, top: &Path, entries: io::Result<Tree>) -> io::Result<()> {
+    let mut entries = entries?;
+    entries.remove(Path::new(""));
+    let depth = entries.keys().map(|path| path.iter().count()).max();
+    if tree.len() + entries.len() > COMMIT_ENTRIES
+        || top.iter().count() + depth.unwrap_or(0) > PATH_DEPTH
+    {
+        return Err(io::Error::other(format!(
+            "with it, the commit has more than {COMMIT_ENTRIES} files, or more than {PATH_DEPTH} levels of directories"
+        )));
+    }
+    // The entry is missing if the submodule's parent could not be attached.
+    tree.get_mut(top).ok_or(io::ErrorKind::NotFound)?.kind = Kind::Directory;
+    tree.extend(
+        entries
+            .into_iter()
+            .map(|(path, entry)| (top.join(path), entry)),
+    );
+    Ok(())
+}
+
+/// Replaces the entry of a submodule with an empty directory. The ids must differ from those with its files.
+fn leave_empty(tree: &mut Tree, top: &Path) {
+    for path in top.ancestors() {
+        if let Some(entry) = tree.get_mut(path) {
+            entry.kind = Kind::Directory;
+            entry.id.push('-');
+        }
+    }
+}
+
+/// Reads each file from the repository whose directory has it. Parents come first.
+struct Readers<T>(Vec<(PathBuf, T)>);
+
+impl<T: Contents> Contents for Readers<T> {
+    fn stream(&mut self, path: &Path, entry: &Entry, consume: Consumer<'_>) -> io::Result<()> {
+        let found = self.0.iter_mut().rfind(|(top, _)| path.starts_with(top));
+        found
+            .ok_or(io::ErrorKind::NotFound)?
+            .1
+            .stream(path, entry, consume)
     }
 }
 

@@ -12,12 +12,13 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 use crate::host::HostFiles;
+use crate::limits::PREVIEW_BUILD_TIMEOUT;
 use crate::load::{CommitReader, Known, KnownStacks, Reading};
 use crate::names::{Names, directory_of};
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
 use crate::storage::Storage;
-use crate::{Follower, lock};
+use crate::{Follower, Turns, lock};
 
 /// The commit of a source that was read last, with its stacks.
 #[derive(Default)]
@@ -49,7 +50,9 @@ impl Follower {
             return Ok(());
         };
         let mut stacks = std::mem::take(&mut cache.stacks);
-        stacks.retain(|_, stack| !retries || stack.definition.mistake.is_none());
+        // A submodule that was missing may be there now.
+        let may_pass = retries || !snapshot.submodules.is_empty();
+        stacks.retain(|_, stack| !may_pass || stack.definition.mistake.is_none());
         let read = move |reader: &CommitReader<'_>| (reader.read(&mut stacks), stacks);
         let (reading, mut stacks) = self
             .with_reader(name, source.clone(), snapshot.clone(), read)
@@ -80,6 +83,18 @@ impl Follower {
         }
     }
 
+    /// Stores the last listing of a source's branches. The state then adds and removes previews.
+    pub(crate) async fn record_branches(&self, name: &str) -> Result<(), Status> {
+        // An older listing must not arrive after a newer one.
+        let _turn = self.cache_of(name).lock_owned().await;
+        let (source, fetched) = (self.source(name).await?, self.fetched());
+        let results = fetched.of(name, &source.settings);
+        match results.and_then(|results| results.to_record(&source)) {
+            Some(action) => self.0.sources.change(name, action).await,
+            None => Ok(()),
+        }
+    }
+
     pub(crate) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
         let action = match step {
             SyncStep::Apply { stack, inputs } => {
@@ -100,7 +115,9 @@ impl Follower {
 
     /// Applies a stack, as `orc up` does.
     async fn apply(&self, name: &str, stack: &StackName, inputs: &str) -> Outcome {
-        let _permit = self.0.applying.acquire().await;
+        let source = self.source(name).await;
+        let source = source.map_err(|status| Failure::new(status.message()))?;
+        let permit = self.turns(&source).applying.acquire().await;
         let prepared = self.take_request(name, stack, inputs).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
         inputs.clone_into(&mut prepared.request.put.inputs);
@@ -109,7 +126,18 @@ impl Follower {
         let mut up = up?;
         let result = async {
             self.restrict(name, &prepared, &mut up.client).await?;
-            Self::finish(up, &mut prepared).await
+            if source.preview.is_none() || prepared.built_images().next().is_none() {
+                return Self::finish(up, &mut prepared).await;
+            }
+            // Previews without a build must not wait for those with one.
+            drop(permit);
+            let _permit = self.0.preview_builds.acquire().await;
+            let finish =
+                tokio::time::timeout(PREVIEW_BUILD_TIMEOUT, Self::finish(up, &mut prepared));
+            let minutes = PREVIEW_BUILD_TIMEOUT.as_secs() / 60;
+            let late =
+                |_| Failure::new(format!("the build of a preview can take {minutes} minutes"));
+            finish.await.map_err(late)?
         };
         let result = result.await;
         result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
@@ -250,7 +278,7 @@ impl Follower {
         snapshot: Snapshot,
         read: impl FnOnce(&CommitReader<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let _permit = self.0.reading.acquire().await;
+        let _permit = self.turns(&source).reading.acquire().await;
         let name = name.to_owned();
         let site = self.0.site.clone();
         for (variable, digest) in &source.settings.secret_env {
@@ -312,16 +340,36 @@ impl Follower {
         caches.entry(name.to_owned()).or_default().clone()
     }
 
-    /// Frees the memory and the commit of a source that was removed or renamed.
-    pub(crate) fn forget(&self, name: &str) {
-        lock(&self.0.caches).remove(name);
-        lock(&self.0.warnings).retain(|(source, _), _| source != name);
+    fn turns(&self, source: &Source) -> &Turns {
+        match source.preview {
+            Some(_) => &self.0.preview_turns,
+            None => &self.0.turns,
+        }
+    }
+
+    /// Frees the memory and the commits of sources that were removed or renamed.
+    pub(crate) async fn forget_removed(&self) {
+        let follower = self.clone();
+        let forget = move |state: &State| {
+            lock(&follower.0.warnings).retain(|(name, _), _| state.sources.contains_key(name));
+            let mut caches = lock(&follower.0.caches);
+            Vec::from_iter(caches.extract_if(.., |name, _| !state.sources.contains_key(name)))
+        };
+        // Removing local copies takes a moment.
+        let removed = self.0.sources.read(forget).await.unwrap_or_default();
+        if !removed.is_empty() {
+            host_ops::task::spawn_blocking(|| drop(removed));
+        }
     }
 }
 
 /// Returns whether a stack comes from `orc up`, from another source or from another directory. Its variables then come from
 /// other places than before.
 fn is_taken_over(state: &State, stack: &StackName, files: &[String]) -> bool {
+    // A preview that returns has the same rule as before.
+    if state.is_preview(stack) {
+        return false;
+    }
     let is_ours = state
         .owner_of(stack)
         .is_some_and(|(.., stack)| stack.applied.is_some() && stack.removal.is_none());

@@ -30,7 +30,8 @@ impl<R: Read> Read for Checked<R> {
         let count = self.inner.read(buffer)?;
         self.window.extend_from_slice(&buffer[..count]);
         if self.is_at_start && self.window.starts_with(LFS) {
-            return Err(unsupported("it is stored in Git LFS"));
+            let message = "it is stored in Git LFS, which is not supported yet";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
         if has_sops_checksum(&self.window) {
             return Err(io::Error::new(
@@ -51,14 +52,6 @@ pub(crate) fn has_sops_checksum(bytes: &[u8]) -> bool {
         .match_indices(SOPS)
         .map(|(at, _)| text[..at].trim_end_matches([' ', '"', ':', '=']));
     keys.any(|key| key.ends_with("mac"))
-}
-
-/// Returns the error for a file that needs a feature of a later version.
-pub(crate) fn unsupported(fact: &str) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::Unsupported,
-        format!("{fact}, which is not supported yet"),
-    )
 }
 
 #[cfg(test)]

@@ -25,11 +25,11 @@ pub(crate) async fn listen(sources: &crate::Sources, site: &Site) {
     while let Ok(all) = sources.next_settings(known).await {
         let addresses: BTreeSet<SocketAddr> = all
             .values()
-            .filter_map(|settings| settings.webhook_listener)
+            .filter_map(|(settings, _)| settings.webhook_listener)
             .collect();
         secrets.send_replace(
             all.iter()
-                .map(|(name, settings)| (name.clone(), settings.webhook_secret.clone()))
+                .map(|(name, (settings, _))| (name.clone(), settings.webhook_secret.clone()))
                 .collect(),
         );
         listeners.retain(|address, _| addresses.contains(address));

@@ -18,6 +18,7 @@ mod machine;
 mod managers;
 mod mix;
 mod phases;
+mod previews;
 mod rng;
 mod runs;
 mod sabotage;

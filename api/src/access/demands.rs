@@ -292,6 +292,11 @@ pub(super) fn source(bytes: &Bytes, demand: Demand) -> Demanded {
                 None,
             )
         }
+        SourceAction::SetPreviews(settings) => {
+            let permits = Vec::from_iter(settings.permits.iter().map(ToString::to_string));
+            let demand = demand.named("git set --previews");
+            (demand.detail(permits.join(" ")), None)
+        }
         _ => (demand.named("git set"), None),
     };
     Ok(of_source(demand, request.name, stack))

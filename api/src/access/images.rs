@@ -16,14 +16,31 @@ use crate::relay::NODE_HEADER;
 
 /// Begins [`Restriction::source`] for a user. No source has a colon in its name.
 const USER_PREFIX: &str = "user:";
+/// The same for a preview. The name of its source follows.
+const PREVIEW_PREFIX: &str = "preview:";
 
 impl Restriction {
+    /// Returns the value of [`Restriction::source`] for the previews of a source.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn previews_of(source: &str) -> String {
+        format!("{PREVIEW_PREFIX}{source}")
+    }
+
+    /// Returns whether this is the restriction of a preview.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_for_preview(&self) -> bool {
+        self.source.starts_with(PREVIEW_PREFIX)
+    }
+
     /// Returns the reason for the restriction, as the start of a sentence.
     #[doc(hidden)]
     #[must_use]
     pub fn subject(&self) -> String {
         match self.source.strip_prefix(USER_PREFIX) {
             Some(user) => format!("user `{user}` is not an admin"),
+            None if self.is_for_preview() => "the stack is a preview".to_owned(),
             None => "the source is restricted".to_owned(),
         }
     }
@@ -34,7 +51,10 @@ impl Restriction {
     pub fn grant_command(&self) -> String {
         match self.source.strip_prefix(USER_PREFIX) {
             Some(user) => format!("orc access grant {user}"),
-            None => format!("orc git grant {}", self.source),
+            None => match self.source.strip_prefix(PREVIEW_PREFIX) {
+                Some(source) => format!("orc git grant {source} --previews"),
+                None => format!("orc git grant {}", self.source),
+            },
         }
     }
 }

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use cluster::attributes::{RESTRICTED, is_virtual};
 use cluster::{NetworkName, NetworkSpec, ResourceAction, SourceSettings, VolumeName, VolumeSpec};
-use compose_spec::manifest::{self, Manifest, NameOf, Repository, Shared, StackEntry};
+use compose_spec::manifest::{
+    self, Manifest, NameOf, PreviewRules, Repository, Shared, StackEntry,
+};
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, Target};
 
 use crate::Site;
@@ -24,6 +26,18 @@ pub fn read_manifest(
     name_of: NameOf<'_>,
     is_restricted: bool,
 ) -> Result<Option<(Manifest, Vec<ResourceAction>)>, String> {
+    let read = read_manifest_with_previews(repository, path, name_of, is_restricted)?;
+    Ok(read.map(|(manifest, shared, _)| (manifest, shared)))
+}
+
+/// Like [`read_manifest`]. Also returns the rules for previews.
+#[doc(hidden)]
+pub fn read_manifest_with_previews(
+    repository: &Repository<'_>,
+    path: &str,
+    name_of: NameOf<'_>,
+    is_restricted: bool,
+) -> Result<Option<(Manifest, Vec<ResourceAction>, PreviewRules)>, String> {
     let directory = repository.root.join(path);
     if !repository.files.is_dir(&directory) {
         return Err(format!("directory `{path}` does not exist"));
@@ -35,9 +49,15 @@ pub fn read_manifest(
         return Ok(None);
     }
     let mut sources = Sources::default();
-    let read = repository.read(&directory, name_of, &mut sources);
-    read.and_then(|(manifest, shared)| Ok(Some((manifest, create_shared(shared, is_restricted)?))))
-        .map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+    let read = repository.read_with_previews(&directory, name_of, &mut sources);
+    read.and_then(|(manifest, shared, previews)| {
+        Ok(Some((
+            manifest,
+            create_shared(shared, is_restricted)?,
+            previews,
+        )))
+    })
+    .map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
 }
 
 fn create_shared(

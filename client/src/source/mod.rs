@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 pub use cluster::SourceView;
-pub use load::{StackLoader, located, manifest, read_manifest};
+pub use load::{StackLoader, located, manifest, read_manifest, read_manifest_with_previews};
 pub use remote::*;
 pub use tags::is_moved;
 

@@ -102,6 +102,7 @@ impl Caller {
         }
         if view.stacks.len() < count {
             view.permits.clear();
+            view.preview_settings = Default::default();
             view.settings.env.clear();
             view.settings.secret_env.clear();
             // It can quote any file of the repository.

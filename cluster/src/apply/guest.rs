@@ -10,8 +10,8 @@ use crate::data::SlotOwner;
 use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
 use crate::view::{PortChoice, host_names, port_choice};
 use crate::{
-    ApplyStack, ClusterVersion, NetworkName, Permit, Refusal, ServiceKey, ServiceSpec, Source,
-    StackName, StackSpec, State, VolumeName, VolumeSpec,
+    ApplyStack, ClusterVersion, NetworkName, Permit, Preview, Refusal, ServiceKey, ServiceSpec,
+    Source, StackName, StackSpec, State, VolumeName, VolumeSpec,
 };
 
 /// Someone who deploys stacks, but must get nothing else.
@@ -42,9 +42,17 @@ impl<'a> Guest<'a> {
         Self { state, name, kind }
     }
 
+    pub(super) fn preview(&self) -> Option<&'a Preview> {
+        match self.kind {
+            GuestKind::Source(source) => source.preview.as_deref(),
+            GuestKind::User(_) => None,
+        }
+    }
+
     /// Names the guest after "belongs to".
     pub(super) fn describe(&self) -> String {
         match self.kind {
+            _ if self.preview().is_some() => format!("the preview `{}`", self.name),
             GuestKind::Source(_) => format!("the restricted source `{}`", self.name),
             GuestKind::User(_) => format!("a stack that user `{}` deploys", self.name),
         }
@@ -72,6 +80,7 @@ impl<'a> Guest<'a> {
     /// Refuses a spec with objects that the guest neither owns nor has a permit for.
     pub(crate) fn check_objects(&self, spec: &StackSpec) -> Result<(), Refusal> {
         let (subject, command) = match self.kind {
+            _ if self.preview().is_some() => ("the stack is a preview".to_owned(), "git"),
             GuestKind::Source(_) => ("the source is restricted".to_owned(), "git"),
             GuestKind::User(_) => (format!("user `{}` is not an admin", self.name), "access"),
         };
@@ -86,9 +95,15 @@ impl<'a> Guest<'a> {
             .map(|Permit { kind, name }| format!("{kind} `{name}`"));
         let objects = Vec::from_iter(objects).join(", ");
         let all = Vec::from_iter(needed.iter().map(Permit::for_shell)).join(" ");
+        let hint = match self.preview() {
+            Some(Preview { source, .. }) => format!(
+                "replace it in `previews.override_file`, or give it to all previews with `orc git grant {source} --previews {all}`"
+            ),
+            None => format!("to allow it, run `orc {command} grant {} {all}`", self.name),
+        };
         Err(conflict_with_hint(
             format!("{subject}, and does not own {objects}"),
-            &format!("to allow it, run `orc {command} grant {} {all}`", self.name),
+            &hint,
         ))
     }
 
@@ -238,7 +253,11 @@ impl<'a> Guest<'a> {
             Some(found) if found.tracking.is_undeclared => false,
             _ if self.is_contested_volume(stack, &spec.name) => false,
             Some(found) => found.stack == *stack || self.owns(&found.stack),
-            None => has_prefix(&spec.name.0, stack) && !crate::has_template(&spec.name.0),
+            // A template can complete a name to that of another stack's volume, but no stack's name extends a preview's.
+            None => {
+                has_prefix(&spec.name.0, stack)
+                    && (!crate::has_template(&spec.name.0) || self.preview().is_some())
+            }
         }
     }
 

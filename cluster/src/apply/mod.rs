@@ -29,6 +29,7 @@ mod migration;
 mod new_task;
 mod node;
 mod one_off;
+mod preview;
 mod renamed_server;
 mod replica;
 mod report;

@@ -1,6 +1,7 @@
 //! Keeps a restricted source to what it owns or has a permit for, and keeps other stacks out of what untrusted ones have created.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use compose_spec::MountKind;
 
@@ -41,6 +42,9 @@ impl State {
         if let Some(found) = attributes::of_stack(spec).first() {
             return Err(conflict(found.refusal()));
         }
+        if let Some(preview) = guest.preview() {
+            self.check_preview(preview, spec)?;
+        }
         guest.check_objects(spec)
     }
 
@@ -49,7 +53,13 @@ impl State {
         let guest =
             Guest::source(self, source).filter(|_| self.cluster_version >= ClusterVersion::ROLES);
         if let Some(guest) = guest {
-            (request.spec.services.values_mut()).for_each(|spec| guest.mark_host_access(spec));
+            for spec in request.spec.services.values_mut() {
+                guest.mark_host_access(spec);
+                if guest.preview().is_some() {
+                    let extensions = &mut Arc::make_mut(spec).compose.extensions.0;
+                    extensions.insert(ServiceSpec::PREVIEW.to_owned(), true.into());
+                }
+            }
             guest.recreate_if_host_access_changes(request);
         }
     }

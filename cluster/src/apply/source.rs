@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::access::AuditResult;
+use crate::apply::preview::action_for_preview;
 use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
@@ -25,18 +26,12 @@ impl Step<'_> {
                 });
             }
         };
-        let drops_credentials = match &action {
-            SourceAction::Follow(new) => {
-                new.credentials != source.settings.credentials
-                    || new.secret_env != source.settings.secret_env
-            }
-            SourceAction::Read {
-                stacks: Ok(read), ..
-            } => read.host_files != source.host_files,
-            action => *action == SourceAction::Unfollow,
+        let action = match &source.preview {
+            Some(preview) => action_for_preview(&source, preview, action)?,
+            None => action,
         };
         self.events
-            .extend(drops_credentials.then_some(Event::Files));
+            .extend(drops_blobs(&source, &action).then_some(Event::Files));
         match action {
             SourceAction::Follow(settings) => {
                 let is_mapped = settings.restricted && self.state.has_boundaries();
@@ -46,6 +41,10 @@ impl Step<'_> {
                 }
             }
             SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
+            SourceAction::Unfollow if source.preview.is_some() => {
+                self.remove_preview(source);
+                return Ok(());
+            }
             SourceAction::Unfollow => return self.rename_source(name, None),
             SourceAction::Suspend(None, suspension) => source.suspension = Some(suspension),
             SourceAction::Suspend(Some(stack), suspension) => {
@@ -78,17 +77,35 @@ impl Step<'_> {
                 self.audit_source(&name, "up", &stack, AuditResult::Failed);
             }
             SourceAction::Prune(stack) => self.prune(&name, &mut source, &stack)?,
+            SourceAction::SetPreviews(settings) => {
+                check_permit_count(&settings.permits)?;
+                source.preview_settings = settings;
+            }
+            SourceAction::Branches {
+                version,
+                commits,
+                at,
+            } => {
+                check_version(|| format!("source `{name}`"), version, source.version)?;
+                self.record_branches(&mut source, commits, at);
+            }
+            SourceAction::UpdatePreviews => {}
         }
         if self.state.sources.get(&name) != Some(&source) {
             self.state.sources.insert(name.clone(), source);
-            self.events.insert(Event::Source(name));
+            self.events.insert(Event::Source(name.clone()));
         }
+        self.update_previews(&name);
         Ok(())
     }
 
     fn new_source(&self, name: &str) -> Result<Source, Refusal> {
         let mut sources = self.state.sources.iter();
-        if sources.len() >= limits::SOURCES {
+        let count = sources
+            .clone()
+            .filter(|(_, it)| it.preview.is_none())
+            .count();
+        if count >= limits::SOURCES {
             return Err(conflict(format!(
                 "there are {} sources, which is the limit",
                 limits::SOURCES
@@ -116,6 +133,7 @@ impl Step<'_> {
         {
             return Err(conflict(format!("source `{new}` exists already")));
         }
+        self.move_previews(&old, new.as_ref());
         let source = self.state.sources.remove(&old);
         self.state.sources.extend(new.zip(source));
         self.events.insert(Event::Source(old));
@@ -215,7 +233,11 @@ impl Step<'_> {
             Some(stack) => {
                 // A later commit may bring back the same files.
                 stack.is_outdated = true;
-                self.remove_stack(name, false, None, &StopOptions::default())?;
+                let options = StopOptions {
+                    grace_ms: source.preview.is_some().then_some(limits::PREVIEW_STOP_MS),
+                    ..StopOptions::default()
+                };
+                self.remove_stack(name, false, None, &options)?;
                 self.audit_source(source_name, "down", name, AuditResult::Accepted);
             }
             None => {
@@ -229,6 +251,21 @@ impl Step<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns whether an action may leave blobs that nothing refers to.
+fn drops_blobs(source: &Source, action: &SourceAction) -> bool {
+    match action {
+        SourceAction::Follow(new) => {
+            new.credentials != source.settings.credentials
+                || new.secret_env != source.settings.secret_env
+        }
+        SourceAction::Read {
+            stacks: Ok(read), ..
+        } => read.host_files != source.host_files,
+        SourceAction::Unfollow | SourceAction::SetPreviews(_) => true,
+        _ => false,
     }
 }
 
@@ -255,7 +292,11 @@ fn permit(
             &format!("`orc git grant {name}` lists its permissions"),
         ));
     }
-    match source.permits.len() > limits::PERMITS {
+    check_permit_count(&source.permits)
+}
+
+fn check_permit_count(permits: &BTreeSet<Permit>) -> Result<(), Refusal> {
+    match permits.len() > limits::PERMITS {
         true => Err(conflict(format!(
             "the limit is {} permissions",
             limits::PERMITS

@@ -43,6 +43,7 @@ pub enum Kind {
     RestoreDrill,
     SourceUnreachable,
     SyncFailed,
+    PreviewSkipped,
     /// A problem that the leader of an earlier release reported as plain text.
     Other,
 }
@@ -78,6 +79,7 @@ impl Kind {
             | Self::RollbackRunning
             | Self::BackupMissing
             | Self::RestoreDrill
+            | Self::PreviewSkipped
             | Self::Other => Severity::Warning,
             _ => Severity::Error,
         }
@@ -108,6 +110,7 @@ impl Kind {
             Self::JobFailed => ("job_failed", "job_recovered", 0, "Job {} has succeeded again"),
             Self::BackupMissing => ("backup_missing", "backup_resumed", 0, "Service {} is no longer missing backups"),
             Self::SourceUnreachable => ("source_unreachable", "source_reachable", 30, "Source {} can be fetched again"),
+            Self::PreviewSkipped => ("preview_skipped", "previews_complete", 0, "No branch is waiting for a preview of {}"),
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.

@@ -20,13 +20,24 @@ impl Survey {
             self.add(
                 problem
                     .hint(format!("run `orc git sync {name}` to try again"))
-                    .only_warn_if(is_brief),
+                    .only_warn_if(is_brief || source.preview.is_some()),
             );
+        }
+        for (stack, followed) in &source.stacks {
+            if !followed.skipped_previews.is_empty() {
+                let message = format!("stack {stack} has {}", followed.skipped_previews.join("; "));
+                let subject = Subject::Stack {
+                    name: stack.clone(),
+                };
+                let hint = "delete a branch, remove a preview with `orc git rm`, or raise `max` in `orc.yaml`";
+                self.add(Problem::new(Kind::PreviewSkipped, subject, self.now, message).hint(hint));
+            }
         }
         let hint = format!("see `orc git ls {name}`");
         if let Some(error) = &source.mistake {
             let message = format!("the newest commit of source `{name}` is rejected: {error}");
-            self.add(Problem::new(Kind::SyncFailed, subject, self.now, message).hint(hint));
+            let problem = Problem::new(Kind::SyncFailed, subject, self.now, message).hint(hint);
+            self.add(problem.only_warn_if(source.preview.is_some()));
             return;
         }
         for (stack, followed) in &source.stacks {

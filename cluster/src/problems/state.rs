@@ -63,6 +63,12 @@ impl Survey {
                 self.check_source(&source);
             }
         }
+        // A broken branch is not an outage.
+        for problem in &mut self.problems {
+            if problem.subject.is_of_preview(state) {
+                problem.severity = super::Severity::Warning;
+            }
+        }
     }
 }
 

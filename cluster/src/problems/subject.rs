@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::JobKey;
-use crate::{ServiceKey, StackName};
+use crate::{ServiceKey, StackName, State};
 
 /// The object that a problem is about. It prints as its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,6 +81,17 @@ impl Subject {
             Self::Stack { name } => name == stack,
             Self::Source { stacks, .. } => stacks.contains(stack),
             _ => self.services().iter().any(|key| key.stack == *stack),
+        }
+    }
+
+    /// Returns whether the object is the stack of a preview, or a part of it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_preview(&self, state: &State) -> bool {
+        match (self, self.services()) {
+            (Self::Stack { name }, _) => state.is_preview(name),
+            (_, []) => false,
+            (_, services) => services.iter().all(|key| state.is_preview(&key.stack)),
         }
     }
 

@@ -48,6 +48,21 @@ impl State {
             .collect()
     }
 
+    /// Returns the hosts that only previews use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn preview_hosts(&self) -> BTreeSet<String> {
+        let routes = self.lookup.routes.all();
+        let (previews, others): (Vec<_>, Vec<_>) =
+            routes.partition(|(key, _)| self.is_preview(&key.stack));
+        let others = BTreeSet::from_iter(others.into_iter().map(|(_, route)| &route.host));
+        let hosts = previews.into_iter().map(|(_, route)| &route.host);
+        hosts
+            .filter(|host| !others.contains(host))
+            .cloned()
+            .collect()
+    }
+
     /// Returns the digests of the authority's certificates that proxies serve, by their hosts. A wildcard's certificate
     /// stays after its route, until the hosts below it have their own.
     pub(super) fn served_certificates(&self) -> BTreeMap<String, String> {

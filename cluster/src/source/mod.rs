@@ -4,6 +4,10 @@
 //! follow from the state alone (`sync`), so another manager can continue at any moment.
 
 pub(crate) mod permit;
+mod preview;
+mod preview_plan;
+#[cfg(test)]
+mod preview_tests;
 mod rollout;
 mod settings;
 mod sync;
@@ -13,10 +17,11 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose_spec::manifest::ManualCommand;
+use compose_spec::manifest::{ManualCommand, PreviewRule};
 use serde::{Deserialize, Serialize};
 
 pub use permit::{Permit, is_below};
+pub use preview::{Branch, PREVIEW_VARIABLE, Preview, PreviewEnd, PreviewSettings, PreviewView};
 pub use settings::*;
 pub use sync::{SyncDecision, SyncStep};
 pub use view::{FollowedView, SourceView, SyncState};
@@ -52,6 +57,18 @@ pub struct Source {
     /// Whether its stacks get user namespaces. A source that an earlier release has restricted gets them with its next options.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_user_namespaces: bool,
+    /// What its previews get.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub preview_settings: PreviewSettings,
+    /// The branches that match a rule for previews, as of the last successful listing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub branches: BTreeMap<String, Branch>,
+    /// The time of that listing. Previews expire by this time, so none is removed while the server cannot be asked.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub listed_at: Timestamp,
+    /// Set if it is a preview.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Box<Preview>>,
 }
 
 /// An environment file, secret or config outside of the repository.
@@ -110,6 +127,9 @@ pub struct Definition {
     pub policy: RolloutPolicy,
     /// The commands that users may still run.
     pub allow_manual: BTreeSet<ManualCommand>,
+    /// The rule for its previews. It is not one of the inputs, so changing it does not deploy the stack again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previews: Option<Box<PreviewRule>>,
 }
 
 /// The last commit that was applied to a stack.
@@ -205,6 +225,8 @@ pub enum SourceAction {
     Retry(Retry),
     /// Gives permits to the source, or with `false` takes them back.
     Permit(BTreeSet<Permit>, bool),
+    /// Replaces what the source's previews get.
+    SetPreviews(PreviewSettings),
 
     /// Records what a commit defines.
     Read {
@@ -228,6 +250,17 @@ pub enum SourceAction {
     EndSuspensions,
     /// Takes down a stack that the source no longer defines, or forgets it once it is gone.
     Prune(StackName),
+    /// Records the branches that match a rule for previews; see [`Source::list`].
+    Branches {
+        /// The version of the options that they were listed with.
+        version: Version,
+        /// The id of each branch's commit.
+        commits: BTreeMap<String, String>,
+        /// When they were listed.
+        at: Timestamp,
+    },
+    /// Adds and removes the previews that are due. Every other action does that, too.
+    UpdatePreviews,
 }
 
 impl Source {
@@ -265,7 +298,8 @@ impl Source {
     /// Returns the digests of all blobs that it refers to.
     pub fn digests(&self) -> impl Iterator<Item = &str> {
         let files = self.host_files.values().map(|file| file.digest.as_str());
-        self.settings.digests().chain(files)
+        let previews = self.preview_settings.digests();
+        self.settings.digests().chain(files).chain(previews)
     }
 
     /// Returns the suspension that applies to one of its stacks.
@@ -280,6 +314,7 @@ impl SourceAction {
     pub fn digests(&self) -> Vec<String> {
         match self {
             Self::Follow(settings) => settings.digests().map(str::to_owned).collect(),
+            Self::SetPreviews(settings) => settings.digests().map(str::to_owned).collect(),
             Self::Read {
                 stacks: Ok(read), ..
             } => read
@@ -288,6 +323,17 @@ impl SourceAction {
                 .map(|file| file.digest.clone())
                 .collect(),
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether it needs [`crate::ClusterVersion::PREVIEWS`].
+    pub(crate) fn concerns_previews(&self) -> bool {
+        match self {
+            Self::SetPreviews(_) | Self::Branches { .. } | Self::UpdatePreviews => true,
+            Self::Read {
+                stacks: Ok(read), ..
+            } => read.changed.values().any(|stack| stack.previews.is_some()),
+            _ => false,
         }
     }
 

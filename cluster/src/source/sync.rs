@@ -21,6 +21,8 @@ pub enum SyncStep {
     Rebuild(StackName),
     /// Request [`SourceAction::EndSuspensions`].
     EndSuspensions,
+    /// Request [`SourceAction::UpdatePreviews`].
+    UpdatePreviews,
 }
 
 impl SyncStep {
@@ -35,6 +37,7 @@ impl SyncStep {
                 ..Default::default()
             })),
             Self::EndSuspensions => Some(SourceAction::EndSuspensions),
+            Self::UpdatePreviews => Some(SourceAction::UpdatePreviews),
         }
     }
 }
@@ -143,9 +146,12 @@ impl State {
         let is_due = |stack: &Followed| {
             stack.removal == Some(Removal::Due) && source.suspension_of(stack).is_none()
         };
+        // A branch must not be able to keep its preview alive.
         let is_migrating = || {
-            self.migrations(name)
-                .any(|migration| migration.is_working())
+            source.preview.is_none()
+                && self
+                    .migrations(name)
+                    .any(|migration| migration.is_working())
         };
         if running.removing || !is_due(stack) || is_migrating() {
             return false;
@@ -217,7 +223,11 @@ impl State {
         let rejected =
             |reason: &str| Status::new(SyncState::Rejected, format!("{commit}: {reason}"));
         match stack.removal {
-            Some(Removal::Due) => return Status::new(SyncState::Removing, ""),
+            Some(Removal::Due) => {
+                let end = source.preview.as_ref().and_then(|preview| preview.end);
+                let reason = end.map(|end| end.to_string()).unwrap_or_default();
+                return Status::new(SyncState::Removing, reason);
+            }
             Some(Removal::Orphaned) => {
                 return Status::new(SyncState::Orphaned, format!("not in {commit}"));
             }

@@ -60,6 +60,7 @@ impl Bench {
                     rolls_back: true,
                 },
                 allow_manual: self.allow_manual.clone(),
+                previews: None,
             };
             (name(&word[..1]), definition)
         });

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Commit, Followed, Source, SourceCheck, SourceSettings, Suspension, short_commit};
+use crate::limits::PREVIEW_BRANCHES;
 use crate::{Refusal, RevisionOrigin, ServiceKey, StackName, State, Timestamp};
 
 /// The state of a followed stack.
@@ -77,6 +78,14 @@ pub struct SourceView {
     /// See [`Source::permits`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub permits: BTreeSet<super::Permit>,
+    /// See [`Source::preview_settings`].
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub preview_settings: super::PreviewSettings,
+    /// Set if it is a preview.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<super::PreviewView>,
 }
 
 /// A followed stack with its state.
@@ -123,6 +132,10 @@ pub struct FollowedView {
     /// The warnings about its data. The engine adds those of `orc up`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Explains why branches that match its rule have no preview.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_previews: Vec<String>,
 }
 
 impl State {
@@ -130,12 +143,19 @@ impl State {
     #[must_use]
     pub fn source_view(&self, name: &str, now: Timestamp) -> Option<SourceView> {
         let source = self.sources.get(name)?;
+        let previews = (!source.branches.is_empty()).then(|| self.plan_previews(name, source));
+        let previews = previews.unwrap_or_default();
         let stacks = source.stacks.iter().map(|(stack, followed)| {
             let mut view = self.followed_view(source, stack, followed, now);
             if view.state == SyncState::Unconfirmed {
                 view.detail += &format!("; take it down with `orc git sync {name} --prune`");
             }
             view.refusal = source.refusal_of_changes(name, stack);
+            view.skipped_previews = previews.skipped(stack);
+            if followed.definition.previews.is_some() && source.branches.len() >= PREVIEW_BRANCHES {
+                let text = format!("no preview for new branches: {PREVIEW_BRANCHES} branches match, which is the limit");
+                view.skipped_previews.push(text);
+            }
             (stack.clone(), view)
         });
         Some(SourceView {
@@ -144,6 +164,8 @@ impl State {
             check: SourceCheck::default(),
             commit: source.commit.clone(),
             permits: source.permits.clone(),
+            preview_settings: source.preview_settings.clone(),
+            preview: (source.preview.as_ref()).map(|preview| self.preview_view(preview)),
             mistake: source.mistake.clone(),
             suspension: source.suspension.clone(),
             stacks: stacks.collect(),
@@ -205,6 +227,7 @@ impl State {
                 .filter(|_| status.state == SyncState::RolledBack)
                 .map(|applied| name.logs_command(applied.revision)),
             warnings,
+            skipped_previews: Vec::new(),
         }
     }
 
@@ -238,11 +261,19 @@ impl Source {
         let is_protected = followed.is_owned
             && followed.removal.is_none()
             && self.suspension_of(followed).is_none();
-        is_protected.then(|| Refusal::Conflict {
-            message: format!("cannot change stack `{stack}`: it is managed by source `{name}` at {commit}"),
-            hint: Some(format!(
-                "push a commit, or add `--override`, which suspends the stack until `orc git resume {name}/{stack}`"
-            )),
+        let refusal = |owner: String, remedy: String| Refusal::Conflict {
+            message: format!("cannot change stack `{stack}`: it is {owner} at {commit}"),
+            hint: Some(remedy),
+        };
+        is_protected.then(|| match &self.preview {
+            Some(preview) => refusal(
+                format!("the preview of branch `{}`", preview.branch),
+                format!("push a commit, remove it with `orc git rm {name}`, or add `--override`, which suspends it until `orc git resume {name}`"),
+            ),
+            None => refusal(
+                format!("managed by source `{name}`"),
+                format!("push a commit, or add `--override`, which suspends the stack until `orc git resume {name}/{stack}`"),
+            ),
         })
     }
 }

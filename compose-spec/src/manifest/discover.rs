@@ -88,7 +88,7 @@ pub(super) fn directory_name(path: &Path) -> String {
 }
 
 /// Returns whether a name matches a pattern with `*`. As in a shell, `*` does not match a leading dot.
-fn matches(pattern: &str, name: &str) -> bool {
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
     let Some((first, pattern)) = pattern.split_once('*') else {
         return pattern == name;
     };

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::ManualCommand;
+use super::previews::Previews;
 use super::values::{Named, Parse, Text, Timeout, check_keys, keys, keyword};
 use crate::diagnostic::report::Report;
 use crate::project::extension_schema::inline_schema;
@@ -52,6 +53,8 @@ keys! {
         failure_action: FailureAction,
         /// The commands that users may run on the stack without `--override`.
         allow_manual: Vec<ManualCommand>,
+        /// Run a copy of the stack for each matching branch.
+        previews: Previews,
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod discover;
 mod keys;
+mod previews;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use keys::json_schema;
+pub use previews::PreviewRule;
 pub use shared::Shared;
 
 use self::keys::{FailureAction, ManifestKeys, StackKeys};
@@ -41,8 +43,12 @@ pub struct Manifest {
     pub stacks: BTreeMap<String, StackEntry>,
 }
 
+/// The rules for previews, by the name of their stack.
+#[doc(hidden)]
+pub type PreviewRules = BTreeMap<String, PreviewRule>;
+
 /// A stack of the manifest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackEntry {
     /// Its directory, relative to the root of the repository.
     pub path: PathBuf,
@@ -127,6 +133,14 @@ impl ManifestKeys {
     fn stack(&self, name: &str) -> Option<&StackKeys> {
         self.stacks.as_ref()?.0.get(name)?.as_ref()
     }
+
+    fn preview_rules(&self, manifest: &Manifest) -> PreviewRules {
+        let rule = |(name, entry): (&String, _)| {
+            let layers = Vec::from_iter(self.defaults().into_iter().chain(self.stack(name)));
+            Some((name.clone(), PreviewRule::read(&layers, entry)?))
+        };
+        manifest.stacks.iter().filter_map(rule).collect()
+    }
 }
 
 /// Returns the name of a discovered stack, from the name of its directory and from its entry.
@@ -172,6 +186,21 @@ impl Repository<'_> {
         name_of: NameOf<'_>,
         sources: &mut Sources,
     ) -> Result<(Manifest, Shared), Vec<Diagnostic>> {
+        let (manifest, shared, _) = self.read_with_previews(directory, name_of, sources)?;
+        Ok((manifest, shared))
+    }
+
+    /// Like [`Repository::read`]. Also returns the rules for previews.
+    ///
+    /// # Errors
+    /// Returns the mistakes in the file, in the order of their locations.
+    #[doc(hidden)]
+    pub fn read_with_previews(
+        &self,
+        directory: &Path,
+        name_of: NameOf<'_>,
+        sources: &mut Sources,
+    ) -> Result<(Manifest, Shared, PreviewRules), Vec<Diagnostic>> {
         let path = directory.join(FILE_NAME);
         let content = self
             .files
@@ -207,7 +236,8 @@ impl Repository<'_> {
         let manifest = top.filter(|_| report.errors() == 0).map(|top| {
             let shared = Shared::read(top, &mut report);
             let manifest = self.resolve(top, &keys, directory, name_of, &mut report);
-            (manifest, shared)
+            let previews = keys.preview_rules(&manifest);
+            (manifest, shared, previews)
         });
         match report.errors() {
             0 => Ok(manifest.unwrap_or_default()),

@@ -12,6 +12,10 @@ const PATHS: [&str; 5] = [
 ];
 
 fn read(text: &str) -> Result<Manifest, String> {
+    Ok(read_all(text)?.0)
+}
+
+fn read_all(text: &str) -> Result<(Manifest, Shared, PreviewRules), String> {
     let mut files = MemoryFiles::new();
     PATHS.iter().for_each(|path| files.insert(path, ""));
     files.insert("/r/prod/orc.yaml", text);
@@ -36,7 +40,11 @@ fn read(text: &str) -> Result<Manifest, String> {
         children: &children,
     };
     repository
-        .manifest(Path::new("/r/prod"), &mut Sources::default())
+        .read_with_previews(
+            Path::new("/r/prod"),
+            &|name, _| name.to_owned(),
+            &mut Sources::default(),
+        )
         .map_err(|errors| {
             let span = errors[0].span.unwrap();
             format!("{}:{}: {}", span.line, span.column, errors[0].message)
@@ -81,6 +89,58 @@ stacks: {blog: {env: {B: own}, profiles: [], failure_action: keep, allow_manual:
     };
     assert_eq!(stacks["blog"], blog);
     assert!(stacks["db"].depends_on.is_empty() && stacks["db"].profiles == ["a"]);
+}
+
+#[test]
+fn previews_get_the_files_of_their_stack_but_not_its_variables() {
+    let text = "discover: ../apps/*
+defaults: {env: {DB: prod}, env_files: [prod.env], profiles: [a], previews: {branches: ['*', '!bot/*'], env: {A: 1}}}
+stacks: {blog: {depends_on: [db]}, db: {previews: {branches: []}}}";
+    let rules = read_all(text).unwrap().2;
+    let entry = StackEntry {
+        env: [("A".into(), "1".into())].into(),
+        profiles: vec!["a".into()],
+        ..StackEntry::new("apps/blog".into())
+    };
+    let rule = PreviewRule::new(vec!["*".into(), "!bot/*".into()], entry);
+    assert_eq!(
+        ["a", "a/b/c", "bot/a/b"].map(|branch| rule.matches(branch)),
+        [true, true, false]
+    );
+    assert_eq!(rules, [("blog".into(), rule)].into());
+}
+
+#[test]
+fn mistakes_in_previews_have_a_location() {
+    for (rule, expect) in [
+        ("{max: 1}", "1:22: `previews` needs `branches`"),
+        (
+            "{branches: 'v[0-9]'}",
+            "1:33: `v[0-9]` is not a pattern for branch names",
+        ),
+        (
+            "{branches: a, max: 0}",
+            "1:41: `max` must be a number from 1 to 100",
+        ),
+        (
+            "{branches: a, expire: 7}",
+            "1:44: `expire` must be a time such as `90s` or `5m`",
+        ),
+        (
+            "{branches: a, volumes: true}",
+            "1:45: `volumes` must be `keep` or `delete`",
+        ),
+        (
+            "{branches: a, env: {A: $ORC_PREVIEW}}",
+            "1:45: write the variable as `${ORC_PREVIEW}` here",
+        ),
+        ("{branches: a, path: b}", "1:36: unknown key `path`"),
+    ] {
+        assert_eq!(
+            read(&format!("defaults: {{previews: {rule}}}")).unwrap_err(),
+            expect
+        );
+    }
 }
 
 #[test]
@@ -131,6 +191,7 @@ fn fuzz_manifests_name_no_path_outside_of_the_repository() {
     let samples = [
         "stacks:\n  db:\n  news: {path: ../apps/blog, files: [compose.yaml], depends_on: [db], profiles: [a]}\n",
         "discover: ../apps/*\nnetworks: {proxy: {}}\nvolumes: {shared: {name: a}}\n",
+        "stacks: {db: {previews: {branches: ['a/*', '!b'], max: 3, expire: 7d, env: {A: b}, volumes: delete}}}\n",
     ];
     crate::fuzz::text(&samples, |text| {
         for stack in read(text)

@@ -64,7 +64,7 @@ pub(super) fn optional<T: Parse>(name: &str, node: &Node, report: &mut Report) -
 }
 
 /// Reports the type that a value must have, unless it was parsed.
-fn expect<T>(
+pub(super) fn expect<T>(
     parsed: Option<T>,
     name: &str,
     node: &Node,

@@ -7,6 +7,10 @@ pub(crate) const ORDERS_AT_ONCE: usize = 4;
 /// Attempts for one host within [`HOUR_MS`], also if the user asks for more.
 pub(crate) const ATTEMPTS_PER_HOUR: usize = 4;
 pub(crate) const HOUR_MS: u64 = 3_600_000;
+/// Previews order nothing while this many hosts have an open order, or a certificate from the last [`WEEK_MS`]. Let's Encrypt
+/// allows 50 certificates for a domain in a week, and 300 orders in three hours.
+pub(crate) const PREVIEW_BUDGET: usize = 20;
+pub(crate) const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
 /// The pause after the first failed order. Each further one is four times as long.
 pub(crate) const FIRST_PAUSE_MS: u64 = 60_000;
 pub(crate) const LONGEST_PAUSE_MS: u64 = 6 * HOUR_MS;

@@ -35,7 +35,7 @@ impl Executor<CertificateController> for Shared {
             &assignment.host,
             assignment.record,
         );
-        let pause_ms = attempt.perform(assignment.work).await;
+        let pause_ms = attempt.perform(assignment.work, assignment.obstacle).await;
         Ok(api::now().plus_ms(pause_ms))
     }
 }

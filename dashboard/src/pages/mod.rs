@@ -12,6 +12,7 @@ mod overview;
 mod panes;
 mod parts;
 mod plot;
+mod previews;
 mod problems;
 mod revisions;
 mod routes;

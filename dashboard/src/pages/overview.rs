@@ -15,6 +15,7 @@ impl View<'_> {
         html! {
             (self.problems(&stacks))
             section #stacks { h2 { "Stacks" span.count { (stacks.len()) } } (self.stack_table(&stacks)) }
+            section #previews { (self.previews(None)) }
             section #nodes { (self.node_table()) }
         }
     }
@@ -47,7 +48,7 @@ impl View<'_> {
                     @if services.len() > 8 { span.muted { "+" (services.len() - 8) } }
                 }
                 td.wide.muted {
-                    (source.map_or("orc up", |source| &source.name))
+                    (source.map_or("orc up", |source| source.preview.as_ref().map_or(&source.name, |it| &it.branch)))
                     @if let Some((commit, _)) = running { " " code { (short_commit(commit)) } }
                 }
             }

@@ -59,11 +59,12 @@ impl View<'_> {
                 div {
                     p { code { (short_commit(&commit.id)) } " " strong { (commit.subject) } }
                     p.muted {
-                        (commit.author) " · source " (source.name)
+                        (commit.author) " · source " (source.preview.as_ref().map_or(&source.name, |it| &it.source))
                         @if let Some((running, since)) = &followed.running { " · running " (short_commit(running)) " for " (span(self.now, *since)) }
                         @if followed.is_watched { " · watching for crashes" }
                         @if !followed.detail.is_empty() { " · " (prose(&followed.detail)) }
                     }
+                    @if let Some(preview) = &source.preview { (self.preview_origin(source, preview)) }
                 }
                 (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, effect, ..Action::default() }))
             }
@@ -91,6 +92,7 @@ impl View<'_> {
             section #graph { (self.graph(stack, services)) }
             section #usage { div.card { (self.charts(&usage)) (self.recording_note()) } }
             section #routes { (self.routes()) }
+            section #previews { (self.previews(Some(&stack.name))) }
             section #services {
                 @if !only.is_empty() { p.muted { "Only " code { (only) } " is shown. " a href=(self.link(&stack.name, Tab::Overview, "")) { "Show all services" } } }
                 @for (name, health) in shown { (self.service(stack, name, &stack.services[*name], health)) }

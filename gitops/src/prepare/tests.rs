@@ -173,7 +173,7 @@ fn unusable_files_are_rejected_with_their_location() {
     );
     check(
         "volumes: ['./vendor:/x']",
-        "`app/vendor/module` is a submodule",
+        "cannot fetch submodule `app/vendor/module`",
     );
     check("volumes: ['./sops.env:/x']", "SOPS");
     check("env_file: sops.env", "SOPS");

@@ -167,6 +167,14 @@ impl Access {
         self.run(self.directory.path(), &args, LIST_TIMEOUT).await
     }
 
+    /// Checks that a repository answers in time.
+    pub(super) async fn probe(&self, url: &str, timeout: Duration) -> Result<(), CheckError> {
+        let args = ["ls-remote", "--", url, "HEAD"];
+        self.run(self.directory.path(), &args, timeout)
+            .await
+            .map(drop)
+    }
+
     /// Runs `git` in a directory.
     pub(super) async fn run(
         &self,

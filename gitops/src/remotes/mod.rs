@@ -5,31 +5,38 @@ mod access;
 mod directory;
 mod error;
 mod fetch;
+mod fetched;
+mod followed;
 mod program;
 mod refs;
 mod repository;
 mod schedule;
 mod signers;
+mod submodule_url;
+mod submodules;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use client::engine::dirs::Dirs;
 use client::failure::{Failure, Outcome};
 use client::now_ms;
-use cluster::{SourceCheck, SourceSettings};
+use cluster::{SourceCheck, SourceSettings, Timestamp};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
 pub(super) use directory::DirectoryReader;
+pub use fetched::Fetched;
 pub(super) use repository::Repository;
 
 use super::snapshot::Snapshot;
-use error::CheckError;
-use fetch::{Fetcher, Kept, Listing};
-use schedule::{Found, Schedule};
+use fetch::{Check, Fetcher, Kept, Listing};
+use fetched::Results;
+use followed::{Followed, branch_of, is_checked_alike, known_submodules};
+use refs::Branches;
+use schedule::Found;
 
 /// Checks all sources. Clones share their state.
 #[derive(Clone)]
@@ -43,34 +50,8 @@ struct Inner {
     refreshing: tokio::sync::Mutex<()>,
     /// Wakes the loop that starts checks.
     wake: Notify,
-    /// Marked when a check finds a new commit or has another error than before.
+    /// Marked when a check finds a new commit or other branches, or has another error than before.
     results: tokio::sync::watch::Sender<()>,
-}
-
-/// The newest commit of each source, with the options that it was fetched with.
-#[derive(Default)]
-pub struct Fetched(BTreeMap<String, (Arc<SourceSettings>, cluster::Commit)>);
-
-impl Fetched {
-    pub(super) fn newest(&self, name: &str, settings: &SourceSettings) -> Option<&cluster::Commit> {
-        let (fetched_with, commit) = self.0.get(name)?;
-        is_checked_alike(fetched_with, settings).then_some(commit)
-    }
-}
-
-/// A source with one set of options. Dropping it ends its check, its watch and its connection.
-#[derive(Default)]
-struct Followed {
-    settings: Arc<SourceSettings>,
-    schedule: Schedule,
-    status: SourceCheck,
-    newest: Option<Snapshot>,
-    /// `None` while a check has it.
-    kept: Option<Kept>,
-    /// Commands that wait for the next check.
-    waiting: Vec<oneshot::Sender<Result<Snapshot, CheckError>>>,
-    /// The last check, which afterwards watches a local source.
-    task: JoinSet<()>,
 }
 
 impl Remotes {
@@ -123,7 +104,7 @@ impl Remotes {
         let mut followed = self.followed();
         let is_outdated = |name: &String, old: &Followed| {
             all.get(name)
-                .is_none_or(|new| !is_checked_alike(&old.settings, new))
+                .is_none_or(|(new, _)| !is_checked_alike(&old.settings, new))
         };
         let outdated: BTreeMap<_, _>;
         (outdated, *followed) = std::mem::take(&mut *followed)
@@ -131,12 +112,13 @@ impl Remotes {
             .partition(|(name, old)| is_outdated(name, old));
         // Removing local copies and closing connections takes a moment.
         host_ops::task::spawn_blocking(|| drop(outdated));
-        for (name, settings) in all.iter() {
-            followed.entry(name.clone()).or_insert_with(|| Followed {
+        for (name, (settings, parent)) in all.iter() {
+            let source = followed.entry(name.clone()).or_insert_with(|| Followed {
                 settings: Arc::new(settings.clone()),
                 kept: Some(Kept::default()),
                 ..Followed::default()
             });
+            source.parent.clone_from(parent);
         }
         self.0.wake.notify_one();
     }
@@ -157,13 +139,19 @@ impl Remotes {
     }
 
     /// Fetches the commit that these options select, without following it.
-    pub(super) async fn preview(&self, name: &str, settings: &SourceSettings) -> Outcome<Snapshot> {
-        let (mut kept, listing) = (Kept::default(), Listing::new());
-        let result = self
-            .0
-            .fetcher
-            .newest(name, settings, &mut kept, &listing)
-            .await;
+    pub(super) async fn fetch_once(
+        &self,
+        name: &str,
+        settings: &SourceSettings,
+    ) -> Outcome<Snapshot> {
+        let check = Check {
+            name,
+            settings,
+            listing: &Listing::new(),
+            is_manual: true,
+            preview: known_submodules(&self.followed(), name),
+        };
+        let result = self.0.fetcher.newest(&check, &mut Kept::default()).await;
         result.map_err(|error| error.to_failure(name))
     }
 
@@ -186,11 +174,18 @@ impl Remotes {
 
     pub(super) fn fetched(&self) -> Fetched {
         let followed = self.followed();
-        let commits = followed.iter().filter_map(|(name, source)| {
-            let commit = source.newest.as_ref()?.commit.clone();
-            Some((name.clone(), (source.settings.clone(), commit)))
-        });
-        Fetched(commits.collect())
+        let results = |source: &Followed| Results {
+            settings: source.settings.clone(),
+            newest: source.newest.as_ref().map(Snapshot::identity),
+            branches: source.branches.clone(),
+            listed_at: source.listed_at,
+        };
+        Fetched(
+            (followed
+                .iter()
+                .map(|(name, source)| (name.clone(), results(source))))
+            .collect(),
+        )
     }
 
     pub(super) fn checks(&self) -> BTreeMap<String, SourceCheck> {
@@ -218,37 +213,62 @@ impl Remotes {
         let mut followed = self.followed();
         let (now, mut pause) = (now_ms(), Duration::MAX);
         let mut listings: BTreeMap<_, Arc<Listing>> = BTreeMap::new();
-        for (name, source) in followed.iter_mut() {
-            let due = source.schedule.due(&source.settings, now);
-            if due > now && source.waiting.is_empty() {
-                pause = pause.min(Duration::from_millis(due - now));
-            } else if let Some(kept) = source.kept.take() {
-                let request = (
-                    source.settings.url.clone(),
-                    source.settings.credentials.clone(),
-                );
+        let mut due = Vec::new();
+        for (name, source) in followed.iter().filter(|(_, source)| source.kept.is_some()) {
+            let (at, is_manual) = (
+                source.schedule.due(&source.settings, now),
+                !source.waiting.is_empty(),
+            );
+            if at > now && !is_manual {
+                pause = pause.min(Duration::from_millis(at - now));
+                continue;
+            }
+            let listing = match source.parent.as_ref().filter(|_| !is_manual) {
+                Some(parent) => {
+                    (followed.get(parent)).and_then(|it| it.listing_for(&source.settings))
+                }
+                None => {
+                    let request = (&source.settings.url, &source.settings.credentials);
+                    Some(listings.entry(request).or_default().clone())
+                }
+            };
+            due.extend(
+                listing.map(|listing| (name.clone(), listing, known_submodules(&followed, name))),
+            );
+        }
+        for (name, listing, preview) in due {
+            if let Some(source) = followed.get_mut(&name) {
                 source.schedule.begin(now);
-                self.start(
-                    name.clone(),
-                    source,
-                    kept,
-                    listings.entry(request).or_default().clone(),
-                );
+                self.start(name, source, listing, preview);
             }
         }
         pause
     }
 
-    fn start(&self, name: String, source: &mut Followed, mut kept: Kept, listing: Arc<Listing>) {
+    fn start(
+        &self,
+        name: String,
+        source: &mut Followed,
+        listing: Arc<Listing>,
+        preview: Option<BTreeSet<String>>,
+    ) {
         let (remotes, settings) = (self.clone(), source.settings.clone());
+        let mut kept = source.kept.take().unwrap_or_default();
         let waiting = std::mem::take(&mut source.waiting);
         source.task = JoinSet::new();
         source.task.spawn(async move {
-            let result = remotes
-                .0
-                .fetcher
-                .newest(&name, &settings, &mut kept, &listing)
-                .await;
+            let check = Check {
+                name: &name,
+                settings: &settings,
+                listing: &listing,
+                is_manual: !waiting.is_empty(),
+                preview,
+            };
+            let began = Timestamp(now_ms());
+            let result = remotes.0.fetcher.newest(&check, &mut kept).await;
+            let listed = listing.get().and_then(|listing| listing.as_ref().ok());
+            let branches = (listed.filter(|_| check.preview.is_none()))
+                .and_then(|listed| refs::other_branches(listed, settings.reference.as_deref()));
             let watch = std::mem::take(&mut kept.watch);
             remotes.update(&name, &settings, |source| {
                 let earlier_error = source.status.error.clone();
@@ -257,6 +277,9 @@ impl Remotes {
                     remotes.0.results.send_replace(());
                 }
             });
+            if let Some(branches) = branches {
+                remotes.record_listing(&name, &settings, branches, began);
+            }
             // A command may have been interrupted.
             waiting
                 .into_iter()
@@ -265,6 +288,32 @@ impl Remotes {
                 remotes.update(&name, &settings, |source| source.schedule.request());
             }
         });
+    }
+
+    /// Keeps the branches of a source, and requests a check of each preview whose branch has moved.
+    fn record_listing(
+        &self,
+        name: &str,
+        settings: &Arc<SourceSettings>,
+        new: Branches,
+        at: Timestamp,
+    ) {
+        let (new, mut old) = (Arc::new(new), None);
+        self.update(name, settings, |source| {
+            (old, source.listed_at) = (source.branches.replace(new.clone()), at);
+        });
+        if old.as_ref() == Some(&new) {
+            return;
+        }
+        let mut followed = self.followed();
+        for preview in (followed.values_mut()).filter(|it| it.parent.as_deref() == Some(name)) {
+            let branch = branch_of(&preview.settings).unwrap_or_default();
+            if new.get(branch) != old.as_ref().and_then(|old| old.get(branch)) {
+                preview.schedule.request();
+            }
+        }
+        self.0.wake.notify_one();
+        self.0.results.send_replace(());
     }
 
     /// Changes a source, unless it was replaced while its check ended.
@@ -288,53 +337,5 @@ impl Remotes {
             .followed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn is_checked_alike(a: &SourceSettings, b: &SourceSettings) -> bool {
-    a.url == b.url
-        && a.reference == b.reference
-        && a.credentials == b.credentials
-        && a.home == b.home
-        && a.interval_ms == b.interval_ms
-}
-
-impl Followed {
-    /// Records the result of a check.
-    fn finish(
-        &mut self,
-        name: &str,
-        result: &Result<Snapshot, CheckError>,
-        mut kept: Kept,
-    ) -> Found {
-        let now = now_ms();
-        let found = match result {
-            Ok(new) => {
-                self.status.error.clear();
-                let old = self.newest.replace(new.clone());
-                if old.is_some_and(|old| old.commit == new.commit) {
-                    Found::Nothing
-                } else {
-                    Found::NewCommit
-                }
-            }
-            Err(error) => {
-                let text = error.to_failure(name).in_one_line();
-                if self.status.error.is_empty() {
-                    tracing::warn!("cannot sync `{name}`: {text}");
-                    self.status.failing_since_ms = now;
-                }
-                self.status.error = text;
-                if error.backs_off {
-                    Found::ServerFailure
-                } else {
-                    Found::Nothing
-                }
-            }
-        };
-        kept.newest.clone_from(&self.newest);
-        (self.status.at_ms, self.kept) = (now, Some(kept));
-        self.schedule.end(found, now);
-        found
     }
 }

@@ -6,10 +6,14 @@ use cluster::compose_spec::nearest;
 use semver::{Version, VersionReq};
 
 use super::error::CheckError;
+use crate::limits::BRANCH_BYTES;
 
-const BRANCHES: &str = "refs/heads/";
+pub(super) const BRANCHES: &str = "refs/heads/";
 pub(super) const SEMVER: &str = "semver:";
 pub(super) const TAGS: &str = "refs/tags/";
+
+/// The id of each branch's commit.
+pub(crate) type Branches = BTreeMap<String, String>;
 
 /// A commit on the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +91,20 @@ pub(super) fn select(listing: &str, wanted: Option<&str>) -> Result<Target, Chec
     })
 }
 
+/// Returns the branches that can have previews: all except the one that the source follows. A listing without that
+/// one may come from a repository that is being restored, so it counts as a failure.
+pub(super) fn other_branches(listing: &str, wanted: Option<&str>) -> Option<Branches> {
+    let followed = select(listing, wanted).ok()?.name;
+    let branch = |(commit, name): (&str, &str)| {
+        let short = name.strip_prefix(BRANCHES).filter(|_| name != followed)?;
+        let is_invalid = |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER;
+        (is_commit_id(commit) && short.len() <= BRANCH_BYTES && !short.contains(is_invalid))
+            .then(|| (short.to_owned(), commit.to_owned()))
+    };
+    let lines = listing.lines().filter_map(|line| line.split_once('\t'));
+    Some(lines.filter_map(branch).collect())
+}
+
 fn is_commit_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -145,5 +163,14 @@ mod tests {
         );
         check(Some("v1.9.1"), "tag `v1.9.1` does not exist");
         assert!(select("", None).unwrap_err().message.contains("no commits"));
+
+        let others =
+            |wanted| Some(Vec::from_iter(other_branches(&listing, wanted)?.into_keys()).join(" "));
+        assert_eq!(others(None).as_deref(), Some("feature/main"));
+        assert_eq!(others(Some("v1.10")).as_deref(), Some("feature/main main"));
+        assert_eq!(
+            (others(Some("gone")), other_branches("", None)),
+            (None, None)
+        );
     }
 }

@@ -16,7 +16,10 @@ use super::error::CheckError;
 use super::program::{git, printable};
 use super::refs::Target;
 use crate::files::{Consumer, Contents, Entry, Kind, Tree};
-use crate::limits::{COMMIT_ENTRIES, COPY_SLACK_BYTES, FETCH_TIMEOUT, HISTORY_DEPTHS, PATH_DEPTH};
+use crate::limits::{
+    COMMIT_ENTRIES, COPY_SLACK_BYTES, FETCH_BYTES, FETCH_SIZE_PERIOD, FETCH_TIMEOUT,
+    HISTORY_DEPTHS, PATH_DEPTH,
+};
 use crate::snapshot::temporary_directory;
 
 /// The ref of the last fetched commit. With it, the server sends only the files that have changed.
@@ -60,8 +63,33 @@ impl Repository {
         Ok(new)
     }
 
+    /// Like [`Self::fetch`], but gives up as soon as the copy has more than `limit` bytes.
+    pub(super) async fn fetch_within(
+        &self,
+        access: &Access,
+        url: &str,
+        target: &Target,
+        limit: Option<u64>,
+    ) -> Result<Commit, CheckError> {
+        let Some(limit) = limit else {
+            return self.fetch(access, url, target).await;
+        };
+        let overflow = async {
+            while self.bytes() <= limit {
+                tokio::time::sleep(FETCH_SIZE_PERIOD).await;
+            }
+        };
+        tokio::select! {
+            result = self.fetch(access, url, target) => result,
+            () = overflow => Err(CheckError::of_server(format!(
+                "it is too large: the limit is {} GiB for a preview, and for all submodules of a commit",
+                FETCH_BYTES >> 30
+            ))),
+        }
+    }
+
     /// Fetches a commit. If its ref has moved meanwhile, the result is the newer commit.
-    pub(super) async fn fetch(
+    async fn fetch(
         &self,
         access: &Access,
         url: &str,
@@ -159,13 +187,13 @@ impl Repository {
     }
 
     /// Returns whether files of the copy were deleted or truncated.
-    pub(super) fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.first_bytes
             .get()
             .is_some_and(|first| self.bytes() < *first)
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         let packs = std::fs::read_dir(self.directory.path().join("objects/pack"))
             .into_iter()
             .flatten();

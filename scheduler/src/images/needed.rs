@@ -14,7 +14,7 @@ pub(super) enum Use {
     Rollback,
     /// Its stack is down.
     Idle,
-    /// Only an old revision names it.
+    /// Only an old revision or a removed preview names it.
     Retired,
 }
 
@@ -104,9 +104,12 @@ pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
     for (stack, history) in state.histories.iter() {
         // On a laptop, old images are a cache for the next build or branch.
         let retires = state.cluster.is_some() || state.owner_of(stack).is_some();
+        let is_old_preview =
+            history.removed_at.is_some() && history.specs.values().all(|spec| spec.is_preview());
         let (kept, mut seen) = (kept_revisions(history), BTreeSet::new());
         for revision in &history.revisions {
             let reason = match (kept.contains(&revision.number), history.removed_at) {
+                _ if is_old_preview => Use::Retired,
                 (true, None) => Use::Rollback,
                 (true, Some(_)) => Use::Idle,
                 (false, _) if retires => Use::Retired,

@@ -3,9 +3,11 @@
 mod checks;
 mod files;
 mod leaders;
+mod previews;
 mod secrets;
 mod sources;
 mod stacks;
+mod submodules;
 mod up;
 mod updates;
 

@@ -4,7 +4,7 @@ use super::{color, end, file, orc};
 use crate::support::{Cluster, GitDaemon, GitServer, Machine, eventually};
 
 /// Writes `server.pem` for the server, and `ca.pem` for its clients.
-fn create_certificate(machine: &Machine, address: &str) {
+pub(super) fn create_certificate(machine: &Machine, address: &str) {
     let script = format!(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout server.pem -out ca.pem \
          -subj /CN=forge -addext subjectAltName=IP:{address} && cat ca.pem >> server.pem"

@@ -17,7 +17,7 @@ macro_rules! kinds {
 kinds! {
     Up Rollback Sync Down CreateOneOff ReleaseOneOff SetRun SetReplicaRun Scale Autoscale FailRollout
     CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container ConnectTask GrantDockerApi Trust Routes Jobs
-    Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune
+    Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune Previews
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
     SetRole Renumber SetElection Certificates Access
 }
@@ -100,6 +100,9 @@ impl Kind {
             SourceAction::Reject { .. } => Self::Reject,
             SourceAction::EndSuspensions => Self::EndSuspensions,
             SourceAction::Prune(_) => Self::Prune,
+            SourceAction::SetPreviews(_)
+            | SourceAction::Branches { .. }
+            | SourceAction::UpdatePreviews => Self::Previews,
         }
     }
 

@@ -84,6 +84,7 @@ impl Requests<'_> {
             ))?,
             Kind::Read => self.push()?,
             Kind::Reject => self.reject()?,
+            Kind::Previews => self.previews()?,
             Kind::AddToken => Membership(self.token()),
             Kind::RevokeToken => Membership(MembershipAction::RevokeToken(None)),
             Kind::Admit | Kind::Import => Membership(self.join()),
@@ -287,6 +288,19 @@ impl Requests<'_> {
             ..Definition::default()
         };
         read(self.state, self.rng.percent(80).then_some(definition))
+    }
+
+    /// The source has no rule, so this starts no preview. The test in `previews` does that.
+    fn previews(&mut self) -> Option<ChangeKind> {
+        let version = self.state.sources.values().next()?.version;
+        let commits = [("topic".to_owned(), self.rng.next().to_string())].into();
+        let is_known = self.state.cluster_version == cluster::ClusterVersion::CURRENT;
+        self.on_source(SourceAction::Branches {
+            version,
+            commits,
+            at: self.now,
+        })
+        .filter(|_| is_known)
     }
 
     fn reject(&self) -> Option<ChangeKind> {

@@ -91,9 +91,9 @@ impl Attempt {
     }
 
     /// Returns the milliseconds before the same work makes sense again, beyond the pauses in the state.
-    pub(crate) async fn perform(mut self, work: Work) -> u64 {
+    pub(crate) async fn perform(mut self, work: Work, obstacle: Option<&'static str>) -> u64 {
         let result = match work {
-            Work::Order => self.check_and_order().await,
+            Work::Order => self.check_and_order(obstacle).await,
             Work::Ask => Ok(self.ask().await.unwrap_or(*ADVICE_PAUSE_MS.start() * 6)),
             Work::Forget => (self
                 .shared
@@ -118,9 +118,9 @@ impl Attempt {
             .await
     }
 
-    async fn check_and_order(&mut self) -> Result<u64, Failure> {
-        let (mut obstacle, mut addresses) =
-            (core::obstacle(&self.host, &self.settings), Vec::new());
+    async fn check_and_order(&mut self, known: Option<&'static str>) -> Result<u64, Failure> {
+        let mut obstacle = core::obstacle(&self.host, &self.settings).or(known);
+        let mut addresses = Vec::new();
         if obstacle.is_none() && !self.settings.uses_dns(&self.host) {
             addresses = proof::resolve(&self.host).await;
             obstacle = addresses.is_empty().then_some(

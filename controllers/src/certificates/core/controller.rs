@@ -16,6 +16,8 @@ pub(crate) struct Assignment {
     pub(crate) work: Work,
     pub(crate) record: Certificate,
     pub(crate) settings: Arc<AcmeSettings>,
+    /// The reason why the host must not order now.
+    pub(crate) obstacle: Option<&'static str>,
 }
 
 #[derive(Default)]
@@ -25,6 +27,7 @@ pub(crate) struct CertificateController {
     has_proxy: bool,
     settings: Arc<AcmeSettings>,
     wanted: BTreeSet<String>,
+    previews: BTreeSet<String>,
     /// The earliest times for work that leaves no pause in the state, such as a failed DNS lookup.
     not_before: BTreeMap<(String, Work), Timestamp>,
 }
@@ -47,23 +50,29 @@ impl Controller for CertificateController {
         // A domain and its wildcard have the same DNS record, and some providers keep only one value for it.
         let domain = |host: &str| host.trim_start_matches("*.").to_owned();
         let mut busy = BTreeSet::from_iter(agenda.running().iter().map(|(host, _)| domain(host)));
+        // Previews take turns, so that they leave room for production, and each sees the orders before it.
+        let mut is_preview_busy =
+            (agenda.running().iter()).any(|(host, _)| self.previews.contains(host));
+        let records = &input.state.certificates;
         for (due_at, host, work) in self.schedule(input.state) {
+            let is_preview = self.previews.contains(host);
             if due_at > input.now {
                 agenda.wake_by(Some(due_at));
-            } else if busy.len() < ORDERS_AT_ONCE && busy.insert(domain(host)) {
-                let record = input
-                    .state
-                    .certificates
-                    .get(host)
-                    .cloned()
-                    .unwrap_or_default();
+            } else if !(is_preview && is_preview_busy)
+                && busy.len() < ORDERS_AT_ONCE
+                && busy.insert(domain(host))
+            {
+                is_preview_busy |= is_preview;
+                let others = records.iter().filter(|(other, _)| *other != host);
+                let others = is_preview.then(|| others.map(|(_, record)| record));
                 agenda.run(
                     (host.clone(), work),
                     Assignment {
                         host: host.clone(),
                         work,
-                        record,
+                        record: records.get(host).cloned().unwrap_or_default(),
                         settings: self.settings.clone(),
+                        obstacle: others.and_then(|all| super::preview_obstacle(all, input.now)),
                     },
                 );
             }
@@ -84,6 +93,7 @@ impl CertificateController {
         self.version = state.routing.version;
         self.has_proxy = has_proxy;
         self.wanted = state.certified_hosts();
+        self.previews = state.preview_hosts();
         self.not_before
             .retain(|(host, _), _| self.wanted.contains(host));
         if *self.settings != state.routing.settings.acme {

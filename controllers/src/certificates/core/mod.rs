@@ -11,7 +11,7 @@ use cluster::routes::{AcmeSettings, Certificate, Issued, is_within};
 pub(super) use self::controller::{Assignment, CertificateController};
 use super::limits::{
     ATTEMPTS_PER_HOUR, ERROR_CHARS, FIRST_PAUSE_MS, HOUR_MS, LONGEST_LIMIT_MS, LONGEST_PAUSE_MS,
-    SHORT_LIFE_MS,
+    PREVIEW_BUDGET, SHORT_LIFE_MS, WEEK_MS,
 };
 
 /// Domains that are not on the internet.
@@ -99,6 +99,20 @@ pub(crate) fn obstacle(host: &str, settings: &AcmeSettings) -> Option<&'static s
     }
     (host.starts_with('*') && !settings.uses_dns(host))
         .then_some("a wildcard certificate needs a DNS challenge; see `orc route set --dns-program`, or give the route a `certificate`")
+}
+
+/// Returns the reason why the host of a preview must not order. `others` are the records of all other hosts.
+pub(crate) fn preview_obstacle<'a>(
+    others: impl Iterator<Item = &'a Certificate>,
+    now: Timestamp,
+) -> Option<&'static str> {
+    let counts = |record: &&Certificate| {
+        let is_new = |issued: &Issued| now.ms_since(issued.at) < WEEK_MS;
+        record.attempts > 0 || record.issued.as_ref().is_some_and(is_new)
+    };
+    (others.filter(counts).count() >= PREVIEW_BUDGET).then_some(
+        "orc has ordered many certificates this week, and leaves the rest of the rate limit to production; give the domain of previews a wildcard certificate",
+    )
 }
 
 /// Notes an order that begins now, with the pause that follows unless it succeeds.

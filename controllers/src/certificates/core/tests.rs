@@ -140,3 +140,17 @@ fn only_a_foreign_ipv6_address_is_suspicious() {
             .contains("AAAA record 2001:db8::2")
     );
 }
+
+#[test]
+fn previews_count_open_orders_and_the_certificates_of_the_last_week() {
+    let mut open = Certificate::default();
+    begin(&mut open, Timestamp(DAY));
+    let mut records = vec![certified(90 * DAY); PREVIEW_BUDGET - 1];
+    records.push(Certificate::default());
+    let waits = |records: &[Certificate], day| {
+        preview_obstacle(records.iter(), Timestamp(day * DAY)).is_some()
+    };
+    assert!(!waits(&records, 1));
+    records.push(open);
+    assert!(waits(&records, 7) && !waits(&records, 8));
+}

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Commit, Source, SourceView, StackName, SyncState, short_commit};
+use cluster::{Commit, PreviewView, Source, SourceView, StackName, SyncState, short_commit};
 
 use super::Message;
+use super::message::PreviewFields;
 use crate::Input;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +26,8 @@ struct Reported {
     rejected_commit: Option<String>,
     /// The last outcome of each stack, with the digest of the files that led to it.
     stacks: BTreeMap<StackName, (Outcome, String)>,
+    /// The last view of a preview, for the message about its removal.
+    preview: Option<PreviewView>,
 }
 
 impl Commits {
@@ -42,9 +45,9 @@ impl Commits {
     }
 
     pub(super) fn update(&mut self, input: &Input<'_>) -> Vec<Message> {
-        self.0
-            .retain(|name, _| input.state.sources.contains_key(name));
-        let mut messages = Vec::new();
+        let removed = (self.0).extract_if(.., |name, _| !input.state.sources.contains_key(name));
+        let previews = removed.filter_map(|(name, reported)| Some((name, reported.preview?)));
+        let mut messages = Vec::from_iter(previews.map(|(name, view)| removal(&name, &view)));
         for (source, view) in sources(input) {
             let mut stacks = view.stacks.values();
             let is_deploying = stacks.any(|stack| {
@@ -71,6 +74,7 @@ fn sources<'a>(input: &Input<'a>) -> impl Iterator<Item = (&'a Source, SourceVie
 
 impl Reported {
     fn update(&mut self, source: &Source, view: &SourceView) -> Vec<Message> {
+        self.preview.clone_from(&view.preview);
         let Some(commit) = &view.commit else {
             return Vec::new();
         };
@@ -79,7 +83,7 @@ impl Reported {
             self.rejected_commit = Some(commit.id.clone());
             return match previously_rejected == self.rejected_commit {
                 true => Vec::new(),
-                false => vec![message(Outcome::Rejected, &view.name, commit, error)],
+                false => vec![message(Outcome::Rejected, view, commit, error)],
             };
         }
         let mut details = BTreeMap::<_, Vec<_>>::new();
@@ -105,6 +109,10 @@ impl Reported {
                 .entry(outcome)
                 .or_default()
                 .push(match (outcome, &stack.logs_command) {
+                    (Outcome::Applied, _) if view.preview.is_some() => {
+                        let urls = view.preview.iter().flat_map(|preview| &preview.urls);
+                        Vec::from_iter([&name.0].into_iter().chain(urls).cloned()).join(" ")
+                    }
                     (Outcome::Applied, _) => name.to_string(),
                     (_, Some(command)) => format!("{name}: {}; see `{command}`", stack.detail),
                     (_, None) => format!("{name}: {}", stack.detail),
@@ -112,25 +120,55 @@ impl Reported {
         }
         details
             .into_iter()
-            .map(|(outcome, stacks)| message(outcome, &view.name, commit, &stacks.join("; ")))
+            .map(|(outcome, stacks)| message(outcome, view, commit, &stacks.join("; ")))
             .collect()
     }
 }
 
-fn message(outcome: Outcome, source: &str, commit: &Commit, details: &str) -> Message {
+fn message(outcome: Outcome, view: &SourceView, commit: &Commit, details: &str) -> Message {
     let (event, result) = match outcome {
         Outcome::Applied => ("commit_applied", "is applied"),
         Outcome::Rejected => ("commit_rejected", "is rejected"),
         Outcome::RolledBack => ("commit_rolled_back", "is rolled back"),
         Outcome::Failed => ("commit_failed", "has failed"),
     };
+    let (event, origin) = match &view.preview {
+        None => (event, view.name.clone()),
+        Some(preview) if outcome == Outcome::Applied => ("preview_ready", origin(preview)),
+        Some(preview) => ("preview_failed", origin(preview)),
+    };
     let colon = if details.is_empty() { "" } else { ": " };
     let text = format!(
-        "Commit {} of {source} ({}) {result}{colon}{details}",
+        "Commit {} of {origin} ({}) {result}{colon}{details}",
         short_commit(&commit.id),
         commit.subject
     );
-    let mut message = Message::new(event, source, &text);
+    let mut message = Message::new(event, &view.name, &text);
     message.commit = Some(commit.id.clone());
+    message.preview = view.preview.as_ref().map(fields);
     message
+}
+
+fn removal(name: &str, preview: &PreviewView) -> Message {
+    let reason = preview.end.map(|end| format!(": {end}"));
+    let text = format!(
+        "Preview {name} of {} was removed{}",
+        origin(preview),
+        reason.unwrap_or_default()
+    );
+    let mut message = Message::new("preview_removed", name, &text);
+    message.preview = Some(fields(preview));
+    message
+}
+
+fn origin(preview: &PreviewView) -> String {
+    format!("branch {} in {}", preview.branch, preview.source)
+}
+
+fn fields(preview: &PreviewView) -> PreviewFields {
+    PreviewFields {
+        source: preview.source.clone(),
+        branch: preview.branch.clone(),
+        urls: preview.urls.clone(),
+    }
 }

@@ -67,6 +67,10 @@ impl Incidents {
     }
 
     pub(super) fn update(&mut self, problems: &[&Problem], input: &Input<'_>) -> Vec<Message> {
+        // The result of each push is reported for a preview. Its later troubles must not alarm anyone.
+        let mut problems = problems.to_vec();
+        problems.retain(|problem| !problem.subject.is_of_preview(input.state));
+        let problems = problems.as_slice();
         let groups = group_by_incident(problems);
         let services = TroubledServices::of(problems);
         let mut messages = Vec::new();

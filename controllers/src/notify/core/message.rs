@@ -15,7 +15,16 @@ pub(crate) struct Message {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) commit: Option<String>,
     #[serde(flatten)]
+    pub(super) preview: Option<PreviewFields>,
+    #[serde(flatten)]
     pub(super) problem: Option<ProblemFields>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct PreviewFields {
+    pub(super) source: String,
+    pub(super) branch: String,
+    pub(super) urls: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -38,6 +47,7 @@ impl Message {
             subject: subject.to_owned(),
             text: text.chars().take(TEXT_CHARS).collect(),
             commit: None,
+            preview: None,
             problem: None,
         }
     }

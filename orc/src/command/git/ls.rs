@@ -9,7 +9,8 @@ use client::source::{SourceView, Sources, is_moved};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{find, suspend};
+use super::previews::{self, Row};
+use super::{suspend, unknown_source};
 use crate::command::ps::time;
 use crate::command::volume::list::paths;
 use crate::global::Global;
@@ -23,7 +24,7 @@ use client::cluster::age;
 pub(crate) struct Args {
     #[command(flatten)]
     format: Form,
-    /// Source whose stacks to list [default: list the sources]
+    /// Source or preview whose stacks to list [default: list the sources]
     source: Option<String>,
 }
 
@@ -36,17 +37,26 @@ pub(super) async fn run(
 ) -> Outcome {
     let now = Timestamp(client::now_ms());
     let mut data = None;
+    let views = sources.list().await?;
+    let rows = match &args.source {
+        None => Vec::from_iter(views.iter().filter_map(Row::of)),
+        Some(name) => previews::of_source(&views, name),
+    };
     let (table, objects) = match &args.source {
         None => {
-            let views = sources.list().await?;
-            warn(views.iter().flat_map(|view| &view.stacks), output);
+            let main = views.iter().filter(|view| view.preview.is_none());
+            warn(main.flat_map(|view| &view.stacks), output);
             list_sources(&views, now)
         }
         Some(name) => {
-            let mut view = find(sources, name).await?;
+            let view = views.iter().find(|view| view.name == *name);
+            let mut view = view.ok_or_else(|| unknown_source(name))?.clone();
             let mut client = global.connect().await?;
             mention_moved_tags(&mut view, &client).await;
             warn(view.stacks.iter(), output);
+            if view.preview.is_none() {
+                previews::warn(&rows, output);
+            }
             warn_of_ports(&view, &mut client, output).await?;
             for problem in problems(&view, now) {
                 output.warning(&format!("source `{name}`: {problem}"));
@@ -55,13 +65,14 @@ pub(super) async fn run(
                 view.stacks.contains_key(stack)
             });
             data = (!places.is_empty()).then_some(table);
-            list_stacks(&view, &places, now)
+            list_stacks(&view, &rows, &places, now)
         }
     };
     sources.warn_if_stale(output);
     match &args.format {
         Form::Table => {
             output.data(&table.render_within(output.width()));
+            previews::print(&rows, now, output);
             data.iter()
                 .for_each(|table| output.data(&format!("\n{}", table.render())));
         }
@@ -76,7 +87,7 @@ pub(super) fn warn<'a>(
     output: &Output,
 ) {
     for (name, stack) in stacks {
-        for text in &stack.warnings {
+        for text in stack.warnings.iter().chain(&stack.skipped_previews) {
             output.warning(&format!("stack `{name}`: {text}"));
         }
         if let Some(command) = &stack.logs_command {
@@ -103,7 +114,13 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
         "SOURCE", "URL", "REF", "COMMIT", "CHECKED", "STACKS", "STATE",
     ]);
     let mut objects = Vec::new();
-    for view in views {
+    // A user may be allowed to see a preview, but not its source.
+    let is_below_source = |view: &&SourceView| {
+        let mut parents = view.preview.iter().map(|preview| &preview.source);
+        parents.any(|parent| views.iter().any(|other| other.name == *parent))
+    };
+    for view in views.iter().filter(|view| !is_below_source(view)) {
+        let previews = previews::of_source(views, &view.name).into_iter();
         let (url, commit, state) = (
             &view.settings.url,
             view.commit.clone().unwrap_or_default(),
@@ -122,6 +139,7 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
             "State": state,
             "Watched": is_watched,
             "Suspension": view.suspension.as_ref().map(suspension_object),
+            "Previews": Vec::from_iter(previews.map(Row::json)),
         }));
         table.row([
             view.name.clone(),
@@ -141,11 +159,18 @@ fn list_sources(views: &[SourceView], now: Timestamp) -> (Table, Vec<Value>) {
     (table, objects)
 }
 
-fn list_stacks(view: &SourceView, places: &[Value], now: Timestamp) -> (Table, Vec<Value>) {
+fn list_stacks(
+    view: &SourceView,
+    previews: &[Row<'_>],
+    places: &[Value],
+    now: Timestamp,
+) -> (Table, Vec<Value>) {
     let mut table = Table::new(&["STACK", "COMMIT", "AGE", "STATE", "DETAIL"]);
     let mut objects = Vec::new();
     for (name, stack) in &view.stacks {
         let (commit, since) = stack.running.clone().unzip();
+        let previews = (previews.iter().copied())
+            .filter(|row| view.preview.is_some() || row.preview.stack == *name);
         objects.push(json!({
             "Stack": name,
             "Commit": commit,
@@ -157,6 +182,8 @@ fn list_stacks(view: &SourceView, places: &[Value], now: Timestamp) -> (Table, V
             "Watched": is_on_trial(stack),
             "Deadline": stack.deadline.map(time),
             "Suspension": stack.suspension.as_ref().map(suspension_object),
+            "Previews": Vec::from_iter(previews.map(Row::json)),
+            "SkippedPreviews": stack.skipped_previews,
         }));
         table.row([
             name.0.clone(),

@@ -6,6 +6,7 @@ mod grant;
 mod ls;
 mod options;
 mod plan;
+mod previews;
 mod rm;
 mod set;
 mod suspend;
@@ -42,7 +43,7 @@ Examples:
     Add(Box<add::Args>),
     /// Change the options or credentials of a source
     Set(Lazy<set::Args>),
-    /// List sources, or the stacks of one source
+    /// List sources and their previews, or the stacks of one source
     #[command(alias = "list")]
     Ls(Lazy<ls::Args>),
     /// Deploy the latest commit now, and retry failed deployments
@@ -61,7 +62,7 @@ Examples:
     Suspend(Lazy<suspend::Args>),
     /// Resume deployments, which reverts manual changes
     Resume(Lazy<suspend::ResumeArgs>),
-    /// Grant permissions to a restricted source, or list its permissions
+    /// Grant permissions to a restricted source or to previews, or list them
     ///
     /// A restricted source needs a permission for each resource that it does not own, such as a
     /// network, volume, secret or image.
@@ -69,9 +70,10 @@ Examples:
 Examples:
   orc git grant guest network:proxy         Allow the network `proxy`
   orc git grant guest domain:example.org    Allow routes in this domain
-  orc git grant guest                       List the permissions of `guest`")]
+  orc git grant guest                       List the permissions of `guest`
+  orc git grant infra --previews secret:ci  Give a secret to all previews")]
     Grant(Lazy<grant::Args>),
-    /// Revoke permissions from a restricted source
+    /// Revoke permissions from a restricted source or from previews
     ///
     /// Running stacks keep their access until their next change.
     Revoke(Lazy<grant::Args>),
@@ -79,7 +81,10 @@ Examples:
     ///
     /// The command prints the webhook's URL and secret.
     Webhook(Lazy<webhook::Args>),
-    /// Remove a source; its stacks keep running
+    /// Remove a source or a preview
+    ///
+    /// The stacks of a source keep running, and its previews are removed. A removed preview returns
+    /// with the next push to its branch.
     #[command(alias = "remove")]
     Rm(Lazy<rm::Args>),
     /// Print the JSON Schema for `orc.yaml`, for use in editors
@@ -142,6 +147,16 @@ async fn find(sources: &mut Sources, name: &str) -> Outcome<SourceView> {
         .into_iter()
         .find(|view| view.name == name);
     found.ok_or_else(|| unknown_source(name))
+}
+
+/// Returns the source with this name, to change what its previews get.
+async fn find_for_previews(sources: &mut Sources, name: &str) -> Outcome<SourceView> {
+    let view = find(sources, name).await?;
+    match &view.preview {
+        None => Ok(view),
+        Some(preview) => Err(Failure::new(format!("`{name}` is a preview"))
+            .hint(format!("name its source, `{}`", preview.source))),
+    }
 }
 
 fn unknown_source(name: &str) -> Failure {

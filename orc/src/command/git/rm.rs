@@ -4,7 +4,7 @@ use client::cluster::{SourceAction, start_order};
 use client::failure::Outcome;
 use client::source::Sources;
 
-use super::find;
+use super::{previews, unknown_source};
 use crate::command::down;
 use crate::global::Global;
 use crate::output::Output;
@@ -15,7 +15,7 @@ pub(crate) struct Args {
     /// Also stop and remove the source's stacks; their volumes are kept
     #[arg(long)]
     down: bool,
-    /// Name of the source
+    /// Name of the source or preview
     source: String,
 }
 
@@ -26,14 +26,34 @@ pub(super) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let view = find(sources, &args.source).await?;
-    let consequence = if args.down {
-        "take down its stacks"
-    } else {
-        "stop updating its stacks"
+    let views = sources.list().await?;
+    let view = views.iter().find(|view| view.name == args.source);
+    let view = view.ok_or_else(|| unknown_source(&args.source))?;
+    let previews = previews::of_source(&views, &view.name);
+    let volumes = match view.preview.iter().any(|preview| preview.deletes_volumes) {
+        true => ", including volumes",
+        false => "",
     };
-    global.confirm_on_terminal(&format!("Remove source `{}` and {consequence}?", view.name))?;
+    let question = match (&view.preview, args.down) {
+        (Some(_), _) => format!("Remove preview `{}`{volumes}?", view.name),
+        (None, true) => format!("Remove source `{}` and take down its stacks?", view.name),
+        (None, false) => format!(
+            "Remove source `{}` and stop updating its stacks?",
+            view.name
+        ),
+    };
+    if view.preview.is_none() && !previews.is_empty() {
+        output.warning("this also removes the source's previews; their volumes stay");
+    }
+    global.confirm_on_terminal(&question)?;
     sources.change(&view.name, &SourceAction::Unfollow).await?;
+    if let Some(preview) = &view.preview {
+        output.note(&format!(
+            "removing preview `{}`{volumes}; the next push to `{}` brings it back",
+            view.name, preview.branch
+        ));
+        return Ok(());
+    }
     if !args.down {
         output.note(&format!(
             "removed source `{}`; its stacks keep running",

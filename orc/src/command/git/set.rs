@@ -1,13 +1,14 @@
 //! `orc git set`: changes the options of a source.
 
-use client::cluster::SourceAction;
+use client::Client;
 use client::cluster::jobs::Overview;
+use client::cluster::{SourceAction, SourceSettings};
 use client::failure::Outcome;
 use client::source::Sources;
 
 use super::credentials::hand_over_key;
 use super::options::{Options, store_variables};
-use super::{find, sync};
+use super::{find, find_for_previews, sync};
 use crate::global::Global;
 use crate::output::Output;
 
@@ -23,6 +24,15 @@ pub(crate) struct Args {
     /// Remove a variable that was set with `--env` or `--env-file`
     #[arg(long, value_name = "KEY")]
     unset_env: Vec<String>,
+    /// Change the variables or the age key of the source's previews
+    ///
+    /// Previews get none of the source's own. Use this with `--env`, `--env-file`, `--unset-env` or
+    /// `--age-key`.
+    #[arg(long, conflicts_with_all = [
+        "url", "name", "reference", "path", "interval", "insecure", "restricted", "adopt",
+        "token_file", "user", "ca", "key", "new_key", "host_key", "signers",
+    ])]
+    previews: bool,
     /// Name of the source
     source: String,
     #[command(flatten)]
@@ -36,15 +46,12 @@ pub(super) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let mut settings = find(sources, &args.source).await?.settings;
     let mut client = global.connect().await?;
-    for variables in [&mut settings.env, &mut settings.secret_env] {
-        variables.retain(|key, _| !args.unset_env.contains(key));
+    if args.previews {
+        return set_previews(args, sources, &mut client, global, output).await;
     }
-    store_variables(&mut settings, global, &mut client, output).await?;
-    args.options
-        .apply(args.url.as_deref(), &mut settings, &mut client)
-        .await?;
+    let mut settings = find(sources, &args.source).await?.settings;
+    change(args, &mut settings, &mut client, global, output).await?;
     let jobs_before = client.jobs().await.unwrap_or_default();
     let name = args.options.name.as_ref().unwrap_or(&args.source);
     if *name != args.source {
@@ -65,6 +72,44 @@ pub(super) async fn run(
         return Ok(());
     }
     sync::wait(sources.sync(name, None).await?, None, args.detach, output).await
+}
+
+async fn change(
+    args: &Args,
+    settings: &mut SourceSettings,
+    client: &mut Client,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    for variables in [&mut settings.env, &mut settings.secret_env] {
+        variables.retain(|key, _| !args.unset_env.contains(key));
+    }
+    store_variables(settings, global, client, output).await?;
+    args.options
+        .apply(args.url.as_deref(), settings, client)
+        .await
+}
+
+async fn set_previews(
+    args: &Args,
+    sources: &mut Sources,
+    client: &mut Client,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let view = find_for_previews(sources, &args.source).await?;
+    // The flags work on the options of a source, so these stand in for those of its previews.
+    let (mut settings, mut given) = (view.settings, view.preview_settings);
+    (settings.env, settings.secret_env) = (given.env, given.secret_env);
+    settings.credentials.age_key = given.age_key;
+    change(args, &mut settings, client, global, output).await?;
+    (given.env, given.secret_env) = (settings.env, settings.secret_env);
+    given.age_key = settings.credentials.age_key;
+    sources
+        .change(&view.name, &SourceAction::SetPreviews(given))
+        .await?;
+    output.note(&format!("changed the previews of source `{}`", view.name));
+    Ok(())
 }
 
 /// A restricted source has a directory of its own in each target.

@@ -70,6 +70,10 @@ pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Ou
     if selections.is_empty() {
         let mut views = sources.list().await?;
         views.retain(|view| {
+            // A preview shares the suspension of its source.
+            if view.preview.is_some() && view.suspension.is_some() {
+                return false;
+            }
             view.suspension.is_some()
                 || view.stacks.values().any(|stack| stack.suspension.is_some())
         });
@@ -86,7 +90,20 @@ pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Ou
             .change(source, &SourceAction::Resume(stack.clone()))
             .await?;
     }
+    let views = sources.list().await?;
     for Selection { source, stack } in &selections {
+        // A preview may have outlived its branch.
+        let mut view = views.iter().filter(|view| view.name == *source);
+        if view.all(|view| {
+            view.preview
+                .as_ref()
+                .is_some_and(|preview| preview.end.is_some())
+        }) {
+            output.note(&format!(
+                "preview `{source}` is no longer kept, and is being removed"
+            ));
+            continue;
+        }
         sync::wait(
             sources.sync(source, None).await?,
             stack.as_ref(),

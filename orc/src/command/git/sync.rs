@@ -26,7 +26,7 @@ pub(crate) struct Args {
     /// Pull images, and update services whose tag points to a new image
     #[arg(long)]
     pull: bool,
-    /// Source or stack to sync [default: all sources]
+    /// Source, stack or preview to sync [default: all sources]
     #[arg(value_name = "SOURCE[/STACK]")]
     selection: Option<Selection>,
 }
@@ -43,7 +43,11 @@ pub(super) async fn run(
             vec![find(sources, &selection.source).await?],
             selection.stack.as_ref(),
         ),
-        None => (sources.list().await?, None),
+        // A broken branch must not fail the command.
+        None => {
+            let all = sources.list().await?.into_iter();
+            (all.filter(|view| view.preview.is_none()).collect(), None)
+        }
     };
     if views.is_empty() {
         output.note("there are no sources; add one with `orc git add URL`");

@@ -1,0 +1,70 @@
+//! The previews of a stack, and the origin of a stack that is a preview.
+
+use cluster::{PreviewView, SourceView, StackName, age, short_commit};
+use maud::{Markup, html};
+
+use super::health::Tone;
+use super::parts::{badge, prose};
+use super::{Tab, View};
+
+impl View<'_> {
+    /// Lists the previews of one stack, or of all. This is empty if there are none.
+    pub(super) fn previews(&self, stack: Option<&StackName>) -> Markup {
+        let is_shown = |name: &StackName| stack.is_none_or(|stack| stack == name);
+        let sources = self.model.sources.iter();
+        let all = (sources.clone()).filter_map(|source| Some((source, source.preview.as_ref()?)));
+        let previews = Vec::from_iter(all.filter(|(_, preview)| is_shown(&preview.stack)));
+        html! {
+            @if !previews.is_empty() {
+                h2 { "Previews" span.count { (previews.len()) } }
+                div.card { table {
+                    thead { tr { th { "Branch" } @if stack.is_none() { th.wide { "Stack" } } th { "State" } th { "URL" } th.wide { "Commit" } th.wide { "Expires" } } }
+                    tbody { @for (source, preview) in previews { (self.preview_row(source, preview, stack.is_none())) } }
+                } }
+            }
+        }
+    }
+
+    fn preview_row(&self, source: &SourceView, preview: &PreviewView, names_stack: bool) -> Markup {
+        let followed = source.stacks.iter().next();
+        let deployed = followed.filter(|(_, followed)| followed.running.is_some());
+        let detail = followed.filter(|(_, it)| Tone::of_sync(it.state) == Tone::Bad);
+        let problem = Some(&source.check.error).filter(|error| !error.is_empty());
+        html! {
+            tr {
+                th.long {
+                    @if let Some((name, _)) = deployed { a href=(self.link(name, Tab::Overview, "")) { (preview.branch) } } @else { (preview.branch) }
+                    @if let Some(text) = problem.or(detail.map(|(_, it)| &it.detail)) { p.fault.bad { (prose(text)) } }
+                }
+                @if names_stack { td.wide { (preview.stack) } }
+                td { @match (problem, followed) {
+                    (Some(_), _) => (badge(Tone::Bad, "rejected")),
+                    (None, Some((_, it))) => (badge(Tone::of_sync(it.state), &it.state.to_string())),
+                    (None, None) => span.muted { "fetching" },
+                } }
+                td.long { @for url in &preview.urls { div { a href=(url) rel="noreferrer" target="_blank" { (url) } } } }
+                td.wide { @for (commit, _) in deployed.iter().flat_map(|(_, it)| &it.running) { code { (short_commit(commit)) } } }
+                td.wide.muted { (self.expiry(preview)) }
+            }
+        }
+    }
+
+    /// Describes a preview on its own page.
+    pub(super) fn preview_origin(&self, source: &SourceView, preview: &PreviewView) -> Markup {
+        let warnings = source.stacks.values().flat_map(|stack| &stack.warnings);
+        html! {
+            p.muted {
+                "Preview of " a href=(self.link(&preview.stack, Tab::Overview, "")) { (preview.stack) }
+                " for branch " code { (preview.branch) }
+                @if preview.expires_at.is_some() { " · expires " (self.expiry(preview)) }
+            }
+            @for text in warnings { p.muted { (prose(text)) } }
+        }
+    }
+
+    fn expiry(&self, preview: &PreviewView) -> String {
+        let left = preview.expires_at.map(|at| at.ms_since(self.now) / 1000);
+        left.map(|left| format!("in {}", age(left)))
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,249 @@
+//! What previews must not do to production.
+
+use super::{MANIFEST, answers, delete, end, exec, file, follow, preview, previews, push, serves};
+use crate::routes::{Pebble, certify, set_hosts};
+use crate::support::{GitServer, Machine, eventually};
+
+#[test]
+#[ignore = "slow"]
+fn a_branch_is_refused_what_was_not_given_to_previews() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-refusals");
+    let server = GitServer::local(&machine);
+    machine
+        .file("key", "word")
+        .run("secret create key key")
+        .ok();
+    follow(&machine, &server, "max: 1", "--interval 1s");
+    let check = |compose: &str, expect: &str| {
+        let commit = push(&machine, "preview/a", compose);
+        let found = preview(&machine, "preview/a", "Detail", &commit[..7]);
+        preview(&machine, "preview/a", "Detail", expect);
+        found
+    };
+    let plain = file("branch", "");
+    let host = "${DOMAIN:-shop.localhost}";
+    check(
+        &plain.replace(host, "shop.localhost"),
+        "must contain `${ORC_PREVIEW}`",
+    );
+    check(
+        &plain.replace("{name:", "{external: true, name:"),
+        "does not own volume `shop_data`",
+    );
+    check(&file("branch", "privileged: true"), "restricted");
+    check(&file("branch", "env_file: [/etc/hostname]"), "restricted");
+    let network = "networks: {default: {external: true, name: shop_default}}";
+    check(
+        &(plain.clone() + network),
+        "does not own network `shop_default`",
+    );
+    let secret = file("branch", "secrets: [key]") + "secrets: {key: {external: true}}";
+    check(&secret, "`orc git grant infra --previews secret:key`");
+    // A broken branch is neither a failed sync nor an outage.
+    machine.run("git sync").ok();
+    machine.run("status").exits(0).says("was rejected");
+
+    machine.run("git grant infra --previews secret:key").ok();
+    let name = serves(&machine, "preview/a", "", "branch");
+    assert_eq!(exec(&machine, &name, "cat /run/secrets/key"), "word");
+    exec(&machine, &name, "write /data/row draft");
+    machine
+        .run(&format!("git set {name} --restricted=false"))
+        .exits(1)
+        .says("is a preview");
+
+    push(&machine, "preview/b", &plain);
+    let skipped = "no preview for `preview/b`: `max` is 1";
+    machine.run("git sync infra").exits(0).says(skipped);
+    eventually("the limit is a problem", || {
+        machine.run("status").stdout.contains(skipped)
+    });
+    machine.run(&format!("git rm {name}")).ok();
+    serves(&machine, "preview/b", "", "branch");
+    delete(&machine, "preview/b");
+    let commit = push(&machine, "preview/a", &plain);
+    serves(&machine, "preview/a", &commit, "branch");
+    assert_eq!(exec(&machine, &name, "cat /data/row"), "draft");
+    end(&machine);
+    machine.run("secret rm key").ok();
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+#[ignore = "slow"]
+fn endless_builds_of_previews_do_not_hold_up_production_and_end_with_their_branches() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-builds");
+    let server = GitServer::local(&machine);
+    follow(&machine, &server, "max: 30", "--interval 1s");
+    let built = |word: &str| file(word, "").replace("image: orc/demo", "build: .");
+    let step = |command: &str| format!("FROM orc/demo\nRUN [\"demo\", {command}]");
+    let write = step(r#""write", "/built", "yes""#);
+    machine.file("source/Dockerfile", &write);
+    let commit = push(&machine, "preview/built", &built("branch"));
+    let name = serves(&machine, "preview/built", &commit, "branch");
+    let has_image = || machine.run("image ls").ok().contains(&name);
+    assert!(has_image());
+
+    // There are more of them than stacks that are applied at the same time.
+    machine.file("source/Dockerfile", &step(r#""sleep", "4242""#));
+    let endless = push(&machine, "preview/endless", &built("never"));
+    let copies = format!(
+        "for n in $(seq 17); do git -C served/infra.git branch preview/copy-$n {endless}; done"
+    );
+    machine.shell(&copies).ok();
+    let builds = || machine.pids_of("demo sleep 4242").len();
+    eventually("all previews are building or waiting", || {
+        let all = previews(&machine);
+        builds() == 2 && all.iter().filter(|it| it["State"] == "applying").count() == 18
+    });
+    let commit = push(&machine, "preview/quick", &file("quick", ""));
+    serves(&machine, "preview/quick", &commit, "quick");
+    machine.file("source/Dockerfile", &write);
+    server.push(&built("release"), "Release");
+    machine.run("git sync").ok();
+    answers(&machine, "http://shop.localhost", "release");
+    assert_eq!(builds(), 2);
+
+    let all = "git for-each-ref --format='delete %(refname)' refs/heads/preview | grep -v built | git update-ref --stdin";
+    machine.shell(&format!("cd served/infra.git && {all}")).ok();
+    eventually("the builds end with their previews", || {
+        builds() == 0 && previews(&machine).len() == 1
+    });
+    delete(&machine, "preview/built");
+    eventually("the image is removed with its preview", || !has_image());
+    end(&machine);
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_preview_expires_but_not_while_its_server_is_down() {
+    let machine = Machine::new("preview-expiry");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    follow(&machine, &server, "expire: 1h", "--interval 1s");
+    let idle = "services: {web: {image: orc/demo, scale: 0}}";
+    let commit = push(&machine, "preview/a", idle);
+    preview(&machine, "preview/a", "Commit", &commit);
+    machine.file("source/orc.yaml", &MANIFEST.replace("MORE", "expire: 8s"));
+    server.commit("Expire sooner");
+    push(&machine, "preview/a", idle);
+    machine.run("git sync").ok();
+    machine.file("served/answer", "Status: 503 Unavailable\r\n\r\n");
+    eventually("the server has been down for longer than that", || {
+        let failing = machine.run("git ls").stdout;
+        (10..60).any(|seconds| failing.contains(&format!("failing for {seconds}s")))
+    });
+    assert_eq!(previews(&machine).len(), 1);
+    machine.shell("rm served/answer").ok();
+    machine.run("git sync").ok();
+    eventually("the preview has expired", || previews(&machine).is_empty());
+    end(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_preview_needs_a_signed_commit_but_may_be_rebased() {
+    skip::unless_installed(&["curl", "ssh-keygen"]);
+    let machine = Machine::new("preview-signed");
+    let server = GitServer::local(&machine);
+    let sign = "ssh-keygen -qt ed25519 -N '' -f key && chown 0 key && cd source && git config gpg.format ssh \
+        && git config user.signingkey $PWD/../key && git config commit.gpgsign true";
+    machine.shell(sign).ok();
+    follow(&machine, &server, "", "--interval 1s --signers key.pub");
+    for word in ["first", "rebased"] {
+        let commit = push(&machine, "preview/a", &file(word, ""));
+        serves(&machine, "preview/a", &commit, word);
+    }
+    machine
+        .shell("git -C source config commit.gpgsign false")
+        .ok();
+    for branch in ["preview/a", "preview/b"] {
+        push(&machine, branch, &file("unsigned", ""));
+        let found = preview(&machine, branch, "Detail", "has no valid ssh signature");
+        assert_eq!(found["Commit"].is_null(), branch == "preview/b");
+    }
+    let url = preview(&machine, "preview/a", "State", "rejected")["Urls"][0].clone();
+    answers(&machine, url.as_str().expect("a URL"), "rebased");
+    end(&machine);
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+#[test]
+#[ignore = "slow"]
+fn previews_use_a_wildcard_certificate_or_a_small_budget() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-certificates");
+    let server = GitServer::local(&machine);
+    let hosts = Vec::from_iter((1..=20).map(|number| format!("h{number}.test")));
+    let pebble = Pebble::start(&machine, "127.0.0.1", ("127.0.0.1", 80), 90 * 86_400);
+    machine
+        .run(&format!("route set {}", pebble.flags("127.0.0.1")))
+        .ok();
+    certify(&machine, "wild", "DNS:*.wild.test");
+    machine.shell("cp wild.pem source").ok();
+    let production = |hosts: &[String]| {
+        let wildcard = "{host: '*.wild.test', certificate: wild}";
+        let routes = format!("{wildcard}, {}", hosts.join(", "));
+        file("production", "").replace("'${DOMAIN:-shop.localhost}'", &routes)
+            + "secrets: {wild: {file: wild.pem}}"
+    };
+    let domains = "DOMAIN: '${ORC_PREVIEW}.wild.test', OWN: '${ORC_PREVIEW}.own.test'";
+    let manifest = MANIFEST.replace("DOMAIN: '${ORC_PREVIEW}.localhost'", domains);
+    machine.file("source/orc.yaml", &manifest.replace("MORE", ""));
+    server.push(&production(&hosts[..18]), "Start");
+    let mut known = hosts.join(" ");
+    set_hosts(&machine, &format!("127.0.0.1 {known}"));
+    machine
+        .run(&format!("git add {} --interval 1s", server.url))
+        .ok();
+    let issued = |count: usize| {
+        eventually(&format!("{count} are issued"), || {
+            pebble.count("Issued certificate") == count
+        })
+    };
+    issued(18);
+
+    let mut start = |branch: &str, variable: &str| {
+        push(
+            &machine,
+            branch,
+            &file("branch", "").replace("DOMAIN:-shop.localhost", variable),
+        );
+        let url = preview(&machine, branch, "State", "healthy")["Urls"][0].clone();
+        let url = url.as_str().expect("a URL").to_owned();
+        known = format!("{known} {}", url.trim_start_matches("https://"));
+        machine.file("hosts", &format!("127.0.0.1 localhost {known}\n"));
+        url
+    };
+    answers(
+        &machine,
+        &format!("--cacert wild.crt {}", start("preview/covered", "DOMAIN")),
+        "branch",
+    );
+    let urls = ["preview/a", "preview/b", "preview/c"].map(|branch| start(branch, "OWN"));
+    issued(20);
+    eventually("the third has to wait", || {
+        machine
+            .run("status")
+            .exits(0)
+            .stdout
+            .contains("leaves the rest of the rate limit")
+    });
+    let works = |url: &&String| {
+        machine
+            .shell(&format!("curl -fsm 5 --cacert root.crt {url}"))
+            .code
+            == 0
+    };
+    eventually("two have a certificate", || {
+        urls.iter().filter(works).count() == 2
+    });
+    server.push(&production(&hosts), "Add two hosts");
+    issued(22);
+    end(&machine);
+}
