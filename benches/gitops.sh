@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Measures GitOps against real git servers on loopback. Needs `git`, `curl`, `openssl` and `python3`.
-# All parts together take about eight minutes.
+# All parts together take about nine minutes.
 #
-#   benches/gitops.sh [push] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
+#   benches/gitops.sh [push] [previews] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
 #
 # STACKS=200, COMMITS=1000 and IDLE=60 (seconds) set the sizes.
 set -euo pipefail
@@ -29,6 +29,8 @@ written() { awk '$1 == "write_bytes:" { print $2 }' "/proc/$pid/io"; }
 # Removes all stacks and the engine's data.
 reset() {
     for source in $("$orc" git ls --format '{{.Source}}'); do quiet "$orc" git rm --down "$source"; done
+    # Previews are removed in the background.
+    while [ -n "$("$orc" ls -aq)" ]; do sleep 0.1; done
     quiet "$orc" engine stop
     rm -rf "$ORC_DATA_DIR"
 }
@@ -57,7 +59,7 @@ idle_load() {
 web() { stack compose.yaml 1 "hostname: $1" 'ports: ["18080:80"]' && sed -i 's/sleep/serve, "80"/' compose.yaml && commit "$1"; }
 answers() {
     local deadline=$((SECONDS + 30))
-    until [[ $(curl -s -m 0.2 http://127.0.0.1:18080/) == *"$1"* ]]; do
+    until [[ $(curl -s -m 0.2 "${2:-http://127.0.0.1:18080/}") == *"$1"* ]]; do
         ((SECONDS < deadline)) || return 1
         sleep 0.01
     done
@@ -80,17 +82,58 @@ measure_push() {
     web first
     quiet "$orc" git add "$http/web.git" --interval 2s
     pushes "interval 2s"
-    quiet "$orc" git set web --interval 1h
-    local secret hook=$work/served/web.git/hooks/post-receive
-    secret=$("$orc" git webhook web --listen 127.0.0.1:4791 | awk '$1 == "secret" { print $2 }')
+    use_webhook web
+    pushes webhook
+}
+
+# use_webhook NAME : ends the polling of a source, and makes its repository announce each push
+use_webhook() {
+    quiet "$orc" git set "$1" --interval 1h
+    local secret hook=$work/served/$1.git/hooks/post-receive
+    secret=$("$orc" git webhook "$1" --listen 127.0.0.1:4791 | awk '$1 == "secret" { print $2 }')
     cat >"$hook" <<HOOK
 #!/bin/sh
 body=\$(cat)
 signature=\$(printf %s "\$body" | openssl dgst -sha256 -hmac $secret -r | cut -d ' ' -f 1)
-curl -fsS -o /dev/null -H "X-Hub-Signature-256: sha256=\$signature" -d "\$body" http://127.0.0.1:4791/git/web
+curl -fsS -o /dev/null -H "X-Hub-Signature-256: sha256=\$signature" -d "\$body" http://127.0.0.1:4791/git/$1
 HOOK
     chmod +x "$hook"
-    pushes webhook
+}
+
+# preview BRANCH WORD : pushes a commit, and waits until the preview of the branch answers with the word
+preview() {
+    git push -q origin "HEAD:refs/heads/$1"
+    answers "$2" "http://${1/\//-}-$(printf %s "$1" | sha256sum | cut -c -12).localhost/"
+}
+routed() {
+    stack compose.yaml 1 "hostname: $1" 'x-routes: ["${DOMAIN:-shop.localhost}"]' && sed -i 's/sleep/serve, "80"/' compose.yaml
+    git add -A && git commit -q -m "$1"
+}
+fetches() { grep -c ^POST "$work/served/requests"; }
+
+measure_previews() {
+    local new=() changed=() r before
+    repository shop
+    echo 'stacks: {shop: {path: ., previews: {branches: "preview/*", max: 100, env: {DOMAIN: "${ORC_PREVIEW}.localhost"}}}}' >orc.yaml
+    routed production
+    git push -q origin main
+    quiet "$orc" git add "$http/shop.git"
+    use_webhook shop
+    before=$(fetches)
+    routed unmatched
+    git push -q "$work/served/shop.git" $(seq -f 'HEAD:refs/heads/topic/%g' 1000)
+    quiet "$orc" git sync
+    result "fetches for 1,000 branches that do not match" $(($(fetches) - before))
+    for ((r = 1; r <= runs; r++)); do
+        sleep "1.$((RANDOM % 10))"
+        routed "new-$r"
+        new+=("$(ms preview "preview/$r" "new-$r")")
+        sleep "1.$((RANDOM % 10))"
+        routed "changed-$r"
+        changed+=("$(ms preview "preview/$r" "changed-$r")")
+    done
+    result "push of a new branch until its preview answers, p95" "$(percentile 95 "${new[@]}") ms"
+    result "push to that branch until the new answer, p95" "$(percentile 95 "${changed[@]}") ms"
 }
 
 # The stacks have no replicas, so the figures show the cost of following them and not that of their containers.
@@ -151,7 +194,7 @@ measure_repositories() {
     follow_all ssh git@127.0.0.1: --key "$work/key" --host-key "$host_key"
 }
 
-[ $# != 0 ] || set -- push stacks repositories
+[ $# != 0 ] || set -- push previews stacks repositories
 result MEASURED VALUE
 for part; do
     "measure_$part"
