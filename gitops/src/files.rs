@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use cluster::compose_spec::Files;
 
-use crate::limits::{LINK_BYTES, MAX_LINKS, SUBMODULES};
+use crate::limits::{LINK_BYTES, MAX_LINKS};
 use crate::unsupported::{Checked, has_sops_checksum};
 
 /// The entries of a commit by their path. The root has the empty path, and the parent of each entry is a directory.
@@ -86,9 +86,12 @@ impl CommitFiles {
 
     /// Explains why the files of a submodule are missing.
     fn missing_submodule(&self, path: &Path) -> io::Error {
-        let unlisted =
-            format!("it is not in a valid `.gitmodules`, or there are more than {SUBMODULES}");
-        let reason = self.missing.get(path).unwrap_or(&unlisted);
+        let reason = match self.missing.get(path) {
+            Some(reason) => {
+                format!("{reason}; if it is not needed, set `update = none` in `.gitmodules`")
+            }
+            None => "`.gitmodules` does not list it".to_owned(),
+        };
         let message = format!("cannot fetch submodule `{}`: {reason}", path.display());
         io::Error::new(io::ErrorKind::Unsupported, message)
     }

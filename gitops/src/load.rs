@@ -263,9 +263,17 @@ impl CommitReader<'_> {
         entry: &StackEntry,
     ) -> Result<Box<Prepared>, String> {
         let root = files.commit().root();
-        let (loaded, mut warnings) =
-            self.loader(files)
-                .load_at(&self.site, name.map(|name| name.0.as_str()), entry)?;
+        let directory = root.join(&entry.path);
+        if let Some(obstacle) = files.commit().obstacle(&directory) {
+            files.depend_on(&directory);
+            return Err(obstacle);
+        }
+        let name = name.map(|name| name.0.as_str());
+        let loaded = self.loader(files).load_at(&self.site, name, entry);
+        let (loaded, mut warnings) = loaded.map_err(|mistake| match self.source.preview {
+            Some(_) => crate::preview::explain(mistake),
+            None => mistake,
+        })?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
         let mut project = project.clone();
         if self.source.preview.is_some() {

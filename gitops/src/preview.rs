@@ -31,6 +31,14 @@ pub(crate) fn manifest(preview: &Preview, files: &dyn Files, root: &Path) -> Man
     }
 }
 
+/// Adds the likely cause to a mistake in the files of a preview.
+pub(crate) fn explain(mistake: String) -> String {
+    match mistake.contains("required variable") {
+        true => format!("{mistake}; previews inherit no variables, so set it in `previews.env`"),
+        false => mistake,
+    }
+}
+
 /// Removes or renames everything that only one copy of a stack can have. Returns the warnings about that.
 pub(crate) fn adapt(project: &mut Project) -> Vec<String> {
     let networks = project.networks.iter_mut();

@@ -11,7 +11,7 @@ use cluster::Commit;
 use tempfile::TempDir;
 
 use crate::files::{CommitFiles, Consumer, Contents, Entry, Kind, Tree};
-use crate::limits::{COMMIT_ENTRIES, PATH_DEPTH};
+use crate::limits::{COMMIT_ENTRIES, PATH_DEPTH, SUBMODULES};
 use crate::remotes::{DirectoryReader, Repository};
 
 /// The directory in which the files of all sources appear to be. It must not exist on the disk.
@@ -109,6 +109,15 @@ impl Snapshot {
                         Content::Missing { reason, .. } => {
                             _ = missing.insert(path.clone(), reason.clone())
                         }
+                    }
+                }
+                if self.submodules.len() == SUBMODULES {
+                    for (path, _) in tree
+                        .iter()
+                        .filter(|(_, entry)| entry.kind == Kind::Submodule)
+                    {
+                        let reason = || format!("a commit can have {SUBMODULES} submodules");
+                        missing.entry(path.clone()).or_insert_with(reason);
                     }
                 }
                 CommitFiles::new(root, Arc::new(tree), readers).with_missing(missing)

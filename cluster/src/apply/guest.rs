@@ -94,6 +94,9 @@ impl<'a> Guest<'a> {
             .iter()
             .map(|Permit { kind, name }| format!("{kind} `{name}`"));
         let objects = Vec::from_iter(objects).join(", ");
+        if let Some(preview) = self.preview() {
+            needed = needed.iter().map(|it| preview.permit_for_all(it)).collect();
+        }
         let all = Vec::from_iter(needed.iter().map(Permit::for_shell)).join(" ");
         let hint = match self.preview() {
             Some(Preview { source, .. }) => format!(

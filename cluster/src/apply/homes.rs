@@ -241,7 +241,9 @@ impl Step<'_> {
         let is_affected = |home: &&Home| {
             request.selects(&home.service) && !request.without_data.contains(&home.place)
         };
-        if let Some(home) = hidden_homes(homes, &request.spec).find(is_affected) {
+        // Whoever pushes a branch cannot run the commands that the refusal suggests, and a preview has only test data.
+        let hidden = hidden_homes(homes, &request.spec).find(is_affected);
+        if let Some(home) = hidden.filter(|_| !self.state.is_preview(&request.spec.name)) {
             return refuse(
                 home,
                 match (&home.place, &request.note.origin) {

@@ -56,7 +56,13 @@ impl Survey {
                 }
                 _ => continue,
             };
-            let message = format!("the sync of stack {stack} from source `{name}` {result}");
+            let message = match &source.preview {
+                Some(preview) => format!(
+                    "the preview of stack {} for branch `{}` {result}",
+                    preview.stack, preview.branch
+                ),
+                None => format!("the sync of stack {stack} from source `{name}` {result}"),
+            };
             let mut problem = Problem::new(
                 Kind::SyncFailed,
                 Subject::Stack {

@@ -11,6 +11,7 @@ use compose_spec::manifest::{PreviewRule, StackEntry};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::permit::Kind;
 use super::{Permit, Source, SourceAction};
 use crate::{ServiceSpec, StackName, State, Timestamp, limits};
 
@@ -107,7 +108,7 @@ impl fmt::Display for PreviewEnd {
         f.write_str(match self {
             Self::BranchDeleted => "its branch was deleted",
             Self::Expired => "it has expired",
-            Self::NoRule => "no rule covers its branch",
+            Self::NoRule => "its rule or its source was changed or removed",
             Self::Removed => "a user has removed it",
         })
     }
@@ -132,6 +133,15 @@ impl Preview {
     /// Returns the value of [`PREVIEW_VARIABLE`].
     pub(crate) fn label(&self) -> String {
         label_of(&self.branch)
+    }
+
+    /// Returns the permit that gives each preview the counterpart of a permit for this one.
+    pub(crate) fn permit_for_all(&self, permit: &Permit) -> Permit {
+        let after_label = permit.name.rsplit_once(&self.label()).map(|(_, rest)| rest);
+        match after_label.and_then(|rest| rest.split_once('.')) {
+            Some((_, domain)) if permit.kind == Kind::Domain => Permit::new(Kind::Domain, domain),
+            _ => permit.clone(),
+        }
     }
 
     /// Returns whether its volumes go with it. A rule that is gone deletes nothing, because that may be a mistake.

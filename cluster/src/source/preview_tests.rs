@@ -383,7 +383,7 @@ fn a_preview_cannot_use_what_production_or_another_preview_has() {
     check(route(&format!("api-{}.example.org", label(&a))), "allowed");
     check(
         route(&format!("{}.example.com", label(&a))),
-        "grant infra --previews domain:",
+        "grant infra --previews domain:example.com`",
     );
     for host in [
         "shop.example.org",

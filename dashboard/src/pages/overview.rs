@@ -11,9 +11,16 @@ use super::{Tab, View};
 
 impl View<'_> {
     pub(super) fn overview(&self) -> Markup {
-        let stacks = self.stacks();
+        let mut stacks = self.stacks();
+        let problems = self.problems(&stacks);
+        // Previews have a table of their own.
+        stacks.retain(|(stack, _)| {
+            self.model
+                .source_of(&stack.name)
+                .is_none_or(|it| it.preview.is_none())
+        });
         html! {
-            (self.problems(&stacks))
+            (problems)
             section #stacks { h2 { "Stacks" span.count { (stacks.len()) } } (self.stack_table(&stacks)) }
             section #previews { (self.previews(None)) }
             section #nodes { (self.node_table()) }
@@ -48,7 +55,7 @@ impl View<'_> {
                     @if services.len() > 8 { span.muted { "+" (services.len() - 8) } }
                 }
                 td.wide.muted {
-                    (source.map_or("orc up", |source| source.preview.as_ref().map_or(&source.name, |it| &it.branch)))
+                    (source.map_or("orc up", |source| &source.name))
                     @if let Some((commit, _)) = running { " " code { (short_commit(commit)) } }
                 }
             }

@@ -18,7 +18,7 @@ impl View<'_> {
             @if !previews.is_empty() {
                 h2 { "Previews" span.count { (previews.len()) } }
                 div.card { table {
-                    thead { tr { th { "Branch" } @if stack.is_none() { th.wide { "Stack" } } th { "State" } th { "URL" } th.wide { "Commit" } th.wide { "Expires" } } }
+                    thead { tr { th { "Branch" } @if stack.is_none() { th.wide { "Stack" } } th { "State" } th.wide { "Commit" } th.wide { "Expires" } } }
                     tbody { @for (source, preview) in previews { (self.preview_row(source, preview, stack.is_none())) } }
                 } }
             }
@@ -34,6 +34,7 @@ impl View<'_> {
             tr {
                 th.long {
                     @if let Some((name, _)) = deployed { a href=(self.link(name, Tab::Overview, "")) { (preview.branch) } } @else { (preview.branch) }
+                    @for url in &preview.urls { p.fault { a href=(url) rel="noreferrer" target="_blank" { (url) } } }
                     @if let Some(text) = problem.or(detail.map(|(_, it)| &it.detail)) { p.fault.bad { (prose(text)) } }
                 }
                 @if names_stack { td.wide { (preview.stack) } }
@@ -42,9 +43,8 @@ impl View<'_> {
                     (None, Some((_, it))) => (badge(Tone::of_sync(it.state), &it.state.to_string())),
                     (None, None) => span.muted { "fetching" },
                 } }
-                td.long { @for url in &preview.urls { div { a href=(url) rel="noreferrer" target="_blank" { (url) } } } }
                 td.wide { @for (commit, _) in deployed.iter().flat_map(|(_, it)| &it.running) { code { (short_commit(commit)) } } }
-                td.wide.muted { (self.expiry(preview)) }
+                td.wide.short.muted { (self.expiry(preview)) }
             }
         }
     }

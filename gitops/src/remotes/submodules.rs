@@ -110,6 +110,7 @@ impl Fetcher {
         room: Room,
     ) -> Content {
         let copy = match old.map(|old| (&old.content, old.commit == commit)) {
+            Some((Content::Skipped, _)) => None,
             Some((content, true)) if !content.is_due(check.is_manual) => return content.clone(),
             Some((Content::Fetched(copy), _)) if !copy.is_damaged() => Some(copy),
             _ => None,

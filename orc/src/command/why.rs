@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::cluster::load::LoadView;
 use client::cluster::problems::{Kind, Problem, Subject};
 use client::cluster::view::{Outlook, StackView};
-use client::cluster::{ServiceKey, TaskId, Timestamp};
+use client::cluster::{FollowedView, ServiceKey, TaskId, Timestamp};
 use serde_json::{Value, json};
 
 use super::status::problem_json;
@@ -44,9 +44,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             return args.format.array(&[], output);
         }
         let name = &stack.name;
-        output.line(&format!(
-            "stack `{name}` is not running; start it with `orc up -d`"
-        ));
+        let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(name));
+        output.line(&match followed.await {
+            Ok(Some((source, FollowedView { state, detail, .. }))) => {
+                let reason = [state.to_string(), detail].join(", ");
+                let reason = reason.trim_end_matches(", ");
+                format!("stack `{name}` is not running: {reason}; see `orc git ls {source}`")
+            }
+            _ => format!("stack `{name}` is not running; start it with `orc up -d`"),
+        });
         return Ok(());
     };
     client.warn_if_stale(output);

@@ -75,6 +75,18 @@ services: {web: {build: app, command: demo sleep, stop_grace_period: 1s, volumes
     machine.run("git sync").ok();
     shows("blue");
 
+    for (option, code) in [
+        ("submodule.app.update none", 1),
+        ("--unset submodule.app.update", 0),
+    ] {
+        script(
+            &machine,
+            &format!("git -C source config -f .gitmodules {option}"),
+        );
+        server.commit("Toggle the submodule");
+        machine.run("git sync").exits(code);
+    }
+
     machine.shell("mv served/app.git served/gone.git").ok();
     machine.run("-p shop rollback").ok();
     shows("red");

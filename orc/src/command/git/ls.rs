@@ -71,8 +71,14 @@ pub(super) async fn run(
     sources.warn_if_stale(output);
     match &args.format {
         Form::Table => {
-            output.data(&table.render_within(output.width()));
-            previews::print(&rows, now, output);
+            let is_preview = rows
+                .iter()
+                .any(|row| Some(row.name()) == args.source.as_ref());
+            let previews = (!rows.is_empty()).then(|| previews::table(&rows, now));
+            let tables = (!is_preview).then_some(table).into_iter().chain(previews);
+            output.data(
+                &Vec::from_iter(tables.map(|it| it.render_within(output.width()))).join("\n"),
+            );
             data.iter()
                 .for_each(|table| output.data(&format!("\n{}", table.render())));
         }

@@ -24,6 +24,10 @@ impl<'a> Row<'a> {
         Some(Self { source, preview })
     }
 
+    pub(super) fn name(self) -> &'a String {
+        &self.source.name
+    }
+
     /// Returns its stack, once a commit was read.
     fn stack(self) -> Option<&'a FollowedView> {
         self.source.stacks.values().next()
@@ -35,8 +39,8 @@ impl<'a> Row<'a> {
 
     /// Returns its state and the reason for it.
     fn state(self) -> (String, String) {
-        let problem = (self.source.check.error.as_str()).to_owned();
-        let problem = Some(problem).filter(|text| !text.is_empty() && self.preview.end.is_none());
+        let error = &self.source.check.error;
+        let problem = (!error.is_empty() && self.preview.end.is_none()).then(|| error.clone());
         match (problem.or(self.source.mistake.clone()), self.stack()) {
             (Some(problem), _) => (SyncState::Rejected.to_string(), problem),
             (None, Some(stack)) if stack.state == SyncState::Healthy => {
@@ -70,11 +74,7 @@ pub(super) fn of_source<'a>(views: &'a [SourceView], name: &str) -> Vec<Row<'a>>
     (rows.filter(|row| row.preview.source == name || row.source.name == name)).collect()
 }
 
-/// Prints a table after another one, unless there are no previews.
-pub(super) fn print(rows: &[Row<'_>], now: Timestamp, output: &Output) {
-    if rows.is_empty() {
-        return;
-    }
+pub(super) fn table(rows: &[Row<'_>], now: Timestamp) -> Table {
     let mut table = Table::new(&[
         "PREVIEW", "BRANCH", "COMMIT", "STATE", "EXPIRES", "URL", "DETAIL",
     ]);
@@ -91,8 +91,7 @@ pub(super) fn print(rows: &[Row<'_>], now: Timestamp, output: &Output) {
             detail,
         ]);
     }
-    let table = table.without_empty_columns();
-    output.data(&format!("\n{}", table.render_within(output.width())));
+    table.without_empty_columns()
 }
 
 /// Prints the warnings about previews. Those of one stack usually have the same ones, which appear once.

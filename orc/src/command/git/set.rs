@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Previews get none of the source's own. Use this with `--env`, `--env-file`, `--unset-env` or
     /// `--age-key`.
     #[arg(long, conflicts_with_all = [
-        "url", "name", "reference", "path", "interval", "insecure", "restricted", "adopt",
+        "detach", "url", "name", "reference", "path", "interval", "insecure", "restricted", "adopt",
         "token_file", "user", "ca", "key", "new_key", "host_key", "signers",
     ])]
     previews: bool,
@@ -108,7 +108,10 @@ async fn set_previews(
     sources
         .change(&view.name, &SourceAction::SetPreviews(given))
         .await?;
-    output.note(&format!("changed the previews of source `{}`", view.name));
+    output.note(&format!(
+        "changed the previews of source `{}`; they are updated in the background",
+        view.name
+    ));
     Ok(())
 }
 

@@ -42,7 +42,14 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     check(&secret, "`orc git grant infra --previews secret:key`");
     // A broken branch is neither a failed sync nor an outage.
     machine.run("git sync").ok();
-    machine.run("status").exits(0).says("was rejected");
+    machine
+        .run("status")
+        .exits(0)
+        .says("for branch `preview/a` was rejected");
+    let rejected = preview(&machine, "preview/a", "State", "rejected")["Preview"].clone();
+    machine
+        .orc(&["-p", rejected.as_str().expect("a name"), "why"])
+        .says("does not own secret");
 
     machine.run("git grant infra --previews secret:key").ok();
     let name = serves(&machine, "preview/a", "", "branch");
@@ -65,6 +72,13 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     let commit = push(&machine, "preview/a", &plain);
     serves(&machine, "preview/a", &commit, "branch");
     assert_eq!(exec(&machine, &name, "cat /data/row"), "draft");
+    exec(&machine, &name, "write /state/row draft");
+    let commit = push(
+        &machine,
+        "preview/a",
+        &file("moved", "").replace("./state", "./other"),
+    );
+    serves(&machine, "preview/a", &commit, "moved");
     end(&machine);
     machine.run("secret rm key").ok();
     machine.run("engine stop").ok();
