@@ -189,6 +189,7 @@ fn each_change_of_a_stored_or_sent_type_is_deliberate() {
         "api/proto",
         "api/src",
         "cluster/src",
+        "compose-spec/src/manifest",
         "compose-spec/src/project/probe.rs",
         "engine/src",
         "images/src",
