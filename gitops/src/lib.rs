@@ -58,19 +58,19 @@ struct Inner {
     caches: Mutex<BTreeMap<String, sync::SharedCache>>,
     /// The warnings of `up`, by source and stack.
     warnings: Mutex<BTreeMap<(String, StackName), Vec<String>>>,
-    /// Previews have turns of their own, so that no other stack waits for them.
-    turns: Turns,
-    preview_turns: Turns,
+    /// Previews have separate limits, so that no other stack waits for them.
+    limits: ConcurrencyLimits,
+    preview_limits: ConcurrencyLimits,
     preview_builds: Semaphore,
 }
 
 /// Limits the work that runs at the same time.
-struct Turns {
+struct ConcurrencyLimits {
     reading: Semaphore,
     applying: Semaphore,
 }
 
-impl Default for Turns {
+impl Default for ConcurrencyLimits {
     fn default() -> Self {
         Self {
             reading: Semaphore::new(limits::PARALLEL_READS),
@@ -111,8 +111,8 @@ impl Follower {
             site: Site::local(dirs),
             caches: Mutex::default(),
             warnings: Mutex::default(),
-            turns: Turns::default(),
-            preview_turns: Turns::default(),
+            limits: ConcurrencyLimits::default(),
+            preview_limits: ConcurrencyLimits::default(),
             preview_builds: Semaphore::new(limits::PARALLEL_PREVIEWS),
         }))
     }

@@ -72,15 +72,13 @@ pub(crate) enum Store {
 }
 
 impl Snapshot {
-    /// Returns the submodules that were fetched.
-    pub(crate) fn fetched_submodules(&self) -> impl Iterator<Item = &Submodule> {
-        let all = self.submodules.iter();
-        all.filter(|submodule| matches!(submodule.content, Content::Fetched(_)))
-    }
-
     /// Returns a value that changes whenever the files do: the commit, and the number of fetched submodules.
     pub(crate) fn identity(&self) -> (Commit, usize) {
-        (self.commit.clone(), self.fetched_submodules().count())
+        let is_fetched = |it: &&Submodule| matches!(it.content, Content::Fetched(_));
+        (
+            self.commit.clone(),
+            self.submodules.iter().filter(is_fetched).count(),
+        )
     }
 
     /// Returns the files of the commit. This blocks.
@@ -116,7 +114,7 @@ impl Snapshot {
                         .iter()
                         .filter(|(_, entry)| entry.kind == Kind::Submodule)
                     {
-                        let reason = || format!("a commit can have {SUBMODULES} submodules");
+                        let reason = || format!("the commit has more than {SUBMODULES} submodules");
                         missing.entry(path.clone()).or_insert_with(reason);
                     }
                 }

@@ -18,7 +18,7 @@ use crate::names::{Names, directory_of};
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
 use crate::storage::Storage;
-use crate::{Follower, Turns, lock};
+use crate::{ConcurrencyLimits, Follower, lock};
 
 /// The commit of a source that was read last, with its stacks.
 #[derive(Default)]
@@ -117,7 +117,7 @@ impl Follower {
     async fn apply(&self, name: &str, stack: &StackName, inputs: &str) -> Outcome {
         let source = self.source(name).await;
         let source = source.map_err(|status| Failure::new(status.message()))?;
-        let permit = self.turns(&source).applying.acquire().await;
+        let permit = self.limits(&source).applying.acquire().await;
         let prepared = self.take_request(name, stack, inputs).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
         inputs.clone_into(&mut prepared.request.put.inputs);
@@ -135,8 +135,11 @@ impl Follower {
             let finish =
                 tokio::time::timeout(PREVIEW_BUILD_TIMEOUT, Self::finish(up, &mut prepared));
             let minutes = PREVIEW_BUILD_TIMEOUT.as_secs() / 60;
-            let late =
-                |_| Failure::new(format!("the build of a preview can take {minutes} minutes"));
+            let late = |_| {
+                Failure::new(format!(
+                    "the build timed out after {minutes} minutes, which is the limit for previews"
+                ))
+            };
             finish.await.map_err(late)?
         };
         let result = result.await;
@@ -278,7 +281,7 @@ impl Follower {
         snapshot: Snapshot,
         read: impl FnOnce(&CommitReader<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let _permit = self.turns(&source).reading.acquire().await;
+        let _permit = self.limits(&source).reading.acquire().await;
         let name = name.to_owned();
         let site = self.0.site.clone();
         for (variable, digest) in &source.settings.secret_env {
@@ -340,10 +343,10 @@ impl Follower {
         caches.entry(name.to_owned()).or_default().clone()
     }
 
-    fn turns(&self, source: &Source) -> &Turns {
+    fn limits(&self, source: &Source) -> &ConcurrencyLimits {
         match source.preview {
-            Some(_) => &self.0.preview_turns,
-            None => &self.0.turns,
+            Some(_) => &self.0.preview_limits,
+            None => &self.0.limits,
         }
     }
 

@@ -177,7 +177,7 @@ impl Run {
             )];
         };
         let mut requests = Vec::new();
-        let listing = main.list(&self.branches, now).filter(|_| can_list);
+        let listing = main.branch_update(&self.branches, now).filter(|_| can_list);
         requests.extend(listing.map(|action| change(SOURCE, action)));
         for (name, source) in &state.sources {
             requests.extend(self.read(source).map(|action| change(name, action)));

@@ -8,7 +8,7 @@ use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
     Definitions, Event, Followed, Permit, Refusal, Rejection, Removal, Retry, Source, SourceAction,
-    StackName, StopOptions, SyncState, Timestamp, limits,
+    SourceSettings, StackName, StopOptions, SyncState, Timestamp, limits,
 };
 
 impl Step<'_> {
@@ -17,15 +17,7 @@ impl Step<'_> {
         name: String,
         action: SourceAction,
     ) -> Result<(), Refusal> {
-        let mut source = match (self.state.sources.get(&name), &action) {
-            (Some(source), _) => source.clone(),
-            (None, SourceAction::Follow(_)) => self.new_source(&name)?,
-            (None, _) => {
-                return Err(Refusal::NotFound {
-                    object: format!("source `{name}`"),
-                });
-            }
-        };
+        let mut source = self.source_for(&name, &action)?;
         let action = match &source.preview {
             Some(preview) => action_for_preview(&source, preview, action)?,
             None => action,
@@ -33,13 +25,7 @@ impl Step<'_> {
         self.events
             .extend(drops_blobs(&source, &action).then_some(Event::Files));
         match action {
-            SourceAction::Follow(settings) => {
-                let is_mapped = settings.restricted && self.state.has_boundaries();
-                if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
-                    (source.settings, source.version) = (settings, self.version);
-                    source.has_user_namespaces = is_mapped;
-                }
-            }
+            SourceAction::Follow(settings) => self.set_options(&name, &mut source, settings),
             SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
             SourceAction::Unfollow if source.preview.is_some() => {
                 self.remove_preview(source);
@@ -97,6 +83,30 @@ impl Step<'_> {
         }
         self.update_previews(&name);
         Ok(())
+    }
+
+    /// Returns a copy of the source that an action changes or adds.
+    fn source_for(&self, name: &str, action: &SourceAction) -> Result<Source, Refusal> {
+        match (self.state.sources.get(name), action) {
+            (Some(source), _) => Ok(source.clone()),
+            (None, SourceAction::Follow(_)) => self.new_source(name),
+            (None, _) => Err(Refusal::NotFound {
+                object: format!("source `{name}`"),
+            }),
+        }
+    }
+
+    fn set_options(&mut self, name: &str, source: &mut Source, settings: SourceSettings) {
+        // A branch that another repository lacks was not deleted, so its volumes must stay.
+        if settings.url != source.settings.url {
+            source.branches.clear();
+            self.move_previews(name, None);
+        }
+        let is_mapped = settings.restricted && self.state.has_boundaries();
+        if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
+            (source.settings, source.version) = (settings, self.version);
+            source.has_user_namespaces = is_mapped;
+        }
     }
 
     fn new_source(&self, name: &str) -> Result<Source, Refusal> {

@@ -250,7 +250,7 @@ pub enum SourceAction {
     EndSuspensions,
     /// Takes down a stack that the source no longer defines, or forgets it once it is gone.
     Prune(StackName),
-    /// Records the branches that match a rule for previews; see [`Source::list`].
+    /// Records the branches that match a rule for previews; see [`Source::branch_update`].
     Branches {
         /// The version of the options that they were listed with.
         version: Version,

@@ -43,7 +43,7 @@ pub struct PreviewSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Branch {
-    /// The id of its commit.
+    /// The id of its commit; empty for the branch that the source itself follows.
     pub commit: String,
     /// When a leader first saw that commit.
     pub pushed_at: Timestamp,
@@ -191,7 +191,11 @@ impl Source {
     /// Returns the action that records a successful listing, unless it would change nothing.
     #[doc(hidden)]
     #[must_use]
-    pub fn list(&self, listed: &BTreeMap<String, String>, at: Timestamp) -> Option<SourceAction> {
+    pub fn branch_update(
+        &self,
+        listed: &BTreeMap<String, String>,
+        at: Timestamp,
+    ) -> Option<SourceAction> {
         let rules = Vec::from_iter(self.preview_rules().map(|(_, rule)| rule));
         if rules.is_empty() && self.branches.is_empty() {
             return None;

@@ -152,6 +152,7 @@ fn end_of(source: &Source, preview: &Preview, rule: Option<&PreviewRule>) -> Opt
     };
     match source.branches.get(&preview.branch) {
         None => Some(PreviewEnd::BranchDeleted),
+        Some(branch) if branch.commit.is_empty() => Some(PreviewEnd::NoRule),
         Some(branch) if branch.removed.contains(&preview.stack) => Some(PreviewEnd::Removed),
         Some(branch) => (branch.expires_at(rule))
             .filter(|at| *at <= source.listed_at)

@@ -82,7 +82,7 @@ impl Bench {
     fn list(&mut self, branches: &str) -> String {
         let branch = |word: &str| (format!("p/{}", &word[..1]), word[1..].to_owned());
         let listed = BTreeMap::from_iter(branches.split_whitespace().map(branch));
-        if let Some(action) = self.state.sources["infra"].list(&listed, self.now) {
+        if let Some(action) = self.state.sources["infra"].branch_update(&listed, self.now) {
             self.act("infra", action);
         }
         self.settle()
@@ -163,7 +163,7 @@ impl Bench {
 #[test]
 fn volumes_are_deleted_only_if_a_rule_still_says_so() {
     type End = fn(&mut Bench);
-    let ends: [End; 5] = [
+    let ends: [End; 7] = [
         |bench| drop(bench.list("")),
         |bench| {
             bench.now = Timestamp(DAY_MS);
@@ -172,6 +172,16 @@ fn volumes_are_deleted_only_if_a_rule_still_says_so() {
         },
         |bench| bench.act(&bench.name("a"), SourceAction::Unfollow),
         |bench| bench.act("infra", SourceAction::Unfollow),
+        // The source itself follows the branch now.
+        |bench| drop(bench.list("a")),
+        |bench| {
+            let settings = SourceSettings {
+                url: "other".into(),
+                ..SourceSettings::default()
+            };
+            bench.act("infra", SourceAction::Follow(settings));
+            bench.list("");
+        },
         |bench| {
             bench.rule = None;
             bench.push_main();
@@ -249,7 +259,7 @@ fn branches_beyond_max_are_reported_and_the_newest_gets_the_next_place() {
     bench.act(
         "infra",
         bench.state.sources["infra"]
-            .list(&flood, bench.now)
+            .branch_update(&flood, bench.now)
             .unwrap(),
     );
     assert_eq!(bench.settle(), "f");

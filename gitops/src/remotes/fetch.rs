@@ -38,7 +38,9 @@ pub(super) struct Check<'a> {
     /// Whether a user waits for it.
     pub(super) is_manual: bool,
     /// For a preview, the URLs of its source's submodules.
-    pub(super) preview: Option<BTreeSet<String>>,
+    pub(super) parent_submodules: Option<BTreeSet<String>>,
+    /// Receives the listing before anything is fetched.
+    pub(super) on_listing: &'a (dyn Fn(&str) + Sync),
 }
 
 /// Fetches commits.
@@ -81,17 +83,19 @@ impl Fetcher {
         let remote = Remote::parse(url).map_err(CheckError::new)?;
         match remote {
             Remote::Directory(path) => return read_directory(name, path, &mut kept.watch).await,
-            Remote::Repository(path) => kept.watch.add_refs(path),
-            Remote::Http { .. } | Remote::Ssh { .. } => {}
+            // The source of a preview watches the same refs.
+            Remote::Repository(path) if check.parent_submodules.is_none() => {
+                kept.watch.add_refs(path)
+            }
+            _ => {}
         }
         let access = kept
             .access
             .insert(self.access(remote, &settings.credentials).await?);
         let listing = check.listing.get_or_init(|| access.list(url)).await;
-        let target = refs::select(
-            listing.as_ref().map_err(Clone::clone)?,
-            settings.reference.as_deref(),
-        )?;
+        let listing = listing.as_ref().map_err(Clone::clone)?;
+        let target = refs::select(listing, settings.reference.as_deref())?;
+        (check.on_listing)(listing);
         kept.newest
             .take_if(|old| matches!(&old.store, Store::Repository(copy) if copy.is_damaged()));
         let old = kept.newest.as_ref();
@@ -107,14 +111,14 @@ impl Fetcher {
         if let Some(same) = same.filter(|_| is_complete) {
             return Ok(same.clone());
         }
-        let _turn = match check.preview {
+        let _turn = match check.parent_submodules {
             Some(_) => self.previews.acquire().await.ok(),
             None => None,
         };
         let (commit, copy) = match same.zip(old_copy) {
             Some((same, copy)) => (same.commit.clone(), copy.clone()),
             None => {
-                let limit = check.preview.is_some().then_some(FETCH_BYTES);
+                let limit = check.parent_submodules.is_some().then_some(FETCH_BYTES);
                 let (commit, copy) = self.fetch(access, url, &target, old_copy, limit).await?;
                 let last = old.map(|old| &old.commit);
                 self.verify(check, (&copy, access), &target, (last, &commit))
@@ -149,7 +153,7 @@ impl Fetcher {
         let signers = self.sources.blob(digest).await.map_err(failed)?;
         signers::check(copy, (settings, target), commit, &signers).await?;
         // Branches get rebased, and whoever can push an old commit to one can also create another branch with it.
-        if check.preview.is_some() {
+        if check.parent_submodules.is_some() {
             return Ok(());
         }
         let source = check.name.to_owned();

@@ -25,7 +25,7 @@ pub(crate) struct Results {
 impl Results {
     /// Returns the action that records the branches, unless the state needs none.
     pub(crate) fn to_record(&self, source: &Source) -> Option<SourceAction> {
-        source.list(self.branches.as_ref()?, self.listed_at)
+        source.branch_update(self.branches.as_ref()?, self.listed_at)
     }
 }
 

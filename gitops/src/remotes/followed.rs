@@ -48,20 +48,24 @@ pub(super) fn branch_of(preview: &SourceSettings) -> Option<&str> {
     preview.reference.as_ref()?.strip_prefix(BRANCHES)
 }
 
-/// Returns [`super::Check::preview`].
+/// Returns [`super::Check::parent_submodules`].
 pub(super) fn known_submodules(
     followed: &BTreeMap<String, Followed>,
     name: &str,
 ) -> Option<BTreeSet<String>> {
     let parent = followed.get(followed.get(name)?.parent.as_ref()?);
     let newest = parent.and_then(|parent| parent.newest.as_ref());
-    let submodules = newest.into_iter().flat_map(Snapshot::fetched_submodules);
+    let submodules = newest.into_iter().flat_map(|it| it.submodules.iter());
     Some(submodules.map(|submodule| submodule.url.clone()).collect())
 }
 
 impl Followed {
     /// Returns the part of its last listing that one of its previews needs. Without one, the preview waits.
     pub(super) fn listing_for(&self, preview: &SourceSettings) -> Option<Arc<Listing>> {
+        // Its first check finds the submodules that previews may use.
+        if self.status.at_ms == 0 {
+            return None;
+        }
         let (branch, commit) = self.branches.as_ref()?.get_key_value(branch_of(preview)?)?;
         let line = format!("{commit}\t{BRANCHES}{branch}");
         Some(Arc::new(Listing::new_with(Some(Ok(line)))))

@@ -149,7 +149,8 @@ impl Remotes {
             settings,
             listing: &Listing::new(),
             is_manual: true,
-            preview: known_submodules(&self.followed(), name),
+            parent_submodules: known_submodules(&self.followed(), name),
+            on_listing: &|_| {},
         };
         let result = self.0.fetcher.newest(&check, &mut Kept::default()).await;
         result.map_err(|error| error.to_failure(name))
@@ -236,10 +237,10 @@ impl Remotes {
                 listing.map(|listing| (name.clone(), listing, known_submodules(&followed, name))),
             );
         }
-        for (name, listing, preview) in due {
+        for (name, listing, submodules) in due {
             if let Some(source) = followed.get_mut(&name) {
                 source.schedule.begin(now);
-                self.start(name, source, listing, preview);
+                self.start(name, source, listing, submodules);
             }
         }
         pause
@@ -250,25 +251,30 @@ impl Remotes {
         name: String,
         source: &mut Followed,
         listing: Arc<Listing>,
-        preview: Option<BTreeSet<String>>,
+        parent_submodules: Option<BTreeSet<String>>,
     ) {
         let (remotes, settings) = (self.clone(), source.settings.clone());
         let mut kept = source.kept.take().unwrap_or_default();
         let waiting = std::mem::take(&mut source.waiting);
         source.task = JoinSet::new();
         source.task.spawn(async move {
+            let (began, is_preview) = (Timestamp(now_ms()), parent_submodules.is_some());
+            let on_listing = |listing: &str| {
+                if !is_preview
+                    && let Some(branches) = refs::branches(listing, settings.reference.as_deref())
+                {
+                    remotes.record_listing(&name, &settings, branches, began);
+                }
+            };
             let check = Check {
                 name: &name,
                 settings: &settings,
                 listing: &listing,
                 is_manual: !waiting.is_empty(),
-                preview,
+                parent_submodules,
+                on_listing: &on_listing,
             };
-            let began = Timestamp(now_ms());
             let result = remotes.0.fetcher.newest(&check, &mut kept).await;
-            let listed = listing.get().and_then(|listing| listing.as_ref().ok());
-            let branches = (listed.filter(|_| check.preview.is_none()))
-                .and_then(|listed| refs::other_branches(listed, settings.reference.as_deref()));
             let watch = std::mem::take(&mut kept.watch);
             remotes.update(&name, &settings, |source| {
                 let earlier_error = source.status.error.clone();
@@ -277,9 +283,6 @@ impl Remotes {
                     remotes.0.results.send_replace(());
                 }
             });
-            if let Some(branches) = branches {
-                remotes.record_listing(&name, &settings, branches, began);
-            }
             // A command may have been interrupted.
             waiting
                 .into_iter()

@@ -91,15 +91,16 @@ pub(super) fn select(listing: &str, wanted: Option<&str>) -> Result<Target, Chec
     })
 }
 
-/// Returns the branches that can have previews: all except the one that the source follows. A listing without that
-/// one may come from a repository that is being restored, so it counts as a failure.
-pub(super) fn other_branches(listing: &str, wanted: Option<&str>) -> Option<Branches> {
+/// Returns the branches in a listing. The one that the source follows has no commit, because it gets no preview. A listing
+/// without that one may come from a repository that is being restored, so it counts as a failure.
+pub(super) fn branches(listing: &str, wanted: Option<&str>) -> Option<Branches> {
     let followed = select(listing, wanted).ok()?.name;
     let branch = |(commit, name): (&str, &str)| {
-        let short = name.strip_prefix(BRANCHES).filter(|_| name != followed)?;
+        let short = name.strip_prefix(BRANCHES)?;
+        let shown = if name == followed { "" } else { commit };
         let is_invalid = |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER;
         (is_commit_id(commit) && short.len() <= BRANCH_BYTES && !short.contains(is_invalid))
-            .then(|| (short.to_owned(), commit.to_owned()))
+            .then(|| (short.to_owned(), shown.to_owned()))
     };
     let lines = listing.lines().filter_map(|line| line.split_once('\t'));
     Some(lines.filter_map(branch).collect())
@@ -164,13 +165,13 @@ mod tests {
         check(Some("v1.9.1"), "tag `v1.9.1` does not exist");
         assert!(select("", None).unwrap_err().message.contains("no commits"));
 
-        let others =
-            |wanted| Some(Vec::from_iter(other_branches(&listing, wanted)?.into_keys()).join(" "));
+        let others = |wanted| {
+            let mut found = branches(&listing, wanted)?;
+            found.retain(|_, commit| !commit.is_empty());
+            Some(Vec::from_iter(found.into_keys()).join(" "))
+        };
         assert_eq!(others(None).as_deref(), Some("feature/main"));
         assert_eq!(others(Some("v1.10")).as_deref(), Some("feature/main main"));
-        assert_eq!(
-            (others(Some("gone")), other_branches("", None)),
-            (None, None)
-        );
+        assert_eq!((others(Some("gone")), branches("", None)), (None, None));
     }
 }

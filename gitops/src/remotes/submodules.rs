@@ -36,7 +36,7 @@ struct Declaration {
 
 /// What is left for the remaining submodules of a commit.
 #[derive(Clone, Copy)]
-struct Room {
+struct Budget {
     bytes: u64,
     deadline: Instant,
 }
@@ -56,7 +56,7 @@ impl Fetcher {
             content: Content::Fetched(copy.clone()),
         };
         let (mut found, mut parents) = (Vec::new(), VecDeque::from([(top, 1)]));
-        let mut room = Room {
+        let mut budget = Budget {
             bytes: FETCH_BYTES,
             deadline: Instant::now() + FETCH_TIMEOUT,
         };
@@ -69,11 +69,13 @@ impl Fetcher {
                 let location = match depth <= SUBMODULE_DEPTH {
                     true => locate(
                         check.settings,
-                        check.preview.as_ref(),
+                        check.parent_submodules.as_ref(),
                         &parent.url,
                         &declared.url,
                     ),
-                    false => Err(format!("submodules can be nested {SUBMODULE_DEPTH} deep")),
+                    false => Err(format!(
+                        "it is nested more than {SUBMODULE_DEPTH} levels deep"
+                    )),
                 };
                 let mut new = Submodule {
                     path: parent.path.join(&declared.path),
@@ -85,14 +87,17 @@ impl Fetcher {
                     (earlier.iter()).find(|old| (&old.path, &old.url) == (&new.path, &new.url));
                 new.content = match location {
                     _ if declared.is_skipped => Content::Skipped,
-                    Ok(location) => self.content(check, &location, &new.commit, old, room).await,
+                    Ok(location) => {
+                        self.content(check, &location, &new.commit, old, budget)
+                            .await
+                    }
                     Err(reason) => Content::Missing {
                         reason,
                         retry_at_ms: 0,
                     },
                 };
                 if let Content::Fetched(copy) = &new.content {
-                    room.bytes = room.bytes.saturating_sub(copy.bytes());
+                    budget.bytes = budget.bytes.saturating_sub(copy.bytes());
                 }
                 parents.push_back((new.clone(), depth + 1));
                 found.push(new);
@@ -107,7 +112,7 @@ impl Fetcher {
         location: &Location,
         commit: &str,
         old: Option<&Submodule>,
-        room: Room,
+        budget: Budget,
     ) -> Content {
         let copy = match old.map(|old| (&old.content, old.commit == commit)) {
             Some((Content::Skipped, _)) => None,
@@ -129,10 +134,13 @@ impl Fetcher {
                     .probe(&location.url, SUBMODULE_ANSWER_TIMEOUT)
                     .await?;
             }
-            (self.fetch(&access, &location.url, &target, copy, Some(room.bytes))).await
+            (self.fetch(&access, &location.url, &target, copy, Some(budget.bytes))).await
         };
         let late = |_| Err(CheckError::new("the submodules take too long to fetch"));
-        let error = match timeout_at(room.deadline, fetch).await.unwrap_or_else(late) {
+        let error = match timeout_at(budget.deadline, fetch)
+            .await
+            .unwrap_or_else(late)
+        {
             Ok((_, copy)) => return Content::Fetched(copy),
             Err(error) => error,
         };

@@ -43,16 +43,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         if !args.format.is_table() {
             return args.format.array(&[], output);
         }
-        let name = &stack.name;
-        let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(name));
-        output.line(&match followed.await {
-            Ok(Some((source, FollowedView { state, detail, .. }))) => {
-                let reason = [state.to_string(), detail].join(", ");
-                let reason = reason.trim_end_matches(", ");
-                format!("stack `{name}` is not running: {reason}; see `orc git ls {source}`")
-            }
-            _ => format!("stack `{name}` is not running; start it with `orc up -d`"),
-        });
+        output.line(&why_absent(&client, &stack.name).await);
         return Ok(());
     };
     client.warn_if_stale(output);
@@ -109,6 +100,19 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         print_scaling(&load, &view, output);
     }
     Ok(())
+}
+
+/// Explains why a stack does not exist. Its source may have rejected every commit so far.
+async fn why_absent(client: &Client, name: &str) -> String {
+    let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(name));
+    match followed.await {
+        Ok(Some((source, FollowedView { state, detail, .. }))) => {
+            let reason = [state.to_string(), detail].join(", ");
+            let reason = reason.trim_end_matches(", ");
+            format!("stack `{name}` is not running: {reason}; see `orc git ls {source}`")
+        }
+        _ => format!("stack `{name}` is not running; start it with `orc up -d`"),
+    }
 }
 
 fn print_scaling(load: &LoadView, view: &StackView, output: &Output) {

@@ -75,16 +75,16 @@ services: {web: {build: app, command: demo sleep, stop_grace_period: 1s, volumes
     machine.run("git sync").ok();
     shows("blue");
 
-    for (option, code) in [
-        ("submodule.app.update none", 1),
-        ("--unset submodule.app.update", 0),
+    for (option, code, result) in [
+        ("submodule.app.update none", 1, "No such file"),
+        ("--unset submodule.app.update", 0, "healthy"),
     ] {
         script(
             &machine,
             &format!("git -C source config -f .gitmodules {option}"),
         );
         server.commit("Toggle the submodule");
-        machine.run("git sync").exits(code);
+        machine.run("git sync").exits(code).says(result);
     }
 
     machine.shell("mv served/app.git served/gone.git").ok();
@@ -116,9 +116,7 @@ fn a_submodule_that_cannot_be_fetched_removes_no_discovered_stack() {
         .says("cannot fetch submodule `team`");
     assert_eq!(row(&machine, "blog")["State"], "healthy");
     machine.shell("mv served/gone.git served/team.git").ok();
-    eventually("the source recovers", || {
-        !machine.run("git ls").ok().contains("submodule")
-    });
+    machine.run("git sync").ok();
 
     script(&machine, "pin source team team $PWD/served/team.git");
     server.commit("Read a repository of the host");

@@ -78,10 +78,7 @@ impl Requests<'_> {
             Kind::Suspend => self.suspend()?,
             Kind::Resume => self.on_source(SourceAction::Resume(None))?,
             Kind::Retry => self.retry()?,
-            Kind::Permit => self.on_source(SourceAction::Permit(
-                ["network:extra".parse().ok()?].into(),
-                true,
-            ))?,
+            Kind::Permit => self.permit()?,
             Kind::Read => self.push()?,
             Kind::Reject => self.reject()?,
             Kind::Previews => self.previews()?,
@@ -260,6 +257,11 @@ impl Requests<'_> {
         };
         let stack = self.rng.percent(50).then(|| StackName(FOLLOWED.to_owned()));
         self.on_source(SourceAction::Suspend(stack, suspension))
+    }
+
+    fn permit(&self) -> Option<ChangeKind> {
+        let permits = ["network:extra".parse().ok()?].into();
+        self.on_source(SourceAction::Permit(permits, true))
     }
 
     fn retry(&self) -> Option<ChangeKind> {

@@ -84,7 +84,8 @@ Examples:
     /// Remove a source or a preview
     ///
     /// The stacks of a source keep running, and its previews are removed. A removed preview returns
-    /// with the next push to its branch.
+    /// with the next push to its branch. Removing a preview by name also deletes its volumes if its
+    /// rule has `volumes: delete`.
     #[command(alias = "remove")]
     Rm(Lazy<rm::Args>),
     /// Print the JSON Schema for `orc.yaml`, for use in editors

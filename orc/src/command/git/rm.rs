@@ -13,6 +13,8 @@ use crate::output::Output;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Also stop and remove the source's stacks; their volumes are kept
+    ///
+    /// This has no effect for a preview.
     #[arg(long)]
     down: bool,
     /// Name of the source or preview

@@ -100,7 +100,7 @@ pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Ou
                 .is_some_and(|preview| preview.end.is_some())
         }) {
             output.note(&format!(
-                "preview `{source}` is no longer kept, and is being removed"
+                "preview `{source}` is being removed, because only the suspension kept it"
             ));
             continue;
         }

@@ -1,6 +1,6 @@
 //! Previews while leaders fail.
 
-use super::{answers, delete, end, exec, file, follow, previews, push, serves};
+use super::{answers, delete, end, exec, file, follow, lacks, previews, push, serves};
 use crate::support::{Cluster, GitServer, eventually};
 
 #[test]
@@ -51,8 +51,8 @@ fn each_preview_serves_its_own_commit_although_leaders_die_during_the_changes() 
     kill_leader(2);
     serves(n1, lower, &updated, "second");
     serves(n1, upper, &forced, "forced");
-    let rows = [&name, &other].map(|stack| exec(n1, stack, "cat /data/row"));
-    assert_eq!(rows, ["draft", ""]);
+    assert_eq!(exec(n1, &name, "cat /data/row"), "draft");
+    lacks(n1, &other, "/data/row");
 
     delete(n1, upper);
     kill_leader(1);

@@ -42,14 +42,14 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     check(&secret, "`orc git grant infra --previews secret:key`");
     // A broken branch is neither a failed sync nor an outage.
     machine.run("git sync").ok();
-    machine
-        .run("status")
-        .exits(0)
-        .says("for branch `preview/a` was rejected");
-    let rejected = preview(&machine, "preview/a", "State", "rejected")["Preview"].clone();
-    machine
-        .orc(&["-p", rejected.as_str().expect("a name"), "why"])
-        .says("does not own secret");
+    // Each retry briefly changes the state.
+    let name = preview(&machine, "preview/a", "State", "rejected")["Preview"].clone();
+    eventually("`status` and `why` report the rejection", || {
+        let why = machine.orc(&["-p", name.as_str().expect("a name"), "why"]);
+        let status = machine.run("status");
+        status.ok().contains("for branch `preview/a` was rejected")
+            && why.ok().contains("does not own secret")
+    });
 
     machine.run("git grant infra --previews secret:key").ok();
     let name = serves(&machine, "preview/a", "", "branch");
@@ -138,20 +138,25 @@ fn endless_builds_of_previews_do_not_hold_up_production_and_end_with_their_branc
 fn a_preview_expires_but_not_while_its_server_is_down() {
     let machine = Machine::new("preview-expiry");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
-    follow(&machine, &server, "expire: 1h", "--interval 1s");
-    let idle = "services: {web: {image: orc/demo, scale: 0}}";
-    let commit = push(&machine, "preview/a", idle);
-    preview(&machine, "preview/a", "Commit", &commit);
-    machine.file("source/orc.yaml", &MANIFEST.replace("MORE", "expire: 8s"));
-    server.commit("Expire sooner");
-    push(&machine, "preview/a", idle);
+    // Without polls, only the commands below list the branches.
+    follow(&machine, &server, "expire: 1s", "--interval 99999h");
+    let commit = push(
+        &machine,
+        "preview/a",
+        "services: {web: {image: orc/demo, scale: 0}}",
+    );
     machine.run("git sync").ok();
+    let expiry = preview(&machine, "preview/a", "Commit", &commit)["ExpiresAt"].clone();
     machine.file("served/answer", "Status: 503 Unavailable\r\n\r\n");
-    eventually("the server has been down for longer than that", || {
-        let failing = machine.run("git ls").stdout;
-        (10..60).any(|seconds| failing.contains(&format!("failing for {seconds}s")))
+    let is_late = format!("test $(date +%s) -gt $(($(date -d {expiry} +%s) + 3))");
+    eventually("syncs fail until well after the expiry", || {
+        machine.run("git sync").exits(1);
+        machine.shell(&is_late).code == 0
     });
-    assert_eq!(previews(&machine).len(), 1);
+    assert_eq!(
+        preview(&machine, "preview/a", "Commit", &commit)["State"],
+        "healthy"
+    );
     machine.shell("rm served/answer").ok();
     machine.run("git sync").ok();
     eventually("the preview has expired", || previews(&machine).is_empty());

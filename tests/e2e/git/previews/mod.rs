@@ -95,6 +95,12 @@ fn exec(machine: &Machine, stack: &str, command: &str) -> String {
     outcome.stdout.trim().to_owned()
 }
 
+#[track_caller]
+fn lacks(machine: &Machine, stack: &str, path: &str) {
+    let outcome = machine.run(&format!("-p {stack} exec -T web demo cat {path}"));
+    outcome.exits(1).says("No such file");
+}
+
 fn end(machine: &Machine) {
     machine.run("git rm infra --down").ok();
     eventually("all stacks are gone", || {
@@ -116,7 +122,7 @@ fn a_branch_runs_next_to_production_until_it_is_deleted() {
         .file("test.env", "KEY=test");
     machine.file(
         "source/preview.yaml",
-        "services: {web: {environment: {MODE: preview}}}",
+        "services: {web: {environment: {ALL: 'preview:${KEY:-}${PLAIN:-}${DATABASE:-}'}}}",
     );
     let flags = "--interval 1s --env-file keys.env --env PLAIN=production";
     follow(
@@ -139,17 +145,16 @@ fn a_branch_runs_next_to_production_until_it_is_deleted() {
     );
     let attributes = "ports: ['8080:80']
     container_name: shop-web-1
-    environment: {ALL: '${KEY:-}${PLAIN:-}${DATABASE:-}', LABEL: $ORC_PREVIEW}
+    environment: {ALL: branch, LABEL: $ORC_PREVIEW}
     x-jobs: {mail: {schedule: '* * * * *', command: [demo, echo]}}";
     let commit = push(&machine, "preview/Login_1", &file("first", attributes));
     let name = serves(&machine, "preview/Login_1", &commit, "first");
     let label = exec(&machine, &name, "env LABEL");
     assert!(label.starts_with("preview-login-1-") && name == format!("shop-{label}"));
-    let seen = ["env MODE", "env ALL", "cat /data/row", "cat /state/row"];
-    assert_eq!(
-        seen.map(|it| exec(&machine, &name, it)),
-        ["preview", "", "", ""]
-    );
+    assert_eq!(exec(&machine, &name, "env ALL"), "preview:");
+    for path in ["/data/row", "/state/row"] {
+        lacks(&machine, &name, path);
+    }
     let url = format!("http://{label}.localhost");
     (machine.run("git ls infra").exits(0).says(&url))
         .says("previews do not publish host port 8080")
@@ -168,7 +173,7 @@ fn a_branch_runs_next_to_production_until_it_is_deleted() {
         .run("git set infra --previews --env-file test.env")
         .ok();
     eventually("the preview has its key", || {
-        exec(&machine, &name, "env ALL") == "test"
+        exec(&machine, &name, "env ALL") == "preview:test"
     });
 
     machine.file("served/answer", "Status: 503 Unavailable\r\n\r\n");
