@@ -115,9 +115,10 @@ impl Follower {
 
     /// Applies a stack, as `orc up` does.
     async fn apply(&self, name: &str, stack: &StackName, inputs: &str) -> Outcome {
-        let source = self.source(name).await;
-        let source = source.map_err(|status| Failure::new(status.message()))?;
-        let permit = self.limits(&source).applying.acquire().await;
+        let applied = stack.clone();
+        let is_preview = self.0.sources.read(move |state| state.is_preview(&applied));
+        let is_preview = is_preview.await.unwrap_or_default();
+        let permit = self.limits(is_preview).applying.acquire().await;
         let prepared = self.take_request(name, stack, inputs).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
         inputs.clone_into(&mut prepared.request.put.inputs);
@@ -126,7 +127,7 @@ impl Follower {
         let mut up = up?;
         let result = async {
             self.restrict(name, &prepared, &mut up.client).await?;
-            if source.preview.is_none() || prepared.built_images().next().is_none() {
+            if !is_preview || prepared.built_images().next().is_none() {
                 return Self::finish(up, &mut prepared).await;
             }
             // Previews without a build must not wait for those with one.
@@ -281,7 +282,11 @@ impl Follower {
         snapshot: Snapshot,
         read: impl FnOnce(&CommitReader<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let _permit = self.limits(&source).reading.acquire().await;
+        let _permit = self
+            .limits(source.preview.is_some())
+            .reading
+            .acquire()
+            .await;
         let name = name.to_owned();
         let site = self.0.site.clone();
         for (variable, digest) in &source.settings.secret_env {
@@ -343,10 +348,10 @@ impl Follower {
         caches.entry(name.to_owned()).or_default().clone()
     }
 
-    fn limits(&self, source: &Source) -> &ConcurrencyLimits {
-        match source.preview {
-            Some(_) => &self.0.preview_limits,
-            None => &self.0.limits,
+    fn limits(&self, is_preview: bool) -> &ConcurrencyLimits {
+        match is_preview {
+            true => &self.0.preview_limits,
+            false => &self.0.limits,
         }
     }
 
