@@ -153,7 +153,7 @@ macro_rules! text_schema {
 
 text_schema!(
     Duration,
-    r"^-?([0-9.]+(ns|us|µs|ms|s|m|h))+$|^0$",
+    r"^-?([0-9.]+(ns|us|µs|ms|s|m|h|d|w))+$|^0$",
     "A duration, such as 1m30s."
 );
 text_schema!(Bytes, r"^-?[0-9]+$", "A number of bytes.");
