@@ -155,7 +155,9 @@ fn a_branch_runs_next_to_production_until_it_is_deleted() {
     for path in ["/data/row", "/state/row"] {
         lacks(&machine, &name, path);
     }
-    let url = format!("http://{label}.localhost");
+    let urls = preview(&machine, "preview/Login_1", "Commit", &commit)["Urls"].clone();
+    let url = urls[0].as_str().expect("a URL").to_owned();
+    assert!(url.starts_with(&format!("http://{label}.localhost")));
     (machine.run("git ls infra").exits(0).says(&url))
         .says("previews do not publish host port 8080")
         .says("previews do not run job `mail` on its schedule");
