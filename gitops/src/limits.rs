@@ -23,7 +23,7 @@ pub(crate) const FETCH_BYTES: u64 = 2 << 30;
 pub(crate) const FETCH_SIZE_PERIOD: Duration = Duration::from_millis(200);
 /// Submodules of a commit, including nested ones.
 pub(crate) const SUBMODULES: usize = 100;
-/// The time in which the server of a submodule must answer, if it is not that of the source.
+/// The time in which the server of a submodule must answer, unless it is the source's server.
 pub(crate) const SUBMODULE_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Levels of submodules.
 pub(crate) const SUBMODULE_DEPTH: usize = 5;

@@ -46,7 +46,7 @@ pub(crate) fn adapt(project: &mut Project) -> Vec<String> {
     let volumes = project.volumes.iter_mut();
     let volumes = volumes.map(|(key, volume)| (key, &mut volume.name, volume.external));
     for (key, name, is_external) in networks.chain(volumes) {
-        // Such a name is that of production's object. A template may have the stack's name already.
+        // A fixed name would select production's volume or network.
         let is_fixed = |name: &String| !name.starts_with(&project.name);
         if !is_external && name.as_ref().is_some_and(is_fixed) {
             let template = name

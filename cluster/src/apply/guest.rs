@@ -256,7 +256,7 @@ impl<'a> Guest<'a> {
             Some(found) if found.tracking.is_undeclared => false,
             _ if self.is_contested_volume(stack, &spec.name) => false,
             Some(found) => found.stack == *stack || self.owns(&found.stack),
-            // A template can complete a name to that of another stack's volume, but no stack's name extends a preview's.
+            // A template could expand to another stack's volume name, but no other stack starts with a preview's name.
             None => {
                 has_prefix(&spec.name.0, stack)
                     && (!crate::has_template(&spec.name.0) || self.preview().is_some())

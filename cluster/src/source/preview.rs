@@ -267,7 +267,7 @@ impl State {
         let routes = services.flat_map(|service| service.spec.routes());
         let served = routes.filter(|route| route.share.is_none() && route.redirect.is_none());
         let mut urls = Vec::from_iter(served.map(|route| self.routing.settings.url(&route)));
-        // The shortest URL is usually that of the front page.
+        // The shortest URL is usually the front page.
         urls.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
         let source = self.sources.get(&preview.source);
         let branch = source.and_then(|source| source.branches.get(&preview.branch));
