@@ -22,7 +22,7 @@ pub const LINK_LOCAL: usize = 4;
 pub const SOURCES: usize = 1_000;
 /// Previews of all sources. They do not count as sources.
 pub(crate) const PREVIEWS: usize = 200;
-/// Containers of one preview. This limit and the next keep previews from using up those of the cluster.
+/// Containers of one preview. This limit and the next keep previews from using up the cluster's limits.
 pub(crate) const PREVIEW_CONTAINERS: usize = 100;
 /// Routes, jobs and networks of one preview, each.
 pub(crate) const PREVIEW_OBJECTS: usize = 20;

@@ -143,7 +143,7 @@ impl Step<'_> {
     }
 }
 
-/// Returns the action that a request means for a preview, whose settings follow from those of its source.
+/// Returns the action that a request means for a preview, whose settings are derived from its source.
 pub(super) fn action_for_preview(
     source: &Source,
     preview: &Preview,

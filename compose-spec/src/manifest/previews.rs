@@ -48,7 +48,7 @@ pub struct PreviewRule {
     pub expire: Option<Duration>,
     /// Whether the volumes of a removed preview are deleted.
     pub deletes_volumes: bool,
-    /// A Compose file that follows those of the entry.
+    /// A Compose file to merge after the entry's files.
     pub override_file: Option<PathBuf>,
     /// How to load a preview. Its variables still contain `${ORC_PREVIEW}`.
     pub entry: StackEntry,

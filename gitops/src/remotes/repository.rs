@@ -74,6 +74,7 @@ impl Repository {
         let Some(limit) = limit else {
             return self.fetch(access, url, target).await;
         };
+        // Git cannot limit the size of a fetch, so this watches the growing pack.
         let overflow = async {
             while self.bytes() <= limit {
                 tokio::time::sleep(FETCH_SIZE_PERIOD).await;

@@ -42,7 +42,7 @@ struct Budget {
 }
 
 impl Fetcher {
-    /// Returns the submodules of a commit, parents first. It reuses those of an earlier snapshot.
+    /// Returns the submodules of a commit, parents first. It reuses an earlier snapshot's copies.
     pub(super) async fn submodules(
         &self,
         check: &Check<'_>,

@@ -98,7 +98,7 @@ async fn set_previews(
     output: &Output,
 ) -> Outcome {
     let view = find_for_previews(sources, &args.source).await?;
-    // The flags work on the options of a source, so these stand in for those of its previews.
+    // The flags work on the options of a source, so apply them to a copy that has the previews' values.
     let (mut settings, mut given) = (view.settings, view.preview_settings);
     (settings.env, settings.secret_env) = (given.env, given.secret_env);
     settings.credentials.age_key = given.age_key;
