@@ -26,7 +26,7 @@ pub enum Goal {
     Started,
     /// Existing containers were started again (`start`, `restart`), including those that an update has not replaced.
     Running,
-    /// Containers run and are healthy, or exited with code 0 and receive no requests from routes (`--wait`).
+    /// Containers run and are healthy, or exited with code 0 (`--wait`).
     Healthy,
     /// Containers exited with code 0, as `service_completed_successfully` requires.
     Completed,

@@ -318,8 +318,6 @@ impl State {
         };
         let progress = |task: &Task| match self.supervises() && is_retrying(task) {
             true => starting(name, "starting", None),
-            // Managers of earlier releases accept any exit with code 0, and all managers must reach the same result.
-            false if !self.supervises() && task.has_completed() => RolloutProgress::Ready,
             false => progress_of(task, goal, now),
         };
         let worst = tasks()

@@ -9,7 +9,6 @@ mod warnings;
 
 use std::sync::Arc;
 
-use compose_spec::Route;
 use serde::{Deserialize, Serialize};
 
 pub use self::container::{CheckResult, ContainerState, ContainerStatus, Exit, Health, SentSignal};
@@ -238,13 +237,6 @@ impl Task {
     pub fn has_completed(&self) -> bool {
         let exit = self.final_exit();
         exit.is_some_and(|exit| exit.code == 0 && exit.error.is_none())
-    }
-
-    /// Returns whether the task has completed although routes send requests to it. This is typical of a server that
-    /// moves to the background when it starts.
-    pub(crate) fn has_abandoned_routes(&self) -> bool {
-        let forwards = |route: &Route| route.redirect.is_none();
-        self.has_completed() && self.spec.routes().iter().any(forwards)
     }
 
     /// Returns whether the task is still waiting to take over from the task that it replaces.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::convergence::task::NEEDED_BY_ROUTES;
 use crate::limits::{
     LOOP_RESTARTS, QUICK_CRASHES, QUICK_RUN_MS, WATCH_DOWN_MS, WATCH_EXIT_MS, WATCH_MS,
 };
@@ -127,10 +126,6 @@ impl Task {
         if let Some(problem) = self.problem().filter(is_fatal) {
             let reason = format!("`{name}` cannot start: {}", problem.message);
             return Some((reason, WATCH_DOWN_MS));
-        }
-        if self.has_abandoned_routes() {
-            let reason = format!("`{name}` exited (0): {NEEDED_BY_ROUTES}");
-            return Some((reason, WATCH_EXIT_MS));
         }
         let container = self.container()?;
         match (self.last_crash(), &container.health) {

@@ -6,9 +6,6 @@ use crate::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, 
 use super::{Class, Goal};
 use crate::limits;
 
-/// Explains why an exit with code 0 is a failure; see [`Task::has_abandoned_routes`].
-pub(crate) const NEEDED_BY_ROUTES: &str = "a service with routes must keep running";
-
 /// The progress of one task.
 pub(crate) struct TaskProgress {
     pub(crate) class: Class,
@@ -51,11 +48,6 @@ pub(crate) fn task_progress(
 ) -> TaskProgress {
     if goal == Goal::Stopped {
         return stopping(task, wait);
-    }
-    if goal == Goal::Healthy && task.has_abandoned_routes() {
-        return TaskProgress::new(Class::Failed, "exited (0)")
-            .note(NEEDED_BY_ROUTES)
-            .bad();
     }
     if let Some(exit) = task.final_exit() {
         return ended(exit, goal);

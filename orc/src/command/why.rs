@@ -214,11 +214,11 @@ fn explains(replica: &Explanation, problem: &Problem, view: &StackView) -> bool 
 fn verdict(problems: &[Problem]) -> &'static str {
     match problems.first().map(|problem| &problem.subject) {
         None => "everything is running as configured",
-        Some(Subject::Job { .. }) => "no container has failed, but jobs have failed",
+        Some(Subject::Job { .. }) => "all containers are running, but jobs have failed",
         Some(Subject::Route { .. } | Subject::Certificate { .. }) => {
-            "no container has failed, but routes have problems"
+            "all containers are running, but routes have problems"
         }
-        Some(_) => "no container has failed, but there are other problems",
+        Some(_) => "all containers are running, but there are other problems",
     }
 }
 

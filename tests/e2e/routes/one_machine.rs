@@ -414,26 +414,6 @@ fn a_restricted_source_gets_only_its_domains() {
 }
 
 #[test]
-fn waiting_fails_if_a_service_with_routes_exits_with_code_0() {
-    let machine = machine("routes-exit");
-    // The health check never passes, so the command is still waiting when the container exits.
-    machine.compose(
-        "services:
-  web:
-    image: orc/demo
-    command: demo exit 0
-    healthcheck: {test: [CMD, demo, exit, '1'], start_period: 10m}
-    x-routes: [shop.localhost]",
-    );
-    machine
-        .run("up -d --wait")
-        .exits(1)
-        .says("a service with routes must keep running");
-    machine.run("history").says("`web` exited (0)");
-    machine.leaves_nothing();
-}
-
-#[test]
 fn a_user_without_further_ids_gets_other_ports_without_any_set_up() {
     let machine = Machine::for_user("routes-user");
     machine.shell(": >/etc/subuid").ok();

@@ -43,28 +43,6 @@ fn a_release_that_crashes_after_it_was_ready_is_rolled_back() {
 }
 
 #[test]
-fn a_server_that_exits_with_code_0_is_rolled_back_if_routes_need_it() {
-    let forward = json!([{"host": "shop.localhost", "port": 80}]);
-    let redirect = json!([{"host": "shop.localhost", "redirect": "https://example.org"}]);
-    let rolled_back = ["succeeded", "rolled back", "succeeded"];
-    for (routes, image, results) in [
-        (&forward, "job-0", &rolled_back[..]),
-        (&forward, "job-30000", &rolled_back),
-        (&redirect, "job-0", &["succeeded", "succeeded"]),
-    ] {
-        let mut shop = established();
-        shop.deploy(json!({"web": {"image": image, "x-routes": routes}}));
-        shop.run_for(120_000);
-        assert_eq!(shop.results(), results, "{routes} {image}");
-        if results == rolled_back {
-            let reason = "`web` exited (0): a service with routes must keep running";
-            assert_eq!(shop.reason(2), reason);
-            assert_eq!(shop.running("web"), ["good"]);
-        }
-    }
-}
-
-#[test]
 fn a_crash_after_the_watch_changes_no_result() {
     let mut shop = established();
     shop.deploy(web("crash-70000"));
