@@ -204,5 +204,11 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
 pub(super) const SAME_AS_UNSET: &[(&str, &str)] = &[
     ("configs.*.external", "false"),
     ("secrets.*.external", "false"),
+    ("services.*.build.isolation", "default"),
+    ("services.*.build.provenance", "false"),
+    ("services.*.build.sbom", "false"),
+    ("services.*.cpu_count", "0"),
+    ("services.*.cpu_percent", "0"),
+    ("services.*.isolation", "default"),
     ("services.*.oom_kill_disable", "false"),
 ];

@@ -46,6 +46,26 @@ fn unsupported_attributes_are_refused_with_their_location() {
 }
 
 #[test]
+fn an_unsupported_attribute_is_accepted_if_its_value_asks_for_nothing() {
+    for (attribute, off, on) in [
+        ("build: {provenance: VALUE}", "false", "mode=max"),
+        ("build: {sbom: VALUE}", "'false'", "true"),
+        ("build: {isolation: VALUE}", "default", "hyperv"),
+        ("isolation: VALUE", "default", "process"),
+        ("cpu_count: VALUE", "0", "2"),
+        ("cpu_percent: VALUE", "0", "50"),
+    ] {
+        let check = |value: &str| {
+            let attribute = attribute.replace("VALUE", value);
+            let file = format!("services:\n  web:\n    image: a\n    {attribute}\n");
+            unsupported(&file, Target::Node)
+        };
+        assert_eq!(check(off), "", "{attribute}");
+        assert!(check(on).contains("is not supported"), "{attribute}");
+    }
+}
+
+#[test]
 fn unknown_values_are_refused() {
     let text = unsupported(
         "services:\n  web:\n    image: a\n    restart: wat\n    deploy:\n      endpoint_mode: wat\n    ports:\n      - target: 70000\n      - {target: 80, protocol: icmp}\n      - {target: 81, mode: wat}\n      - {target: 82, published: wat}\n",
