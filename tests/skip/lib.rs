@@ -6,12 +6,16 @@
 //! If `ORC_TESTS_MUST_RUN` is set, a test fails if it lacks something that can be installed or granted.
 #![allow(unsafe_code)] // atexit(3): the harness has no step after the last test.
 
+mod durations;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::{Command, Stdio};
 use std::sync::{LazyLock, Mutex, PoisonError};
+use std::time::Instant;
 
+pub use durations::untimed;
 pub use skip_attribute::test;
 
 /// How many names the list shows for each reason.
@@ -25,15 +29,21 @@ struct Skipped;
 /// Runs the body of a test.
 #[doc(hidden)]
 pub fn run(body: impl FnOnce()) {
+    let start = Instant::now();
     match catch_unwind(AssertUnwindSafe(body)) {
-        Err(panic) if !panic.is::<Skipped>() => resume_unwind(panic),
-        _ => {}
+        Ok(()) => durations::record(start),
+        Err(panic) if panic.is::<Skipped>() => {}
+        Err(panic) => resume_unwind(panic),
     }
+}
+
+fn test_name() -> String {
+    std::thread::current().name().unwrap_or("?").to_owned()
 }
 
 /// Skips the test, because the kernel lacks something.
 pub fn kernel_lacks(what: &str) -> ! {
-    let name = std::thread::current().name().unwrap_or("?").to_owned();
+    let name = test_name();
     let mut skipped = SKIPPED.lock().unwrap_or_else(PoisonError::into_inner);
     if skipped.is_empty() {
         // SAFETY: the function lives as long as the program, and does not unwind.

@@ -31,7 +31,7 @@ pub(crate) struct Alone(ThreadId);
 /// Waits until `may` holds, and then changes the turns.
 fn change(may: impl Fn(&Turns) -> bool, change: impl FnOnce(&mut Turns)) {
     let turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-    let turns = CHANGED.wait_while(turns, |turns| !may(turns));
+    let turns = skip::untimed(|| CHANGED.wait_while(turns, |turns| !may(turns)));
     change(&mut turns.unwrap_or_else(PoisonError::into_inner));
     CHANGED.notify_all();
 }
