@@ -83,7 +83,7 @@ impl ClusterVersion {
     /// Adds previews.
     pub(crate) const PREVIEWS: Self = Self(0, 4);
     /// The version of this program.
-    pub const CURRENT: Self = Self(0, 4);
+    pub const CURRENT: Self = Self(0, 5);
 
     /// Parses the version of a release: `0.2` or `0.2.1`.
     #[must_use]
