@@ -80,6 +80,16 @@ pub(crate) fn has_node_template(text: &str) -> bool {
     })
 }
 
+/// Returns whether a text differs between the replicas of a service.
+pub(crate) fn has_slot_template(text: &str) -> bool {
+    has_action(text, |action| action == ".Task.Slot")
+}
+
+/// Returns whether a text even differs between a task and its successor.
+pub(crate) fn has_task_template(text: &str) -> bool {
+    has_action(text, |action| matches!(action, ".Task.ID" | ".Task.Name"))
+}
+
 impl ServiceSpec {
     /// Returns the texts in which templates count.
     fn expandable(&self) -> impl Iterator<Item = &String> {
@@ -174,7 +184,7 @@ impl<'a> Templates<'a> {
         })
     }
 
-    fn expand(&self, text: &mut String) {
+    pub(crate) fn expand(&self, text: &mut String) {
         *text = replace(text, |action| self.value(action));
     }
 

@@ -28,7 +28,10 @@ impl State {
         spec: &'a ServiceSpec,
     ) -> impl Iterator<Item = RenamedServer<'a>> {
         let mut candidates = Vec::new();
-        if self.has_one_owner() && !key.stack.is_standalone() && spec.database_mount().is_some() {
+        if self.has_one_owner()
+            && !key.stack.is_standalone()
+            && self.protected_mount(spec).is_some()
+        {
             let stored = self.stacks.get(&key.stack).into_iter();
             let stored = stored.flat_map(|stack| &stack.services);
             let stored = stored.filter(|(_, service)| service.spec.one_off.is_none());
@@ -50,7 +53,7 @@ impl State {
             let is_rival = |task: &&Task| {
                 // Waiting for a container that is about to end does no harm, whatever it runs.
                 let is_server = service.removing || runs_same_server(spec, &task.spec);
-                may_run(task) && files(spec) == files(&task.spec) && is_server
+                may_run(task) && is_server && self.shares_database(key, spec, task)
             };
             let task = self.tasks_of(&other).find(is_rival)?;
             Some(RenamedServer {
@@ -61,10 +64,6 @@ impl State {
             })
         })
     }
-}
-
-fn files(spec: &ServiceSpec) -> Option<String> {
-    Some(spec.describe_source(spec.database_mount()?))
 }
 
 /// Returns whether two specs start the server of the same image, in any version. A backup tool that mounts the same

@@ -1,10 +1,14 @@
 //! Refuses changes that would start a second server on the files of a database.
 
+use std::sync::Arc;
+
+use compose_spec::Mount;
+
 use super::renamed_server::RenamedServer;
 use super::run::{may_run, needs_container};
 use crate::{
-    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, Refusal, RevisionOrigin, Service,
-    ServiceKey, ServiceSpec, State,
+    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, FIRST_SLOT, Refusal, RevisionOrigin,
+    Service, ServiceKey, ServiceSpec, State, Task, Templates, has_template,
 };
 
 impl ApplyStack {
@@ -37,7 +41,7 @@ impl State {
             _ if self.cluster_version < ClusterVersion::ONE_WRITER => Ok(()),
             ChangeKind::ApplyStack(request) if request.note.origin != RevisionOrigin::Rollback => {
                 request.sizes().try_for_each(|(name, spec, size)| {
-                    spec.check_writers(name, size)?;
+                    self.check_replicas(name, spec, size)?;
                     let key = ServiceKey::new(&request.spec.name, name);
                     self.check_no_compose_server(&key, spec, |labels| !request.displaces(labels))?;
                     self.check_no_orphan_server(&key, spec, request)?;
@@ -47,7 +51,7 @@ impl State {
             ChangeKind::Scale { replicas } => replicas.iter().try_for_each(|(key, size)| {
                 let grown = self.service(key).filter(|old| old.replicas < *size);
                 grown.map_or(Ok(()), |old| {
-                    old.spec.check_writers(&key.service, *size)?;
+                    self.check_replicas(&key.service, &old.spec, *size)?;
                     self.check_no_compose_server(key, &old.spec, |labels| labels.is_one_off)?;
                     self.check_no_renamed_server(key, old)?;
                     self.check_no_one_off(key, &old.spec)
@@ -66,6 +70,56 @@ impl State {
             }
             ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
             _ => Ok(()),
+        }
+    }
+
+    fn protects_templates(&self) -> bool {
+        self.cluster_version >= ClusterVersion::ONE_WRITER_PER_REPLICA
+    }
+
+    /// Returns the database mount of a spec, if the cluster's version protects that kind of mount.
+    pub(super) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
+        spec.database_mount()
+            .filter(|mount| self.protects_templates() || spec.is_fixed_mount(mount))
+    }
+
+    /// Returns whether a container with this spec would use the database files of a task.
+    pub(super) fn shares_database(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+        task: &Task,
+    ) -> bool {
+        let files = |spec: &ServiceSpec| Some(spec.describe_source(self.protected_mount(spec)?));
+        let Some((wanted, used)) = files(spec).zip(files(&task.spec)) else {
+            return false;
+        };
+        if !has_template(&wanted) || !self.protects_templates() {
+            return wanted == used;
+        }
+        let last_slot = match spec.one_off {
+            Some(_) => FIRST_SLOT,
+            None => spec.replicas().max(task.slot),
+        };
+        let spec = &Arc::new(spec.clone());
+        let place = self.nodes.get(&task.node).map(|node| (task.id, node));
+        (FIRST_SLOT..=last_slot.min(crate::limits::REPLICAS)).any(|slot| {
+            let mut expanded = wanted.clone();
+            Templates {
+                key,
+                spec,
+                slot,
+                place,
+            }
+            .expand(&mut expanded);
+            expanded == used
+        })
+    }
+
+    fn check_replicas(&self, name: &str, spec: &ServiceSpec, count: u32) -> Result<(), Refusal> {
+        match self.protected_mount(spec) {
+            Some(_) => spec.check_writers(name, count),
+            None => Ok(()),
         }
     }
 
@@ -124,7 +178,7 @@ impl State {
             "service `{}` is no longer in the file, but still runs on these files; add `--remove-orphans` to remove it first",
             orphan.service
         );
-        refuse_second(key, spec, &hint)
+        spec.refuse_second_server(&key.service, &hint)
     }
 
     /// Refuses to start a service's database while Docker Compose runs it in one of the selected containers.
@@ -151,12 +205,11 @@ impl State {
     fn servers_of<'a>(
         &'a self,
         key: &'a ServiceKey,
-        spec: &ServiceSpec,
+        spec: &'a ServiceSpec,
         starting: &'a [ServiceKey],
     ) -> impl Iterator<Item = (ServiceKey, String)> + use<'a> {
-        let files = |spec: &ServiceSpec| Some(spec.describe_source(spec.database_mount()?));
-        let own_files = files(spec);
-        let stack = self.stacks.get(&key.stack).filter(|_| own_files.is_some());
+        let is_database = self.protected_mount(spec).is_some();
+        let stack = self.stacks.get(&key.stack).filter(|_| is_database);
         let stored = stack.into_iter().flat_map(|stack| &stack.services);
         let stored = stored.filter(|(name, service)| {
             let one_off = service.spec.one_off.as_ref();
@@ -168,13 +221,19 @@ impl State {
         let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
         keys.into_iter().filter_map(move |other| {
             let is_started = starting.contains(&other);
-            let task = self
-                .tasks_of(&other)
-                .find(|task| is_started || may_run(task))?;
-            let is_rival = own_files.is_some()
-                && files(&task.spec) == own_files
-                && self.is_server(key, &task.spec);
-            is_rival.then(|| (other.clone(), task.container_name()))
+            // Earlier versions look only at the first task of a service.
+            let count = match self.protects_templates() {
+                true => usize::MAX,
+                false => 1,
+            };
+            let tasks = self.tasks_of(&other);
+            let rival = tasks
+                .filter(|task| is_started || may_run(task))
+                .take(count)
+                .find(|task| {
+                    self.shares_database(key, spec, task) && self.is_server(key, &task.spec)
+                })?;
+            Some((other.clone(), rival.container_name()))
         })
     }
 
@@ -190,14 +249,32 @@ impl State {
         spec.runs_server_of(usual.map_or(&plain, |service| &service.spec.compose))
     }
 
-    /// Returns whether a container with this spec starts the server of a service, on the files that another spec has.
-    fn is_rival(&self, key: &ServiceKey, spec: &ServiceSpec, other: &ServiceSpec) -> bool {
-        let files = |spec: &ServiceSpec| Some(spec.database_mount()?.source.clone());
+    /// Returns whether the spec of a one-off starts the database server of its service.
+    fn starts_server(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let plain = Default::default();
         let usual = self
             .service(key)
             .map_or(&plain, |service| &service.spec.compose);
-        files(spec).is_some() && files(spec) == files(other) && spec.runs_server_of(usual)
+        self.protected_mount(spec).is_some() && spec.runs_server_of(usual)
+    }
+
+    /// Returns whether a container of the service `other` may be running on the database files of a spec.
+    fn is_database_used_by(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+        other: &ServiceKey,
+    ) -> bool {
+        let mut tasks = self.tasks_of(other).filter(|task| may_run(task));
+        if self.protects_templates() {
+            return tasks.any(|task| self.shares_database(key, spec, task));
+        }
+        // Earlier versions compare the sources as the Compose file names them.
+        let source = |spec| self.protected_mount(spec).map(|mount| &mount.source);
+        let used = self
+            .service(other)
+            .and_then(|service| source(&service.spec));
+        tasks.next().is_some() && used == source(spec)
     }
 
     /// Refuses to start a database while `orc run` has started its server.
@@ -205,7 +282,7 @@ impl State {
         let stack = self
             .stacks
             .get(&key.stack)
-            .filter(|_| spec.database_mount().is_some());
+            .filter(|_| self.protected_mount(spec).is_some());
         let mut services = stack.iter().flat_map(|stack| &stack.services);
         let rival = services.find(|(name, other)| {
             other
@@ -213,17 +290,12 @@ impl State {
                 .one_off
                 .as_ref()
                 .is_some_and(|own| own.service == key.service)
-                && self.is_rival(key, &other.spec, spec)
-                && self
-                    .tasks_of(&ServiceKey::new(&key.stack, name))
-                    .any(may_run)
+                && self.starts_server(key, &other.spec)
+                && self.is_database_used_by(key, spec, &ServiceKey::new(&key.stack, name))
         });
         rival.map_or(Ok(()), |(name, _)| {
-            refuse_second(
-                key,
-                spec,
-                &format!("end the container `{name}` of `orc run` first"),
-            )
+            let hint = format!("end the container `{name}` of `orc run` first");
+            spec.refuse_second_server(&key.service, &hint)
         })
     }
 
@@ -236,36 +308,22 @@ impl State {
             .one_off
             .as_ref()
             .map(|own| ServiceKey::new(&key.stack, &own.service));
-        let Some(key) = key.filter(|key| self.is_rival(key, spec, spec)) else {
+        let Some(key) = key.filter(|key| self.starts_server(key, spec)) else {
             return Ok(());
         };
         self.check_no_compose_server(&key, spec, |_| true)?;
-        let service = self
-            .service(&key)
-            .filter(|_| self.tasks_of(&key).any(may_run));
-        if service.is_none_or(|service| !self.is_rival(&key, spec, &service.spec)) {
+        if !self.is_database_used_by(&key, spec, &key) {
             return self.check_no_one_off(&key, spec);
         }
         let name = &key.service;
-        refuse_second(
-            &key,
-            spec,
-            &format!(
-                "specify another command, use `orc exec {name}`, or run `orc stop {name}` first"
-            ),
-        )
+        let hint = format!(
+            "specify another command, use `orc exec {name}`, or run `orc stop {name}` first"
+        );
+        spec.refuse_second_server(name, &hint)
     }
 }
 
 fn refuse_beside(key: &ServiceKey, spec: &ServiceSpec, running: &str) -> Result<(), Refusal> {
-    refuse_second(
-        key,
-        spec,
-        &format!("stop or remove container `{running}` first"),
-    )
-}
-
-fn refuse_second(key: &ServiceKey, spec: &ServiceSpec, hint: &str) -> Result<(), Refusal> {
-    let checked = spec.check_writers(&key.service, 2);
-    checked.map_err(|refusal| super::conflict_with_hint(refusal.to_string(), hint))
+    let hint = format!("stop or remove container `{running}` first");
+    spec.refuse_second_server(&key.service, &hint)
 }

@@ -2,7 +2,8 @@
 
 use compose_spec::{Mount, MountKind};
 
-use crate::{PathKind, Refusal, ServiceSpec, has_template};
+use crate::template::{has_node_template, has_slot_template, has_task_template};
+use crate::{PathKind, Place, Refusal, ServiceKey, ServiceSpec, State, has_template};
 
 /// The label in `deploy` that allows several containers on the files of a database.
 const LABEL: &str = "orc.many-writers";
@@ -23,37 +24,89 @@ fn lists(list: &str, word: &str) -> bool {
     list.split(' ').any(|known| known == word)
 }
 
+/// Which containers of a service see the same files in a mount.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Sharing {
+    /// All of them.
+    Service,
+    /// Those on the same node.
+    Node,
+    /// A replica and its successor. `orc run` uses the files of the first replica.
+    Replica,
+}
+
 impl ServiceSpec {
-    /// Returns the writable mounts that all replicas share. A template gives each replica its own files.
-    fn shared_mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.compose.volumes.iter().filter(|mount| {
-            let source = mount.source.as_ref().filter(|_| !mount.read_only);
-            source.is_some_and(|source| match mount.kind {
-                MountKind::Volume => {
-                    (self.volumes.get(source)).is_some_and(|name| !has_template(&name.0))
-                }
-                MountKind::Bind => {
-                    matches!(self.path_kind(mount), PathKind::Data | PathKind::Shared)
-                        && !has_template(source)
-                }
-                _ => false,
-            })
-        })
+    /// Returns the volume name or host path of a writable mount that can hold data.
+    fn written_source<'a>(&'a self, mount: &'a Mount) -> Option<&'a str> {
+        let source = mount.source.as_ref().filter(|_| !mount.read_only)?;
+        match (mount.kind, self.path_kind(mount)) {
+            (MountKind::Volume, _) => Some(&self.volumes.get(source)?.0),
+            (MountKind::Bind, PathKind::Data | PathKind::Shared | PathKind::PerNode) => {
+                Some(source)
+            }
+            _ => None,
+        }
     }
 
-    /// Returns the mount with the files of a well-known database, unless the user allows several writers there.
-    #[must_use]
-    pub fn database_mount(&self) -> Option<&Mount> {
+    /// Returns who shares such a mount, or `None` if each container gets its own.
+    fn sharing(&self, mount: &Mount) -> Option<Sharing> {
+        let name = self.written_source(mount)?;
+        let is_per_node =
+            mount.kind == MountKind::Bind && self.path_kind(mount) == PathKind::PerNode;
+        if has_task_template(name) {
+            None
+        } else if has_slot_template(name) {
+            Some(Sharing::Replica)
+        } else if is_per_node || has_node_template(name) {
+            Some(Sharing::Node)
+        } else {
+            Some(Sharing::Service)
+        }
+    }
+
+    fn is_shared(&self, mount: &Mount) -> bool {
+        self.sharing(mount) == Some(Sharing::Service)
+    }
+
+    /// Returns whether all replicas share a mount, and its source has no template.
+    pub(crate) fn is_fixed_mount(&self, mount: &Mount) -> bool {
+        self.is_shared(mount) && !self.written_source(mount).is_some_and(has_template)
+    }
+
+    fn allows_many_writers(&self) -> bool {
         let labels = match self.standalone() {
             // Docker Compose does not pass `deploy.labels` on to containers.
             Some(_) => Some(&self.compose.labels),
             None => self.compose.deploy.as_ref().map(|deploy| &deploy.labels),
         };
-        if labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true")) {
+        labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true"))
+    }
+
+    /// Returns the mount with the files of a well-known database, unless the user allows several writers there. If there
+    /// are several, it is the one that most containers share.
+    #[must_use]
+    pub fn database_mount(&self) -> Option<&Mount> {
+        if self.allows_many_writers() {
             return None;
         }
-        let mut mounts = self.shared_mounts();
-        mounts.find(|mount| self.is_database_path(&mount.target))
+        let mounts = self.compose.volumes.iter();
+        mounts
+            .filter(|mount| self.is_database_path(&mount.target) && self.sharing(mount).is_some())
+            .min_by_key(|mount| (self.sharing(mount), !self.is_fixed_mount(mount)))
+    }
+
+    /// Returns the database mount if all replicas share it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shared_database_mount(&self) -> Option<&Mount> {
+        self.database_mount().filter(|mount| self.is_shared(mount))
+    }
+
+    /// Returns whether the replicas on one node would share a database.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_database_per_node(&self) -> bool {
+        self.database_mount().and_then(|mount| self.sharing(mount)) == Some(Sharing::Node)
     }
 
     /// Returns whether a mount at this path in the container has the files of a well-known database.
@@ -104,8 +157,9 @@ impl ServiceSpec {
     /// Returns the warning for a user who scales the service beyond one replica, if they all write the same files.
     #[must_use]
     pub fn warning_of_writers(&self, service: &str) -> Option<String> {
-        let is_meant = |mount: &&Mount| self.path_kind(mount) != PathKind::Shared;
-        let mounts = self.shared_mounts().filter(is_meant);
+        let is_meant =
+            |mount: &&Mount| self.is_shared(mount) && self.path_kind(mount) != PathKind::Shared;
+        let mounts = self.compose.volumes.iter().filter(is_meant);
         let names = Vec::from_iter(mounts.map(|mount| self.describe_source(mount)));
         (!names.is_empty()).then(|| {
             format!(
@@ -115,22 +169,31 @@ impl ServiceSpec {
         })
     }
 
-    /// Checks that a number of containers can share the service's files.
+    /// Checks that a number of replicas can share the service's files.
     ///
     /// # Errors
     /// They are those of a database, which a second server would corrupt.
     pub fn check_writers(&self, service: &str, containers: u32) -> Result<(), Refusal> {
-        let mount = self.database_mount().filter(|_| containers > 1);
-        mount.map_or(Ok(()), |mount| {
-            Err(Refusal::Conflict {
-                message: format!(
-                    "service `{service}` keeps a database in {}, which a second container would corrupt",
-                    self.describe_source(mount)
-                ),
-                hint: Some(format!(
-                    "run one container; if the application supports more, add `{LABEL}: \"true\"` to `deploy.labels`"
-                )),
-            })
+        if containers <= 1 || self.shared_database_mount().is_none() {
+            return Ok(());
+        }
+        let hint = format!(
+            "run one container; if the application supports more, add `{LABEL}: \"true\"` to `deploy.labels`"
+        );
+        self.refuse_second_server(service, &hint)
+    }
+
+    /// Refuses another server on the files of the service's database, if it has one.
+    pub(crate) fn refuse_second_server(&self, service: &str, hint: &str) -> Result<(), Refusal> {
+        let Some(mount) = self.database_mount() else {
+            return Ok(());
+        };
+        Err(Refusal::Conflict {
+            message: format!(
+                "service `{service}` keeps a database in {}, which a second container would corrupt",
+                self.describe_source(mount)
+            ),
+            hint: Some(hint.to_owned()),
         })
     }
 
@@ -161,6 +224,24 @@ impl ServiceSpec {
             (Some(place), _) => format!("`{place}`"),
             (None, None) => format!("`{source}`"),
         }
+    }
+}
+
+impl State {
+    /// Returns whether the successor of a replica gets the files of its database. Besides a database mount, it inherits
+    /// anonymous volumes and writable copies of project files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hands_over_database(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        let has_copy = spec.compose.volumes.iter().any(|mount| {
+            matches!(spec.place_of(mount), Some(Place::Copy(_)))
+                && spec.is_database_path(&mount.target)
+        });
+        let has_anonymous = self
+            .anonymous_volumes(key, None)
+            .any(|(_, volume)| self.holds_anonymous_database(volume));
+        spec.database_mount().is_some()
+            || (has_copy || has_anonymous) && !spec.allows_many_writers()
     }
 }
 

@@ -44,6 +44,7 @@ fn is_permanent(reason: &Reason, share: u64) -> bool {
             requested, total, ..
         } => requested > total,
         Reason::MaxReplicas(most) => *most < share,
+        Reason::DatabaseInUse => 1 < share,
         Reason::Down | Reason::Suspect | Reason::Cordoned | Reason::Drained => false,
         Reason::Full | Reason::Elsewhere(_) | Reason::HostPort(_) => false,
     }
@@ -82,6 +83,7 @@ fn describe(group: &[&Reason]) -> String {
             name, requested, ..
         } => format!("{count} without {requested} free `{name}`"),
         Reason::HostPort(port) => format!("{count} with host port {port} taken"),
+        Reason::DatabaseInUse => format!("{count} with another replica on the same database files"),
         Reason::MaxReplicas(1) => format!("{count} already running 1 replica"),
         Reason::MaxReplicas(max) => format!("{count} already running {max} replicas"),
         Reason::Memory { requested, .. } => {

@@ -37,6 +37,8 @@ pub(crate) enum Reason {
     HostPort(u16),
     /// It already runs `max_replicas_per_node` tasks of the service.
     MaxReplicas(u64),
+    /// Another replica uses the node's database files.
+    DatabaseInUse,
     /// It does not have enough of a generic resource.
     Resource {
         /// The name of the resource.
@@ -74,6 +76,7 @@ pub(crate) struct Requirements {
     selectors: Vec<Selector>,
     pins: Vec<Pin>,
     per_node: Option<u64>,
+    has_database_per_node: bool,
 }
 
 /// The properties that a node must have, whatever runs there.
@@ -103,6 +106,7 @@ impl Requirements {
             per_node: placement
                 .and_then(|placement| placement.max_replicas_per_node)
                 .filter(|max| *max > 0),
+            has_database_per_node: service.spec.has_database_per_node(),
         };
         requirements.needs.add(round.state, key, service);
         if !service.spec.is_global() {
@@ -254,6 +258,9 @@ pub(crate) fn check(
     let here = u64::try_from(replicas).unwrap_or(u64::MAX);
     if let Some(max) = requirements.per_node.filter(|max| here >= *max) {
         return Err(Reason::MaxReplicas(max));
+    }
+    if requirements.has_database_per_node && replicas > 0 {
+        return Err(Reason::DatabaseInUse);
     }
     let demand = &requirements.demand;
     let taken = &usage.total.host_ports;

@@ -278,9 +278,9 @@ impl Planner {
                     );
                 }
                 if let Some(mut cause) = replaces.and_then(|id| self.cause_of_replacement(id)) {
-                    let service = self.state.service(service);
-                    let blocker_of = |service| update::start_first_blocker(&self.state, service);
-                    if let Some(blocker) = service.and_then(blocker_of) {
+                    let blocker_of =
+                        |found| update::start_first_blocker(&self.state, service, found);
+                    if let Some(blocker) = self.state.service(service).and_then(blocker_of) {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
                     self.plan
@@ -336,7 +336,9 @@ impl Planner {
                 Some(service) if self.has_successor(task, service) => {}
                 Some(service) if service.wants_slot(task.slot) => {
                     let mut cause = cause::of_replacement(&self.state, task, service);
-                    if let Some(blocker) = update::start_first_blocker(&self.state, service) {
+                    if let Some(blocker) =
+                        update::start_first_blocker(&self.state, &task.service, service)
+                    {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
                     self.plan

@@ -60,6 +60,7 @@ pub(crate) fn plan_rollout(
     }
     let pass = RolloutPass {
         state,
+        key,
         service,
         policy: Policy::of(service),
         is_exclusive: state.is_exclusive(service) || state.is_migration(key, service),
@@ -137,6 +138,7 @@ pub(crate) fn has_started(task: &Task) -> bool {
 /// One pass over the slots of a service.
 struct RolloutPass<'a> {
     state: &'a State,
+    key: &'a ServiceKey,
     service: &'a Service,
     policy: Policy,
     /// Whether the old task of a slot must stop before the new one starts.
@@ -232,7 +234,7 @@ impl RolloutPass<'_> {
     fn starts_first(&self) -> bool {
         self.policy.start_first
             && !self.is_exclusive
-            && start_first_blocker(self.state, self.service).is_none()
+            && start_first_blocker(self.state, self.key, self.service).is_none()
     }
 
     /// Returns the next step for an outdated task whose successor exists.

@@ -1,7 +1,7 @@
 //! The policy of an update: `update_config` or `rollback_config` of a service.
 
 use cluster::compose_spec::UpdateConfig;
-use cluster::{Service, State, Update, UpdateState};
+use cluster::{Service, ServiceKey, State, Update, UpdateState};
 
 use crate::limits::MONITOR_MS;
 
@@ -82,7 +82,11 @@ pub(super) fn has_fixed_address(service: &Service) -> bool {
 
 /// Returns why a service with `order: start-first` cannot start its new tasks before the old ones stop, or
 /// `None` if it can or has another order.
-pub(crate) fn start_first_blocker(state: &State, service: &Service) -> Option<&'static str> {
+pub(crate) fn start_first_blocker(
+    state: &State,
+    key: &ServiceKey,
+    service: &Service,
+) -> Option<&'static str> {
     if !Policy::of(service).start_first {
         return None;
     }
@@ -93,7 +97,7 @@ pub(crate) fn start_first_blocker(state: &State, service: &Service) -> Option<&'
     if state.is_on_lan(service) {
         return Some("the new one takes over its address on the LAN");
     }
-    if spec.database_mount().is_some() {
+    if state.hands_over_database(key, spec) {
         return Some("a second container would corrupt its database");
     }
     if spec

@@ -49,7 +49,9 @@ impl Runner<'_> {
             let save = Save {
                 task,
                 skipped: spec.targets_without_data(),
-                database: spec.database_mount().map(|mount| mount.target.clone()),
+                database: spec
+                    .shared_database_mount()
+                    .map(|mount| mount.target.clone()),
                 dump_scope: (state.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
                     .then_some(dump_scope),
                 is_health_unknown: !is_proven(container, runner.input.now),

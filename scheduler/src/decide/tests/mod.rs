@@ -11,3 +11,4 @@ mod shared_networks;
 mod start;
 mod stop;
 mod volume_moves;
+mod writers;
