@@ -42,22 +42,38 @@ impl Pause {
 }
 
 impl History {
-    /// Returns the revision to which a chain of automatic rollbacks could still lead.
+    /// Returns the revisions that a chain of automatic rollbacks can restore. A restored revision is rolled back in turn
+    /// if it has never passed its watch, so the chain ends at the newest revision that has.
+    pub(crate) fn reachable_by_rollback(&self) -> Vec<&Revision> {
+        let mut reachable = Vec::new();
+        let revisions = self.revisions.iter().rev();
+        for revision in revisions.filter(|revision| revision.rollout == Rollout::Succeeded) {
+            reachable.push(revision);
+            if !self.is_watched(revision) && !self.assessment.unproven.contains(&revision.number) {
+                break;
+            }
+        }
+        reachable
+    }
+
+    /// Returns whether a failure of the newest revision would start an automatic rollback.
+    pub(crate) fn may_roll_back(&self) -> bool {
+        let of_rollout = self.guard().map(|guard| guard.policy);
+        let of_watch = self
+            .assessment
+            .watch
+            .as_ref()
+            .and_then(|watch| watch.policy);
+        of_rollout
+            .or(of_watch)
+            .is_some_and(|policy| policy.rolls_back)
+    }
+
+    /// Returns the oldest revision to which a chain of automatic rollbacks could still lead.
     fn fallback(&self) -> Option<&Revision> {
-        let watch = self.assessment.watch.as_ref();
-        let policy =
-            (self.guard().map(|guard| guard.policy)).or(watch.and_then(|watch| watch.policy));
-        let (_, earlier) = self.revisions.split_last()?;
-        let successful = || {
-            earlier
-                .iter()
-                .filter(|revision| revision.rollout == Rollout::Succeeded)
-        };
-        let proven =
-            successful().rfind(|revision| !self.assessment.unproven.contains(&revision.number));
-        proven
-            .or(successful().next())
-            .filter(|_| policy.is_some_and(|policy| policy.rolls_back))
+        let newest = self.newest().filter(|_| self.may_roll_back())?;
+        let oldest = self.reachable_by_rollback().pop()?;
+        (oldest.number < newest.number).then_some(oldest)
     }
 
     /// Returns whether a change that may still be rolled back is responsible for a service: it has changed the service,

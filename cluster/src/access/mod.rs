@@ -5,6 +5,7 @@
 mod audit;
 mod caller;
 mod dashboard;
+mod fallback;
 mod filter;
 mod ownership;
 mod specs;

@@ -114,7 +114,7 @@ impl State {
     /// Refuses the use of a stack's containers and data while it has a privileged service, which may trust the others.
     ///
     /// # Errors
-    /// The stack has such a service.
+    /// The stack has such a service, or an automatic rollback could restore one.
     pub fn check_stack_unprivileged(
         &self,
         caller: &Caller,
@@ -129,7 +129,7 @@ impl State {
         for (key, spec) in self.live_specs(stack) {
             self.check_unprivileged(caller, &key, spec)?;
         }
-        Ok(())
+        self.check_pending_rollback(caller, stack)
     }
 
     pub(super) fn check_unprivileged(

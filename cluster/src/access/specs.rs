@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ownership::needs_admin;
 use super::{Caller, User};
 use crate::apply::{Guest, conflict, conflict_with_hint};
 use crate::attributes::{self, user_namespace};
 use crate::routes::claim_of;
 use crate::trust::repository;
 use crate::{
-    ApplyStack, Refusal, RevisionOrigin, Rollout, ServiceKey, ServiceSpec, StackName, StackSpec,
-    State, pinned,
+    ApplyStack, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec, State,
+    pinned,
 };
 
 /// The reason why a user cannot have an attribute.
@@ -69,7 +68,7 @@ impl State {
         }
         let guest = Guest::user(self, &caller.name, user);
         let unverified = self.admit_spec(caller, &guest, &mut request.spec)?;
-        self.check_fallback(caller, request)?;
+        self.check_requested_rollback(caller, request)?;
         self.check_takeovers(user, &request.spec)?;
         guest.recreate_if_host_access_changes(request);
         // An admin may make the stack privileged before the request arrives in the log.
@@ -155,38 +154,6 @@ impl State {
                     message,
                     "`takeover` needs the role `deploy` on both stacks",
                 ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Refuses a rollout whose failure would bring a privileged revision back, on data that the user has had.
-    fn check_fallback(&self, caller: &Caller, request: &ApplyStack) -> Result<(), Refusal> {
-        let stack = &request.spec.name;
-        let Some(history) = self
-            .histories
-            .get(stack)
-            .filter(|_| request.rollout.is_some())
-        else {
-            return Ok(());
-        };
-        let mut revisions = history.revisions.iter();
-        let Some(fallback) = revisions.rfind(|revision| revision.rollout == Rollout::Succeeded)
-        else {
-            return Ok(());
-        };
-        let has_options = fallback
-            .volumes
-            .values()
-            .any(|volume| !volume.compose.driver_opts.is_empty());
-        for (name, spec, _) in history.services(fallback) {
-            let key = ServiceKey::new(stack, name);
-            if has_options || self.privilege(&key, spec).is_some() {
-                let reason = format!(
-                    "is privileged in r{}, which a failed rollout would restore",
-                    fallback.number
-                );
-                return Err(needs_admin(caller, &key, &reason));
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 mod blame;
 mod deadlines;
 mod migrations;
+mod roles;
 mod watch;
 
 use cluster::{
