@@ -121,7 +121,7 @@ pub(crate) struct FamilyNames {
     pub(crate) addr_none: &'static str,
     /// (bridge . address) of each task on another node: a member of the bridge's network.
     pub(crate) remote: &'static str,
-    /// Overlay addresses of other nodes.
+    /// Addresses of other nodes inside the overlay and inside WireGuard.
     pub(crate) node: &'static str,
     /// (address . protocol . port) of each container on this host that is a backend of a published port.
     pub(crate) target: &'static str,

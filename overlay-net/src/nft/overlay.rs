@@ -128,6 +128,13 @@ fn mark_chains(names: &Names) -> Vec<Chain> {
             is_not(Oifname, names.prefix()),
             Drop,
         ]));
+        // So would a VXLAN packet that is on its way into WireGuard, if another program removes the routing rules.
+        leave.push(rule([
+            is_family(),
+            in_set(&[family.daddr], family.node),
+            is_not(Oifname, names.overlay_prefix()),
+            Drop,
+        ]));
     }
     vec![
         // VPN programs overwrite marks at the priority -150, between these two.

@@ -224,6 +224,24 @@ fn traffic_stops_while_encryption_fails() {
     cluster.leaves_nothing();
 }
 
+/// systemd-networkd removes the routing rules of other programs when it restarts.
+#[test]
+#[ignore = "slow"]
+fn encrypted_traffic_stops_without_its_routing_rules() {
+    let cluster = Cluster::new("encrypted-rules", 2);
+    let (capture, safe, plain) = start(&cluster);
+    let n2 = cluster.on(2);
+    n2.shell("ip route add default via 10.0.0.11").ok();
+    n2.kill_engine();
+    n2.shell("ip rule flush && ip rule add priority 32766 table main")
+        .ok();
+    assert!(!safe.talks() && plain.talks());
+    n2.run("ls").ok();
+    eventually("the next engine repairs it", || safe.talks());
+    assert_eq!(capture.saw(TEXTS), [TEXTS[1]]);
+    cluster.leaves_nothing();
+}
+
 #[test]
 fn a_cluster_encrypts_everything_on_request_and_forgets_a_removed_key() {
     let cluster = Cluster::new("encrypted-all", 2);
