@@ -70,6 +70,7 @@ mod routes;
 mod run;
 mod secrets;
 mod sharing;
+mod ssh_engines;
 mod stacks;
 mod storage;
 mod support;

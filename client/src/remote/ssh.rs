@@ -54,7 +54,13 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
             .trim_start_matches("error: ")
             .replace(char::is_control, "")
     });
-    let failure = Failure::new(doing()).causes(lines.filter(|line| !line.is_empty()));
+    let (hints, causes): (Vec<_>, Vec<_>) = lines
+        .filter(|line| !line.is_empty())
+        .partition(|line| line.starts_with("hint: "));
+    let failure = Failure::new(doing()).causes(causes);
+    if let Some(hint) = hints.first() {
+        return Err(failure.hint(hint.trim_start_matches("hint: ")));
+    }
     Err(match code {
         Some(126) => failure.hint("install the package `openssh-client`"),
         Some(127) => {

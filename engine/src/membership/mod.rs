@@ -104,7 +104,7 @@ impl MembershipService {
         if !self.is_root {
             return Err(Refused::new(
                 "a cluster node needs root to set up the network between nodes",
-                "run the command with `sudo`",
+                "run the command on that host with `sudo`; root has its own engine, without this user's stacks and volumes",
             ));
         }
         let Some(file) = &self.file else {

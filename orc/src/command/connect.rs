@@ -1,14 +1,14 @@
 //! `orc engine connect`: joins standard input and output to the engine, for a client that has logged in with `ssh`.
 
+mod choice;
+
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 
 use client::Site;
 use client::cluster::access::Credential;
@@ -20,19 +20,12 @@ use client::remote::Greeting;
 use crate::limits::ENGINE_GREETING;
 
 pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str>) -> Outcome {
-    // A deployment must not end up in the user's own engine beside the server's.
-    let data = data_dir.or(Some(Path::new(SYSTEM_DATA)).filter(|path| path.exists()));
-    if !rustix::process::geteuid().is_root()
-        && data
-            .and_then(|data| data.metadata().ok())
-            .is_some_and(|data| data.uid() == 0)
-    {
-        let program = std::env::current_exe().doing(|| "cannot find the orc binary".to_owned())?;
-        let error = Command::new("sudo")
-            .arg("-n")
-            .arg(program)
-            .args(std::env::args_os().skip(1))
-            .exec();
+    let data = match data_dir {
+        Some(data) => Some(data),
+        None => choice::uses_system_engine()?.then_some(Path::new(SYSTEM_DATA)),
+    };
+    if data.is_some_and(choice::needs_sudo) {
+        let error = choice::with_sudo()?.exec();
         return Err(
             Failure::new("the engine belongs to root, and `sudo` cannot run")
                 .because(&error)
@@ -40,8 +33,11 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str
         );
     }
     let dirs = Dirs::new(data)?;
-    let greeting = super::runtime()?.block_on(greet(&dirs))?;
     let doing = || "cannot reach the engine".to_owned();
+    if std::env::var_os("SUDO_USER").is_some() {
+        writeln!(io::stdout(), "{}", choice::Usage::of(&dirs).line()).doing(doing)?;
+    }
+    let greeting = super::runtime()?.block_on(greet(&dirs))?;
     let engine = open(&dirs, is_read_only, user).doing(doing)?;
     let unbuffered = |stream: &dyn AsFd| {
         stream
@@ -55,13 +51,8 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str
         unbuffered(&io::stdout())?,
         engine.try_clone().doing(doing)?,
     );
-    writeln!(
-        output,
-        "{}{}",
-        Greeting::MARK,
-        serde_json::to_string(&greeting).doing(doing)?
-    )
-    .doing(doing)?;
+    let greeting = serde_json::to_string(&greeting).doing(doing)?;
+    writeln!(output, "{}{greeting}", Greeting::MARK).doing(doing)?;
     std::thread::spawn(move || (pass_on(input, &requests), requests.shutdown(Shutdown::Both)));
     // The client reports a lost connection.
     let _ = pass_on(engine, output);

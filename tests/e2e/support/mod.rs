@@ -11,6 +11,7 @@ mod images;
 mod leftovers;
 mod link;
 mod load;
+mod local_ssh;
 mod machine;
 mod managers;
 mod outcome;
