@@ -49,7 +49,7 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 25] = [
+const UNSAFE: [&str; 26] = [
     "backup/src/program.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
@@ -61,6 +61,7 @@ const UNSAFE: [&str; 25] = [
     "runtime/src/confine/own_ids.rs",
     "tests/e2e/support/user.rs",
     "tests/fuzz/inputs.rs",
+    "tests/skip/inherited.rs",
     "tests/skip/lib.rs",
     "images/src/snapshot/quota.rs",
     "overlay-net/src/legacy.rs",

@@ -5,6 +5,9 @@
 //!
 //! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete and checked.
 
+#[cfg(test)]
+extern crate skip;
+
 mod catalog;
 mod files;
 mod labels;

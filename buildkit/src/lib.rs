@@ -7,6 +7,9 @@
 //! Invariant: a client's directory reaches the disk only through the engine's `SendContext`, which keeps each file inside its copy.
 //! Invariant: a build belongs to the future of its call. Dropping that future stops the build, and releases all it holds.
 
+#[cfg(test)]
+extern crate skip;
+
 mod bases;
 mod build;
 mod context;

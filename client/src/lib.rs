@@ -5,6 +5,9 @@
 //!
 //! A front end begins with a [`Site`], which says where its command runs, and gets a [`Client`] from that.
 
+#[cfg(test)]
+extern crate skip;
+
 #[doc(hidden)] // Only for orc's own crates.
 pub mod access;
 pub mod activity;

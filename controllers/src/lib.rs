@@ -9,6 +9,9 @@
 //!                     └──────────────── answers ───────────┘
 //! ```
 
+#[cfg(test)]
+extern crate skip;
+
 mod alarm;
 mod certificates;
 mod core;

@@ -3,6 +3,9 @@
 //! On a user's own machine, a token is the first part of every path. A cookie would also go to all other servers on the
 //! host, such as containers. `shared` serves the same pages at a permanent address, with cookies.
 
+#[cfg(test)]
+extern crate skip;
+
 mod actions;
 mod details;
 mod events;

@@ -3,6 +3,9 @@
 //! Queries are answered from `model`, a copy of the state that follows a watch. Changes go to the engine like those of any
 //! other client, and are answered when the copy shows their result. `routes` says which level of access each request needs.
 
+#[cfg(test)]
+extern crate skip;
+
 mod archive;
 mod attach;
 mod build;

@@ -3,6 +3,9 @@
 //! [`serve`] runs the engine, and [`install`] installs it as a system service. Clients find, start and stop it with
 //! `client::engine`.
 
+#[cfg(test)]
+extern crate skip;
+
 pub mod doctor;
 mod forward;
 pub mod helpers;

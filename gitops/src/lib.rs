@@ -4,6 +4,9 @@
 //! Invariant: the replicated state has everything that a sync needs. The memory of this crate only saves work, so
 //! a job can be cancelled at any moment, and started again on any manager.
 
+#[cfg(test)]
+extern crate skip;
+
 mod files;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]

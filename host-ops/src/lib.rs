@@ -1,5 +1,8 @@
 //! Operations on the host that several crates need.
 
+#[cfg(test)]
+extern crate skip;
+
 pub mod abilities;
 pub mod apparmor;
 pub mod elf;

@@ -5,6 +5,9 @@
 //!
 //! Invariant: acknowledged changes are on disk and part of the state.
 
+#[cfg(test)]
+extern crate skip;
+
 mod admission;
 mod ask;
 mod attempts;

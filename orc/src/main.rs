@@ -8,6 +8,9 @@
 //! dashboard (`demo dashboard`).
 //! `main` decides which one to be before it starts a thread.
 
+#[cfg(test)]
+extern crate skip;
+
 mod attach;
 mod cli;
 mod command;

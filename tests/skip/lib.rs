@@ -4,9 +4,14 @@
 //! that the functions here can end. The harness counts them as passed, so the program lists them when it exits.
 //!
 //! If `ORC_TESTS_MUST_RUN` is set, a test fails if it lacks something that can be installed or granted.
-#![allow(unsafe_code)] // atexit(3): the harness has no step after the last test.
+//!
+//! Linking this crate also resets the signals, the umask and the variables that the test binary inherits.
+#![allow(unsafe_code)] // The harness has no step before the first test or after the last.
 
 mod durations;
+mod inherited;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,6 +21,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Instant;
 
 pub use durations::untimed;
+pub use inherited::proxy_settings;
 pub use skip_attribute::test;
 
 /// How many names the list shows for each reason.

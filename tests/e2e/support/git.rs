@@ -125,6 +125,7 @@ impl GitDaemon {
     pub(crate) fn ssh(machine: &Machine, address: &str) -> Self {
         super::images::assert_may_download();
         if script(machine, "ssh-server")
+            .envs(skip::proxy_settings())
             .status()
             .expect("bash runs")
             .code()

@@ -45,6 +45,7 @@ pub(super) fn directory() -> &'static Path {
 pub(super) fn create(mut script: Command, directory: &str) -> Option<PathBuf> {
     assert_may_download();
     script.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join(directory));
+    script.envs(skip::proxy_settings());
     let output = script.output().expect("the script runs");
     match output.status.code() {
         Some(0) => Some(String::from_utf8_lossy(&output.stdout).trim_end().into()),

@@ -213,9 +213,7 @@ impl Machine {
     /// Returns a command that runs a program on the machine.
     pub(crate) fn command(&self, program: &Path) -> Command {
         skip_without_tools(program.to_str());
-        // If a script starts the tests with `&`, they ignore these signals, and Ctrl-C would end no command.
-        let mut command = Command::new("env");
-        command.args(["--default-signal=INT,QUIT", "nsenter"]);
+        let mut command = Command::new("nsenter");
         // `nsenter` starts in the root directory of the mount namespace.
         command
             .args([
