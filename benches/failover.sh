@@ -74,8 +74,20 @@ fail_leaders_of_swarm() {
     restarts swarm "$before"
 }
 
+# Measures how soon commands give up.
+measure_refusals() {
+    fails() { ! "$@"; }
+    stack "$work/nowhere/compose.yaml" 1 "deploy: {placement: {constraints: [node.labels.disk == none]}}"
+    sample orc.unplaced fails on n1 orc -f "$work/nowhere/compose.yaml" up -d
+    quiet on n1 orc -p nowhere down
+    sample orc.join fails on n5 orc join 10.0.0.99 --token "$(on n1 orc cluster token worker -q)"
+    quiet on n1 orc rebalance
+    quiet "$nodes" cut n4
+    sample orc.logs fails on n1 orc logs
+}
+
 measure_orc() {
-    quiet "$nodes" up 4
+    quiet "$nodes" up 5
     quiet on n1 orc cluster init
     for number in 2 3 4; do
         role=$( ((number <= 3)) && echo manager || echo worker)
@@ -99,9 +111,10 @@ measure_orc() {
         old_routes=$(routes)
         quiet "$nodes" heal n4
         sample orc.back await has_new_routes
-        await running 0 n4
+        sample orc.replaced await running 0 n4
     done
     fail_leaders_of_orc
+    measure_refusals
     quiet "$nodes" down
 }
 
@@ -125,6 +138,7 @@ with_swarm 3 1 measure_swarm
 heading
 compare "a node is lost, until its tasks run elsewhere, ms" lost
 compare "it returns after 10 s, until it has routes, ms" back
+compare "  then until its replaced tasks have stopped, ms" replaced
 compare "the leader is killed, until the next change, ms" killed
 columns "  slowest run" "$(sort -n "$work/orc.killed" | tail -1)"
 compare "the leader hands over: failed calls" failed
@@ -132,3 +146,6 @@ compare "  slowest call, with the start of the client, ms" pause
 compare "containers restarted by these faults" restarts
 compare "update of 10 replicas, stop-first, ms" stop-first
 compare "update of 10 replicas, start-first, ms" start-first
+compare "up fails because no node fits, ms" unplaced
+compare "join gives up on a silent address, ms" join
+compare "logs gives up on a silent node, ms" logs

@@ -1,7 +1,6 @@
 //! Tests of pulls from registries that work, fail temporarily, or send wrong data.
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -257,20 +256,15 @@ fn errors_contain_the_message_of_the_registry() {
 }
 
 #[test]
-fn pulls_from_unreachable_registries_fail_quickly() {
+fn pulls_from_unreachable_registries_fail_without_retries() {
     let test = TestStore::new();
     let unused_address = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
-    let began = Instant::now();
     let error = pull_error(&test, &format!("{unused_address}/app:1"));
     assert!(error.contains("refused"), "{error}");
-    assert!(
-        began.elapsed() < limits::CONNECT_TIMEOUT + Duration::from_secs(5),
-        "{:?}",
-        began.elapsed()
-    );
+    assert_eq!(test.retries(), 0);
 }
 
 #[test]

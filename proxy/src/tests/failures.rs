@@ -47,13 +47,11 @@ async fn the_access_log_names_the_replica_that_refuses_connections() {
 #[tokio::test]
 async fn a_stalled_upload_is_the_fault_of_its_client() {
     let service = Service::new();
-    let limits = Limits {
-        silence: SHORT,
-        ..LIMITS
-    };
-    let mut proxy = Proxy::to(service.port, limits).await;
+    let mut proxy = Proxy::to(service.port, ATTENTIVE).await;
     let mut client = proxy.send("POST /|content-length: 1").await;
-    let _backend = service.accept().await;
+    let mut backend = service.accept().await;
+    backend.head().await;
+    proxy.end_silence().await;
     assert_has(&client.message().await, &[" 408 "]);
     assert_eq!(proxy.link.counters().await.unwrap()["app"].failures, None);
 }

@@ -5,7 +5,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::support::*;
-use crate::limits::Limits;
 
 const LINE: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 1 80\r\n";
 
@@ -123,15 +122,11 @@ async fn the_scheme_of_a_secure_websocket_counts_as_https() {
 #[tokio::test]
 async fn the_table_sets_the_timeouts() {
     let service = Service::new();
-    let limits = Limits {
-        linger: 5 * SHORT,
-        ..LIMITS
-    };
-    let mut proxy = Proxy::to(service.port, limits).await;
+    let mut proxy = Proxy::to(service.port, LIMITS).await;
     let front = &mut proxy.table.settings.front;
     (front.idle_timeout, front.websocket_timeout) = (Some(SHORT), Some(SHORT));
     proxy.apply().await;
-    let (mut socket, _backend) = websocket(&proxy, &service).await;
+    let (mut socket, _backend) = websocket_with(&proxy, &service, "").await;
     socket.closed().await;
     let mut idle = proxy.send("GET /|host: other").await;
     idle.message().await;

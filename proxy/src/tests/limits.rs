@@ -56,27 +56,34 @@ async fn a_connection_without_a_complete_request_is_closed() {
 #[tokio::test]
 async fn silence_ends_requests_streams_and_websockets() {
     let service = Service::new();
-    let limits = Limits {
-        silence: 3 * SHORT,
-        tunnel_silence: SHORT,
-        ..QUICK
-    };
-    let proxy = Proxy::to(service.port, limits).await;
+    let mut proxy = Proxy::to(service.port, ATTENTIVE).await;
     let (mut client, mut backend) = (proxy.send("GET /").await, service.accept().await);
     backend.head().await;
+    proxy.end_silence().await;
     assert_has(&client.message().await, &[" 504 "]);
     backend.closed().await;
 
+    let limits = Limits {
+        linger: SHORT,
+        ..ATTENTIVE
+    };
+    let mut proxy = Proxy::to(service.port, limits).await;
     let (mut client, mut backend) = (proxy.send("GET /").await, service.accept().await);
     backend.head().await;
     backend
         .write("HTTP/1.1 200 \r\ncontent-length: 1\r\n\r\n")
         .await;
     assert_has(&client.head().await, &[" 200 "]);
+    proxy.end_silence().await;
     client.closed().await;
     backend.closed().await;
 
-    let (mut client, mut backend) = websocket(&proxy, &service).await;
+    let limits = Limits {
+        tunnel_silence: SHORT,
+        ..LIMITS
+    };
+    let proxy = Proxy::to(service.port, limits).await;
+    let (mut client, mut backend) = websocket_with(&proxy, &service, "").await;
     client.closed().await;
     backend.closed().await;
 }
@@ -118,7 +125,8 @@ async fn the_table_says_how_long_a_leaving_backend_may_be_silent() {
 
 #[tokio::test]
 async fn a_request_that_makes_progress_outlasts_every_limit() {
-    let (service, limit) = (Service::new(), 5 * SHORT);
+    // This test fails if it gets no CPU time for as long as the limit.
+    let (service, limit) = (Service::new(), 30 * SHORT);
     let limits = Limits {
         first_request: limit,
         idle: limit,
@@ -134,6 +142,8 @@ async fn a_request_that_makes_progress_outlasts_every_limit() {
         while started.elapsed() < limit + 2 * SHORT {
             from.write("1\r\n#\r\n").await;
             to.until("#\r\n").await;
+            // The slow pace is what this test is about.
+            tokio::time::sleep(SHORT).await;
         }
         from.write("0\r\n\r\n").await;
         to.until("0\r\n\r\n").await;

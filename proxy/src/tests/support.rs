@@ -43,6 +43,12 @@ pub(crate) const LIMITS: Limits = Limits {
     linger: Duration::from_secs(60),
     ..Limits::DEFAULT
 };
+/// The proxy checks its deadlines at the intervals of these two limits, so it soon notices [`Proxy::end_silence`].
+pub(crate) const ATTENTIVE: Limits = Limits {
+    idle: SHORT,
+    leaving_silence: SHORT,
+    ..LIMITS
+};
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 /// Fails a test instead of letting it hang.
@@ -190,6 +196,12 @@ impl Proxy {
         });
         let backends = backends.into_iter().collect();
         self.table.services.insert(service.into(), backends);
+        self.apply().await;
+    }
+
+    /// Shortens the timeout of open requests. A timeout that is short from the start could end a test's preparations.
+    pub(crate) async fn end_silence(&mut self) {
+        self.table.settings.front.request_timeout = Some(SHORT);
         self.apply().await;
     }
 
@@ -442,14 +454,19 @@ pub(crate) const UPGRADE: &str = "GET /|connection: keep-alive, Upgrade|upgrade:
 
 /// Opens a WebSocket through the proxy. Returns the client's end and the service's end.
 pub(crate) async fn websocket(proxy: &Proxy, service: &Service) -> (Wire, Wire) {
+    websocket_with(proxy, service, "first").await
+}
+
+/// Opens a WebSocket whose service sends `first` at once.
+pub(crate) async fn websocket_with(proxy: &Proxy, service: &Service, first: &str) -> (Wire, Wire) {
     let (mut client, mut backend) = (proxy.send(UPGRADE).await, service.accept().await);
     let headers = ["connection: upgrade", "upgrade: websocket"];
     assert_has(&backend.head().await, &headers);
     // The first message arrives together with the response.
-    let response = format!("HTTP/1.1 101 \r\n{}\r\n\r\nfirst", headers.join("\r\n"));
+    let response = format!("HTTP/1.1 101 \r\n{}\r\n\r\n{first}", headers.join("\r\n"));
     backend.write(&response).await;
     assert_has(
-        &client.until("first").await,
+        &client.until(&format!("\r\n\r\n{first}")).await,
         &[" 101 ", headers[0], headers[1]],
     );
     (client, backend)

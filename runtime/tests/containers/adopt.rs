@@ -100,21 +100,14 @@ fn new_engines_adopt_running_containers_and_report_exited_ones() {
 }
 
 #[test]
-#[ignore = "limits a time, so it can fail on an overloaded machine"]
 async fn killing_a_shim_also_kills_its_container() {
     let machine = Machine::new();
     let runtime = machine.runtime().await;
     let pid = start(&runtime, config(&runtime, "c", &["exec", "stubborn"]).await).await;
     wait_for_line(&runtime, "c", "stubborn").await;
     let shim = shims(machine.path())[0];
-    let killed_at = Instant::now();
     kill(shim);
     let exit = runtime.wait("c").await.unwrap();
-    assert!(
-        killed_at.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        killed_at.elapsed()
-    );
     assert_eq!(
         (exit.code, exit.error.unwrap().contains("shim was killed")),
         (137, true)

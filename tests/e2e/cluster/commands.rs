@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, Machine, eventually};
 
@@ -65,18 +64,14 @@ fn commands_reach_containers_on_other_nodes() {
 }
 
 #[test]
-#[ignore = "slow: runs alone, because it limits a time"]
+#[ignore = "slow"]
 fn logs_name_a_node_that_does_not_answer() {
     let cluster = Cluster::new("missing-logs", 2);
     let n1 = cluster.on(1);
     n1.compose(STACK);
     n1.orc(&["up", "-d"]).ok();
-    let alone = crate::support::alone();
     cluster.cut(3);
-    let start = Instant::now();
     let logs = n1.orc(&["logs", "count"]);
-    let time = start.elapsed();
-    drop(alone);
     logs.exits(1);
     assert!(logs.stderr.contains("n3 does not respond"), "{logs}");
     let replicas = n1.ps();
@@ -85,7 +80,6 @@ fn logs_name_a_node_that_does_not_answer() {
         let is_there = logs.stdout.contains(&prefix);
         assert_eq!(is_there, replica["Node"] != "n3", "{replica} in {logs}");
     }
-    assert!(time < Duration::from_secs(3), "{time:?}");
     cluster.heal(3);
     cluster.leaves_nothing();
 }

@@ -15,9 +15,6 @@ services:
     deploy: {replicas: 3}
 ";
 
-/// The addition to time limits, because other programs may use the processors, too. `benches/failover.sh` measures the times.
-const SLACK: Duration = Duration::from_secs(3);
-
 /// Returns the PIDs of the web servers on some nodes.
 pub(super) fn servers(cluster: &Cluster, nodes: &[usize]) -> Vec<u64> {
     nodes
@@ -53,7 +50,6 @@ fn requests_and_replicas_avoid_a_worker_without_power() {
     let n1 = cluster.on(1);
     n1.orc(&["up", "-d", "--wait"]).ok();
     let last = load.failures().pop().unwrap_or(cut) - cut;
-    assert!(moved < Duration::from_secs(6) + SLACK, "{moved:?}");
     assert!(
         last < moved.max(Duration::from_secs(3)),
         "a request failed after {last:?}"
@@ -69,7 +65,7 @@ fn requests_and_replicas_avoid_a_worker_without_power() {
 
 /// A worker is cut off for 10 s: its tasks run elsewhere. When it returns, it stops its own, and all ports reach all replicas.
 #[test]
-#[ignore = "slow: runs alone, because it limits a time"]
+#[ignore = "slow"]
 fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
     let cluster = cluster_with_web("cut-node");
     cluster.cut(3);
@@ -79,15 +75,10 @@ fn f18_a_node_that_was_cut_off_returns_without_its_replaced_tasks() {
     });
     eventually("the cut has lasted 10 s", || cut.elapsed().as_secs() >= 10);
     assert_eq!(servers(&cluster, &[3]).len(), 1, "it serves its own users");
-    let alone = crate::support::alone();
     cluster.heal(3);
-    let healed = Instant::now();
     eventually("the old replica stops", || {
         servers(&cluster, &[3]).is_empty()
     });
-    let time = healed.elapsed();
-    drop(alone);
-    assert!(time < Duration::from_secs(1) + SLACK, "{time:?}");
     let n1 = cluster.on(1);
     for node in ["10.0.0.11:8080", "10.0.0.12:8080", "10.0.0.13:8080"] {
         let mut replicas = BTreeSet::new();

@@ -1,7 +1,5 @@
 //! Mistakes when creating, joining and leaving clusters are explained, and change nothing.
 
-use std::time::{Duration, Instant};
-
 use crate::support::{Cluster, Machine, eventually};
 
 /// Runs a command that must fail with this message and hint.
@@ -16,7 +14,7 @@ fn refuses(machine: &Machine, args: &[&str], message: &str, hint: &str) {
 }
 
 #[test]
-#[ignore = "slow: runs alone, because it limits a time"]
+#[ignore = "slow"]
 fn a_machine_is_refused_with_a_reason() {
     let cluster = Cluster::machines("refusals", 4);
     cluster.create(&[]);
@@ -78,17 +76,12 @@ fn a_machine_is_refused_with_a_reason() {
         refuses(n3, &["join", address, "--token", token], &message, hint);
     }
 
-    let alone = crate::support::alone();
-    let start = Instant::now();
     refuses(
         n3,
         &["join", "10.0.0.99", "--token", &token],
         "cannot join 10.0.0.99: port 4790 does not respond",
         "check the address, and open TCP port 4790",
     );
-    let took = start.elapsed();
-    drop(alone);
-    assert!(took < Duration::from_secs(6), "{took:?}");
 
     refuses_names_pools_and_ports(n3, &token);
     assert_eq!(n1.orc(&["node", "ls"]).ok(), before.ok());

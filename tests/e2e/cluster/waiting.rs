@@ -1,11 +1,9 @@
 //! Tasks that cannot run yet show the reason.
 
-use std::time::{Duration, Instant};
-
 use crate::support::Cluster;
 
 #[test]
-#[ignore = "slow: runs alone, because it limits a time"]
+#[ignore = "slow"]
 fn a_task_without_a_node_counts_the_reasons() {
     let cluster = Cluster::new("no-node", 2);
     let n1 = cluster.on(1);
@@ -16,15 +14,9 @@ fn a_task_without_a_node_counts_the_reasons() {
     command: [demo, sleep]
     deploy: {placement: {constraints: [node.role == worker, node.labels.disk == ssd]}}\n",
     );
-    let alone = crate::support::alone();
-    let start = Instant::now();
     n1.orc(&["up", "-d"]).exits(1);
     let tasks = n1.orc(&["ps"]);
-    let time = start.elapsed();
-    drop(alone);
     tasks.says("no node fits: 2 without `disk=ssd`, 1 without `node.role=worker`");
-    // The limit is 1 s. Other programs may use the processors at the same time.
-    assert!(time < Duration::from_secs(3), "{time:?}");
 
     n1.orc(&["node", "set", "n2", "--label", "disk=ssd"]).ok();
     n1.orc(&["up", "-d"]).ok();
