@@ -51,7 +51,11 @@ impl Namespaces {
             None if rustix::process::geteuid().is_root() => {
                 user_namespace::unshare_mounts().doing(doing)?
             }
-            None => create()?,
+            None => {
+                if let Some(warning) = create()? {
+                    tracing::warn!("{warning}");
+                }
+            }
         }
         Ok(Self {
             _relay: None,
@@ -61,13 +65,16 @@ impl Namespaces {
 }
 
 /// Moves this process, which must have one thread, into a new user namespace with the ids of the user's containers.
-pub fn create() -> Outcome {
-    user_namespace::create().map_err(|error| {
+/// Returns a warning if it has fewer ids than the user was given.
+pub fn create() -> Outcome<Option<String>> {
+    let mapping_failure = user_namespace::create().map_err(|error| {
         let setting = |name: &str| std::fs::read_to_string(format!("/proc/sys/{name}")).unwrap_or_default();
         let hint = match error.to_string().contains("idmap:") {
             true => "`newuidmap` must be able to gain privileges, and to accept your lines in /etc/subuid and /etc/subgid".to_owned(),
             false => user_namespace::how_to_allow(setting, &std::env::current_exe().unwrap_or_default()),
         };
         Failure::new("cannot create a user namespace, which rootless containers need").because(&error).hint(hint)
-    })
+    })?;
+    Ok(mapping_failure
+        .map(|message| format!("cannot use the subordinate ids, so only root exists: {message}")))
 }

@@ -6,7 +6,9 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 use rustix::process::{getegid, geteuid};
-use rustix::thread::{UnshareFlags, unshare_unsafe};
+use rustix::thread::{
+    CapabilitySet, UnshareFlags, capability_is_in_bounding_set, no_new_privs, unshare_unsafe,
+};
 use serde::{Deserialize, Serialize};
 
 /// The ids of a user namespace.
@@ -81,6 +83,9 @@ impl Ids {
                 "run `sudo usermod --add-subuids {range} --add-subgids {range} {name}`"
             ));
         }
+        if steps.is_empty() && self.is_single() || !may_gain_ids() {
+            steps.push("make sure that `newuidmap` accepts /etc/subuid and can gain privileges, which `no_new_privs` and dropped capabilities prevent".to_owned());
+        }
         steps.push("run `orc engine shutdown`".to_owned());
         steps.join(", then ")
     }
@@ -110,7 +115,7 @@ impl Ranges {
     pub(crate) fn of_user() -> Self {
         let [mut users, mut groups] =
             ["subuid", "subgid"].map(|file| subordinate_ranges(file, Some(geteuid().as_raw())));
-        if users.is_empty() || groups.is_empty() || !has_programs() {
+        if users.is_empty() || groups.is_empty() || !has_programs() || !may_gain_ids() {
             (users, groups) = Default::default();
         }
         Self { users, groups }
@@ -208,8 +213,17 @@ fn has_programs() -> bool {
     is_installed("newuidmap") && is_installed("newgidmap")
 }
 
-/// Moves this process, which must have one thread, into a new user namespace and a new mount namespace.
-pub fn create() -> io::Result<()> {
+/// Returns whether `newuidmap` and `newgidmap` can get their privileges if this process starts them.
+pub fn may_gain_ids() -> bool {
+    let is_allowed = |capability| capability_is_in_bounding_set(capability) != Ok(false);
+    no_new_privs() != Ok(true)
+        && is_allowed(CapabilitySet::SETUID)
+        && is_allowed(CapabilitySet::SETGID)
+}
+
+/// Moves this process, which must have one thread, into a new user namespace and a new mount namespace. If `newuidmap`
+/// fails, the namespace has only the user's own id, and the result is the error message.
+pub fn create() -> io::Result<Option<String>> {
     let ranges = Ranges::of_user();
     let (pid, (uid, gid)) = (std::process::id(), ranges.ids().own);
     let map = |own: u32, ranges: &[(u32, u32)]| {
@@ -224,11 +238,15 @@ pub fn create() -> io::Result<()> {
         format!("0 {own} 1{}", String::from_iter(lines))
     };
     let (users, groups) = (map(uid, &ranges.users), map(gid, &ranges.groups));
+    let map_own_id = || {
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", map(uid, &[]))?;
+        fs::write("/proc/self/gid_map", map(gid, &[]))
+    };
+    let mut failure = None;
     if ranges.users.is_empty() {
         unshare(UnshareFlags::NEWUSER)?;
-        fs::write("/proc/self/setgroups", "deny")?;
-        fs::write("/proc/self/uid_map", users)?;
-        fs::write("/proc/self/gid_map", groups)?;
+        map_own_id()?;
     } else {
         // These programs must start outside of the namespace, and run when it exists.
         let script = format!("read -r go && newuidmap {pid} {users} && newgidmap {pid} {groups}");
@@ -249,12 +267,14 @@ pub fn create() -> io::Result<()> {
         let output = mapper.wait_with_output()?;
         sent?;
         if !output.status.success() {
-            return Err(io::Error::other(
-                String::from_utf8_lossy(&output.stderr).trim(),
-            ));
+            let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            // A map can be written only once, so this fails if only `newgidmap` has failed.
+            map_own_id().map_err(|_| io::Error::other(message.clone()))?;
+            failure = Some(message);
         }
     }
-    unshare_mounts()
+    unshare_mounts()?;
+    Ok(failure)
 }
 
 /// Moves this process into a new mount namespace.

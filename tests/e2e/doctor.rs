@@ -262,6 +262,40 @@ fn a_user_without_subordinate_ids_gets_a_warning_with_the_command() {
 }
 
 #[test]
+fn a_user_runs_the_first_stack_although_newuidmap_gets_no_privileges() {
+    for (damage, wrapper) in [
+        ("true", "setpriv --no-new-privs"),
+        ("chmod u-s /run/setuid/*", ""),
+    ] {
+        let machine = Machine::for_user("doctor-newuidmap");
+        machine.compose(HELLO).shell(damage).ok();
+        machine.as_user(&format!("{wrapper} orc up -d --wait")).ok();
+        machine.answers("127.0.0.1:8080");
+        let ids = check(
+            machine.run("doctor --format json").exits(0),
+            "subordinate-ids",
+        );
+        assert!(ids["Fix"].to_string().contains("gain privileges"), "{ids}");
+        machine.leaves_nothing();
+    }
+}
+
+#[test]
+fn root_can_unmask_proc_for_a_user_with_the_printed_command() {
+    skip_own_setup();
+    let machine = Machine::new("doctor-proc");
+    machine.add_user();
+    let mask = "mount --bind /dev/null /proc/version";
+    machine.compose(HELLO).shell(mask).ok();
+    let fix = refuses(&machine, &machine.orc_path(), "namespaces", "are masked");
+    let command = fix.split('`').nth(1).expect("a command");
+    machine.shell(command.trim_start_matches("sudo ")).ok();
+    machine.run("engine shutdown").ok();
+    machine.run("up -d --wait").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
 fn the_probe_notices_when_namespaces_are_forbidden() {
     let machine = machine("doctor-namespaces");
     // The limit applies only inside the new user namespace.

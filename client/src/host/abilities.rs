@@ -29,6 +29,8 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
             Limit::Port(number) => abilities
                 .check_port(number)
                 .map_err(|remedy| (format!("only root may publish port {number}"), remedy)),
+            // An engine that was started without this command's restrictions may have the id.
+            Limit::Id(_) if ids.is_single() && !host_ops::user_namespace::may_gain_ids() => Ok(()),
             Limit::Id(id) => Err((
                 format!("the containers of this user do not have the id {id}"),
                 ids.remedy(id),
@@ -53,7 +55,7 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
         .next()
         .filter(|_| ids.is_single() && findings.list.is_empty())
     {
-        let message = "this user has no subordinate IDs, so containers that switch users will fail, including most databases";
+        let message = "no subordinate IDs are available, so containers that switch users will fail, including most databases";
         findings.warning(name, &[], message.to_owned(), ids.remedy(1));
     }
     findings

@@ -144,7 +144,7 @@ pub async fn blockers(site: &Site, scope: Scope) -> Outcome<Vec<Check>> {
         return Ok(Vec::new());
     }
     // This saves a healthy `up` the request to the engine.
-    let looks_healthy = |dirs| !quick_checks(dirs).iter().any(Check::is_error);
+    let looks_healthy = |dirs| !needs_probe() && !quick_checks(dirs).iter().any(Check::is_error);
     if scope == Scope::Quick && site.dirs().is_some_and(looks_healthy) {
         return Ok(Vec::new());
     }
@@ -159,12 +159,14 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
     let mut checks = quick_checks(dirs);
-    if scope == Scope::Quick {
+    if scope == Scope::Quick && !needs_probe() {
         return checks;
     }
     let _turn = ONE_AT_A_TIME.lock().await;
-    checks.extend(storage::stored_data(&dirs.data));
-    checks.push(storage::disk_space(&dirs.data));
+    if scope >= Scope::Required {
+        checks.extend(storage::stored_data(&dirs.data));
+        checks.push(storage::disk_space(&dirs.data));
+    }
     // Otherwise the probe would only fail for a cause that is already listed.
     if !system::privileges().is_error() && !system::sysctls().is_error() {
         checks.extend(probe::run().await);
@@ -182,12 +184,17 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
     checks
 }
 
+/// Returns whether containers are so likely to fail that even the quick scope tries the kernel's features.
+fn needs_probe() -> bool {
+    is_rootless() && system::is_proc_masked()
+}
+
 fn quick_checks(dirs: &Dirs) -> Vec<Check> {
     let mut privileges = system::privileges();
     if privileges.is_error() {
         // The other fixes need these privileges. Naming the volume too saves the user a second attempt.
         privileges.fix = format!(
-            "{USE_PRIVILEGED} and a volume (`{}`)",
+            "{USE_PRIVILEGED} and a volume (`{}`); or run orc as an ordinary user, who needs no capabilities",
             storage::volume_flag(&dirs.data)
         );
         return vec![privileges];

@@ -11,7 +11,7 @@ use client::failure::{Context, Failure, Outcome};
 use host_ops::user_namespace;
 use rustix::process::{Signal, geteuid, getpid, set_parent_process_death_signal};
 
-use super::{Check, USE_PRIVILEGED, programs};
+use super::{Check, USE_PRIVILEGED, programs, system};
 
 const PROGRAM: &str = "/proc/self/exe";
 const ARGUMENT: &str = "kernel-probe";
@@ -73,8 +73,17 @@ fn run_in_namespaces() -> Outcome {
 }
 
 fn try_features() -> Outcome<Vec<Check>> {
-    kernel_probe::mount_scratch()
-        .doing(|| "cannot mount file systems in a new namespace".to_owned())?;
+    let mounted = kernel_probe::mount_scratch();
+    if mounted.is_err() && system::is_proc_masked() {
+        let fix = format!(
+            "run `sudo mount -t proc proc /proc` and `orc engine shutdown`; {USE_PRIVILEGED}"
+        );
+        return Err(Failure::new(
+            "cannot mount `/proc` in a container, because parts of the host's `/proc` are masked",
+        )
+        .hint(fix));
+    }
+    mounted.doing(|| "cannot mount file systems in a new namespace".to_owned())?;
     // Docker's default seccomp profile blocks this call even with CAP_SYS_ADMIN. If it is allowed, the empty paths fail it.
     if rustix::process::pivot_root("", "") == Err(rustix::io::Errno::PERM) {
         return Err(Failure::new(

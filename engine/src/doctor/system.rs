@@ -70,7 +70,7 @@ pub(super) fn root_cgroups() -> Check {
     };
     if is_read_only(path) {
         let fix = format!(
-            "run `grep -E ' cgroup2? ' /proc/mounts | cut -d' ' -f2 | xargs -n1 mount -o remount,bind,rw` as root; {USE_PRIVILEGED}"
+            "run `grep -E ' cgroup2? ' /proc/mounts | cut -d' ' -f2 | xargs -n1 mount -o remount,bind,rw` as root, or run orc as an ordinary user, who needs no cgroups; {USE_PRIVILEGED}"
         );
         Check::error(
             NAME,
@@ -148,6 +148,16 @@ fn subordinate_ids(ids: Ids) -> Check {
         highest => return Check::ok(NAME, &format!("containers can use the ids 0 to {highest}")),
     };
     Check::warning(NAME, &message, &ids.remedy(HIGHEST_COMMON_ID))
+}
+
+/// Returns whether mounts hide parts of `/proc`, as in most containers. The kernel then lets a user namespace mount its
+/// own `/proc` only if a complete one is mounted elsewhere.
+pub(super) fn is_proc_masked() -> bool {
+    /// The kernel keeps these directories empty for other file systems.
+    const MOUNT_POINTS: [&str; 3] = ["/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd", "/proc/xen"];
+    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mut targets = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    targets.any(|target| target.starts_with("/proc/") && !MOUNT_POINTS.contains(&target))
 }
 
 fn is_read_only(path: &str) -> bool {

@@ -115,7 +115,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Context(command) => context::run(&command, global, output),
         Command::Graph(args) => graph::run(&args, global, output),
         Command::Engine(command) => engine::run(&command, global, output),
-        Command::Unshare(args) => unshare::run(&args, global),
+        Command::Unshare(args) => unshare::run(&args, global, output),
         Command::Version(args) => version::run(&args, global, output),
         Command::Completion(args) => {
             completion::run(&args, output);

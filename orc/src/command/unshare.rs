@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 
 use crate::global::Global;
+use crate::output::Output;
 use client::failure::{Failure, Outcome};
 
 #[derive(Debug, clap::Args)]
@@ -13,10 +14,12 @@ pub(crate) struct Args {
     command: Vec<OsString>,
 }
 
-pub(crate) fn run(args: &Args, global: &Global) -> Outcome {
+pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let dirs = global.local_dirs("unshare")?;
-    if !rustix::process::geteuid().is_root() {
-        engine::namespaces::create()?;
+    if !rustix::process::geteuid().is_root()
+        && let Some(warning) = engine::namespaces::create()?
+    {
+        output.warning(&warning);
     }
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "sh".into());
     let (program, rest) = args.command.split_first().unwrap_or((&shell, &[]));

@@ -46,7 +46,8 @@ extern "C" fn become_root() {
             .is_some_and(|ids| ids.highest.0 >= 1 << 16)
     };
     if !rustix::process::geteuid().is_root() && has_ids() && is_allowed() {
-        user_namespace::create().expect("create a user namespace");
+        let failure = user_namespace::create().expect("create a user namespace");
+        assert_eq!(failure, None);
     }
 }
 
