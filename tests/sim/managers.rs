@@ -39,7 +39,7 @@ pub(crate) struct ManagerHost {
     pub(crate) gets_damaged_snapshot: bool,
     /// The number of stops. Events from before a stop are ignored.
     pub(crate) stops: u64,
-    wake: Option<Timestamp>,
+    pub(crate) wake: Option<Timestamp>,
 }
 
 impl ManagerHost {
@@ -147,6 +147,8 @@ impl World {
         {
             self.step_manager(host, Input::Tick);
         }
+        let timers = self.check_timers(host);
+        self.require(timers);
         let ms = TICK_MS + self.rng.range(0, 3);
         self.later_in_engine(host, ms, move |world| world.tick(host));
     }

@@ -39,6 +39,8 @@ pub(crate) enum Sabotage {
     ContainersNeedEngine,
     /// The leader does not say why tasks wait.
     HiddenReasons,
+    /// The leader sets no timers for the scheduler.
+    ForgottenTimers,
     /// Machines do not remove volumes.
     KeptVolumes,
     /// Only one node fetches images.
@@ -170,6 +172,7 @@ fn every_sabotage_is_caught() {
         (Sabotage::EndlessLeases, "runs twice"),
         (Sabotage::ContainersNeedEngine, "only managers have failed"),
         (Sabotage::HiddenReasons, "waits without a reason"),
+        (Sabotage::ForgottenTimers, "a timer is missing"),
         (Sabotage::HiddenProblems, "unavailable without a problem"),
         (Sabotage::StickyProblems, "a healed cluster has a problem"),
         (Sabotage::NoSpareImages, "has no spare copy"),

@@ -8,8 +8,8 @@ use crate::apply::{Step, conflict};
 use crate::history::{Content, RevisionOrigin};
 use crate::rollout::RolloutProgress;
 use crate::{
-    ApplyStack, ClusterVersion, Event, History, Refusal, RevisionNote, Rollout, ServiceKey,
-    ServiceSpec, StackName, State, Timestamp, limits,
+    ApplyStack, ClusterVersion, History, Refusal, RevisionNote, Rollout, ServiceKey, ServiceSpec,
+    StackName, State, Timestamp, limits,
 };
 
 /// What a stack was like before a change.
@@ -103,7 +103,7 @@ impl Step<'_> {
             .broken
             .retain(|service, _| self.state.is_excused(&ServiceKey::new(name, service)));
         self.add_revision(name, content, &BTreeSet::new(), note, before);
-        self.events.insert(Event::Stack(name.clone()));
+        self.touch_stack(name);
     }
 
     fn add_revision(
@@ -165,7 +165,7 @@ impl Step<'_> {
         self.state
             .lookup
             .update_history(name, self.state.histories.get(name));
-        self.events.insert(Event::Stack(name.clone()));
+        self.touch_stack(name);
         self.audit_rollout(name, AuditResult::Succeeded);
         Ok(())
     }

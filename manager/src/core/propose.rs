@@ -98,6 +98,21 @@ impl ManagerCore {
         decision.changes
     }
 
+    /// Returns whether this is a leader whose decisions have all been applied.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.is_leading
+            && self.in_flight.is_none()
+            && self.decide_after.is_none()
+            && !self.group.is_handing_over()
+    }
+
+    /// Returns when the scheduler runs again if nothing changes.
+    #[must_use]
+    pub fn next_check(&self) -> Option<Timestamp> {
+        self.next_check
+    }
+
     pub(super) fn schedule_wake(&mut self, out: &mut Vec<Output>) {
         let due = [
             self.next_check,

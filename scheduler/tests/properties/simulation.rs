@@ -227,6 +227,8 @@ impl Simulation {
                     "a full pass finds more: {}",
                     full.to_text(&self.state)
                 );
+                let is_in_time = |needed| self.wake_at.is_some_and(|at| at <= needed);
+                assert!(full.wake_at.is_none_or(is_in_time), "a timer is missing");
                 return;
             }
             let before = self.state.clone();

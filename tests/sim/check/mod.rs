@@ -7,6 +7,7 @@ mod reasons;
 mod routes;
 mod single;
 mod state;
+mod timers;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,7 @@ pub(crate) struct Checks {
     /// Tasks that had to leave their node. Their successors start beside them.
     moved: BTreeSet<TaskId>,
     version: cluster::Version,
+    timers_due_at: cluster::Timestamp,
     availability: update::Availability,
 }
 

@@ -8,7 +8,7 @@ mod watch;
 
 use cluster::{
     ApplyStack, ChangeKind, ClusterVersion, ContainerState, Exit, Health, History, RevisionNote,
-    RevisionOrigin, Rollout, RolloutPolicy, Task, TaskStatus,
+    RevisionOrigin, Rollout, RolloutPolicy, Task, TaskStatus, Timestamp,
 };
 use serde_json::{Value, json};
 
@@ -31,6 +31,7 @@ struct Shop {
     failing: Vec<&'static str>,
     /// `SERVICE IMAGE` of each start that was not a restart, in order.
     starts: Vec<String>,
+    wake_at: Option<Timestamp>,
 }
 
 impl Shop {
@@ -41,6 +42,7 @@ impl Shop {
             bench,
             failing: Vec::new(),
             starts: Vec::new(),
+            wake_at: None,
         }
     }
 
@@ -86,15 +88,35 @@ impl Shop {
     fn run_for(&mut self, ms: u64) {
         let end = self.bench.now.plus_ms(ms);
         loop {
-            self.bench.decide();
+            self.decide();
             while self.report_next() {
-                self.bench.decide();
+                self.decide();
             }
             if self.bench.now >= end {
                 return;
             }
             self.bench.now = self.bench.now.plus_ms(STEP_MS);
         }
+    }
+
+    /// Decides as a leader does: about what was touched, and about deadlines only when its timer is due.
+    fn decide(&mut self) {
+        for _ in 0..1_000 {
+            let bench = &mut self.bench;
+            let touched = bench.state.take_touched();
+            let decision = match self.wake_at.take_if(|at| *at <= bench.now) {
+                Some(_) => crate::decide(&bench.state, &touched, bench.now),
+                None => crate::decide_touched(&bench.state, &touched, bench.now),
+            };
+            self.wake_at = self.wake_at.into_iter().chain(decision.wake_at).min();
+            if decision.changes.is_empty() {
+                return;
+            }
+            for kind in decision.changes {
+                bench.apply(kind).unwrap();
+            }
+        }
+        panic!("the decisions do not end");
     }
 
     /// Reports one change of a container. Returns whether there was any.
