@@ -38,6 +38,8 @@ fn values_that_containers_can_start_with_pass() {
         "healthcheck: {test: [CMD, x], interval: 0s, timeout: 1ms, start_period: 1m}",
         "healthcheck: {test: [NONE]}",
         "mem_limit: 1g, mem_reservation: 1g, memswap_limit: -1, mem_swappiness: 60, shm_size: 0, pids_limit: -1",
+        "mem_limit: 512k",
+        "mem_limit: 536870912, mem_reservation: 512",
         "cpus: 0.5, cpu_period: 100000, cpu_quota: -1, cpu_shares: 2, cpuset: '0-1,3'",
         "expose: ['80', '3000-3005', 53/udp, '8080:80'], dns: [1.1.1.1, '::1']",
         "extra_hosts: ['a:10.0.0.1', 'b=[::1]', 'c:host-gateway']",
@@ -150,6 +152,12 @@ fn resources_must_be_within_the_bounds_of_the_kernel() {
         "`services.web.shm_size` cannot be `-1`: it is negative",
     );
     check("mem_limit: -2", "it is negative");
+    check("mem_limit: 256", "such as `256m`");
+    check("mem_limit: 511k", "at least 512 KiB");
+    check(
+        "deploy: {resources: {limits: {memory: '2'}}}",
+        "such as `2g`",
+    );
     check(
         "mem_limit: 64m, mem_reservation: 128m",
         "the memory limit is 67108864",

@@ -25,6 +25,9 @@ pub(super) fn plain_reason(reason: String, log: &str) -> String {
     if cause.contains("failed to fork") {
         return "cannot create its first process; is `pids_limit` too low?".to_owned();
     }
+    if cause.contains("MemoryController") {
+        return "the kernel refuses its memory limits; is `mem_limit` too low?".to_owned();
+    }
     let innermost = cause.rsplit(" : ").next().unwrap_or(cause);
     innermost.replacen("failed to ", "cannot ", 1)
 }
@@ -49,6 +52,10 @@ mod tests {
             (
                 "failed to set sysctl a.b=c: Invalid argument (os error 22)",
                 "the kernel refuses the sysctl `a.b=c`",
+            ),
+            (
+                "failed to apply cgroup pid=Pid(48) err=V1(MemoryController(UnableToSet { target: 9 }))",
+                "the kernel refuses its memory limits; is `mem_limit` too low?",
             ),
             ("failed to apply the limits", "cannot apply the limits"),
             ("", "cannot prepare rootfs"),

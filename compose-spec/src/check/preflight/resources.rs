@@ -9,6 +9,8 @@ use crate::project::Bytes;
 const CPU_PERIOD: RangeInclusive<i64> = 1_000..=1_000_000;
 /// The minimum of `cpu_quota` in the kernel, in microseconds.
 const CPU_QUOTA: i64 = 1_000;
+/// The lowest memory limit with which a container can start, in bytes.
+const LEAST_MEMORY: i64 = 512 << 10;
 /// The range of weights in the kernel.
 const WEIGHT: RangeInclusive<u16> = 10..=1000;
 
@@ -43,10 +45,13 @@ impl Checker<'_> {
         ] {
             self.check_minimum(path, bytes.map(|Bytes(bytes)| bytes), 0);
         }
+        for (path, bytes) in [limit, limit_of_deploy] {
+            self.check_memory_limit(path, bytes);
+        }
         let most = limit
             .1
             .or(limit_of_deploy.1)
-            .filter(|Bytes(bytes)| *bytes > 0);
+            .filter(|Bytes(bytes)| *bytes >= LEAST_MEMORY);
         for (path, bytes) in [reserved, reserved_of_deploy] {
             if let (Some(Bytes(most)), Some(Bytes(bytes))) = (most, bytes)
                 && bytes > most
@@ -63,6 +68,23 @@ impl Checker<'_> {
                 "",
             );
         }
+    }
+
+    fn check_memory_limit(&mut self, path: &[&str], limit: Option<Bytes>) {
+        let Some(Bytes(bytes @ 1..LEAST_MEMORY)) = limit else {
+            return;
+        };
+        let example = match bytes {
+            ..16 => format!("{bytes}g"),
+            16..=65_536 => format!("{bytes}m"),
+            _ => "512m".to_owned(),
+        };
+        self.refuse(
+            path,
+            bytes,
+            "a container needs at least 512 KiB to start",
+            format!("a number without a unit means bytes; write a limit such as `{example}`"),
+        );
     }
 
     fn check_minimum(&mut self, path: &[&str], value: Option<i64>, least: i64) {
