@@ -148,7 +148,9 @@ fn a_preview_expires_but_not_while_its_server_is_down() {
     machine.run("git sync").ok();
     let expiry = preview(&machine, "preview/a", "Commit", &commit)["ExpiresAt"].clone();
     machine.file("served/answer", "Status: 503 Unavailable\r\n\r\n");
-    let is_late = format!("test $(date +%s) -gt $(($(date -d {expiry} +%s) + 3))");
+    // `date` refuses a time that has both an offset and a zone.
+    let expiry = machine.shell(&format!("date -d {expiry} +%s").replace(" UTC", ""));
+    let is_late = format!("test $(date +%s) -gt $(({} + 3))", expiry.ok());
     eventually("syncs fail until well after the expiry", || {
         machine.run("git sync").exits(1);
         machine.shell(&is_late).code == 0
