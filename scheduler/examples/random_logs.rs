@@ -31,6 +31,7 @@ const ATTRIBUTES: [&[&str]; 7] = [
     ],
     &[
         "volumes: ['data:/data']",
+        "volumes: ['data:/var/lib/postgresql']",
         "volumes: [/cache, './etc:/etc/app']",
     ],
     &[
@@ -62,7 +63,8 @@ const EXTENSIONS: [&[&str]; 2] = [
     ],
     &["x-jobs: {report: {schedule: '0 * * * *', command: [report]}}"],
 ];
-const VOLUMES: [&str; 3] = [
+const VOLUMES: [&str; 4] = [
+    "name: 'data-{{.Task.Slot}}'",
     "name: common",
     "name: common, external: true",
     "driver_opts: {type: tmpfs, device: tmpfs}",
@@ -91,6 +93,7 @@ fn main() {
             ..Run::default()
         };
         run.connect(1);
+        run.raise_version();
         println!("{}", run.sample());
     }
 }
@@ -234,6 +237,7 @@ impl Run {
             "scale": if self.chance(9) { json!({"a": 2}) } else { json!({}) }, "partial": self.chance(9),
             "renew_volumes": self.chance(4), "no_recreate": self.chance(9), "remove_orphans": self.chance(2),
             "no_start": self.chance(9), "how": options, "stop_options": options, "config_files": ["/work/compose.yaml"],
+            "rollout": self.chance(2).then(|| json!({"timeout_ms": 20_000, "rolls_back": true})),
         }});
         self.files.push((text, spec));
         self.request(request);
@@ -249,6 +253,18 @@ impl Run {
         status["container"]["state"] = json!("exited");
         status["container"]["exit"] = exit;
         self.request(json!({"report": {"node": task.node, "statuses": [[task.id, status]], "ended": {"networks": [], "volumes": []}}}));
+    }
+
+    /// Turns on the rules of this release. Release 0.1 has no cluster version.
+    fn raise_version(&mut self) {
+        let version = [
+            env!("CARGO_PKG_VERSION_MAJOR"),
+            env!("CARGO_PKG_VERSION_MINOR"),
+        ];
+        let version = version.map(|number| number.parse::<u32>().unwrap());
+        if version > [0, 1] {
+            self.request(json!({"needs_newer_orc": version}));
+        }
     }
 
     fn connect(&mut self, node: u64) {

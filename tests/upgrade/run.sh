@@ -36,7 +36,7 @@ if [ "${1:-}" = record ]; then
     [ "$release" != 256e6b9 ] || flags=(--cfg format_1)
     cargo_of "$release" rustc --package scheduler --example random_logs -- "${flags[@]}"
     generator=("$ORC_RELEASES"/target/*/debug/examples/random_logs)
-    "${generator[0]}" 30 | xz -9e >"$samples/logs.jsonl.xz"
+    "${generator[0]}" 60 | xz -9e >"$samples/logs.jsonl.xz"
     ORC_RECORD=$release cargo test --workspace --test e2e -- --ignored upgrade::record
 else
     cargo test --workspace --test e2e -- --include-ignored upgrade:: --skip upgrade::record

@@ -135,6 +135,7 @@ mod tests {
             include_str!("../../../tests/upgrade/samples/b5db2ec/shim.jsonl"),
             include_str!("../../../tests/upgrade/samples/e4f198d2/shim.jsonl"),
             include_str!("../../../tests/upgrade/samples/36a7d4e3/shim.jsonl"),
+            include_str!("../../../tests/upgrade/samples/37182a89/shim.jsonl"),
         );
         assert!(lines.lines().count() >= 8);
         for line in lines.lines() {

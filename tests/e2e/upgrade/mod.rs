@@ -4,6 +4,7 @@ mod record;
 mod releases;
 mod samples;
 mod site;
+mod team;
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,8 @@ const FORMAT_2: &str = "b5db2ec";
 const VERSION_0_2: &str = "e4f198d2";
 /// The release with cluster version 0.3, which added routes, jobs and backups.
 const VERSION_0_3: &str = "36a7d4e3";
+/// The release with cluster version 0.4, which added users, previews, volume ids and the watch of a revision.
+const VERSION_0_4: &str = "37182a89";
 /// The cluster version of the program under test.
 const CURRENT: &str = concat!(
     env!("CARGO_PKG_VERSION_MAJOR"),

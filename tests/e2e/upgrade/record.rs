@@ -3,7 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use super::{FORMAT_1, FORMAT_2, VERSION_0_2, fill, prepare, program_of, sample, site};
+use super::{
+    FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, fill, prepare, program_of, sample, site, team,
+};
 use crate::support::{Cluster, GitServer, Machine};
 
 /// Installs the release with the data directory `/run/data`.
@@ -54,6 +56,27 @@ fn a_release_writes_its_samples() {
     if ![FORMAT_1, FORMAT_2, VERSION_0_2].contains(&release.as_str()) {
         record_site(&release);
     }
+    if ![FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3].contains(&release.as_str()) {
+        record_team(&release);
+    }
+}
+
+fn record_team(release: &str) {
+    let machine = Machine::new("record-team");
+    install(&machine, release);
+    team::fill(&machine);
+    machine.run("engine stop").ok();
+    // `orc/demo` is a copy of the release's binary, and too large for a sample. An empty file marks its place.
+    machine
+        .shell(
+            "find /run/data/ -type f -path '*/images/*' -size +5M -exec install /dev/null {} ';'",
+        )
+        .ok();
+    save(&machine, &sample(release, "team.tar.xz"));
+    let outside = sample(release, "team-files.tar.xz");
+    machine
+        .shell(&format!("tar -cJf {outside} -C /run --exclude hooks team"))
+        .ok();
 }
 
 fn record_site(release: &str) {

@@ -3,15 +3,15 @@
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, check, fill, go_through_daily_work,
-    prepare, program_of, site,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, check, fill,
+    go_through_daily_work, prepare, program_of, site, team,
 };
 use crate::support::{Cluster, GitServer, Load, Machine, eventually};
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn containers_of_each_release_keep_running() {
-    for release in [FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3] {
+    for release in [FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4] {
         let machine = Machine::new(release);
         prepare(&machine);
         machine.install(Some(&program_of(release)));
@@ -63,14 +63,44 @@ fn a_cluster_of_0_3_is_upgraded_with_its_leader_first_and_last() {
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn routes_jobs_and_backups_of_a_running_0_3_engine_continue() {
-    let machine = Machine::new("upgrade-site");
+fn a_cluster_of_0_4_is_upgraded_with_its_leader_first_and_last() {
+    upgrade_cluster(VERSION_0_4, [1, 2, 3, 4]);
+    upgrade_cluster(VERSION_0_4, [4, 3, 2, 1]);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn users_previews_and_watches_of_a_running_0_4_engine_continue() {
+    let machine = Machine::new("upgrade-team");
     prepare(&machine);
-    machine.install(Some(&program_of(VERSION_0_3)));
+    machine.install(Some(&program_of(VERSION_0_4)));
+    team::fill(&machine);
+    machine.install(None);
+    machine.run("engine restart").ok();
+    team::check(&machine);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn routes_jobs_and_backups_of_a_running_0_3_engine_continue() {
+    upgrade_site(VERSION_0_3, "`orc engine restart`");
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn routes_jobs_and_backups_of_a_running_0_4_engine_continue() {
+    upgrade_site(VERSION_0_4, "This host can run containers");
+}
+
+/// `diagnosis` is what `orc doctor` says while the release's engine is still running.
+fn upgrade_site(release: &str, diagnosis: &str) {
+    let machine = Machine::new(&format!("upgrade-site-{release}"));
+    prepare(&machine);
+    machine.install(Some(&program_of(release)));
     site::fill(&machine);
     let before = machine.pids_of("/tools/demo");
     machine.install(None);
-    machine.run("doctor").exits(0).says("`orc engine restart`");
+    machine.run("doctor").exits(0).says(diagnosis);
     machine.run("engine restart").ok();
     site::check_routes_and_jobs(&machine, "third");
     assert_eq!(machine.pids_of("/tools/demo"), before);
@@ -180,6 +210,7 @@ fn waits_for(cluster: &Cluster, release: &str, node: usize) {
     match release {
         VERSION_0_2 => return assert_eq!(cluster.status(1)["Version"], "0.2"),
         VERSION_0_3 => return assert_eq!(cluster.status(1)["Version"], "0.3"),
+        VERSION_0_4 => return assert_eq!(cluster.status(1)["Version"], "0.4"),
         _ => {}
     }
     let rotate = ["cluster", "ca", "rotate"];

@@ -4,8 +4,8 @@
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, check, go_through_daily_work, prepare,
-    sample, site,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, check,
+    go_through_daily_work, prepare, sample, site, team,
 };
 use crate::support::{Cluster, Machine, eventually};
 
@@ -68,7 +68,7 @@ fn damaged_and_newer_data_stays_as_it_is() {
 #[test]
 #[ignore = "slow"]
 fn format_2_opens_whole() {
-    for release in [FORMAT_2, VERSION_0_2, VERSION_0_3] {
+    for release in [FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4] {
         let machine = Machine::new(&format!("sample-{release}"));
         unpack(&machine, release, "machine.tar.xz");
         check(&machine);
@@ -88,6 +88,12 @@ fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
 #[ignore = "slow"]
 fn a_cluster_of_0_3_opens_whole_and_its_version_waits_for_the_last_node() {
     open_cluster(VERSION_0_3, "0.3");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_0_4_opens_whole_and_its_version_waits_for_the_last_node() {
+    open_cluster(VERSION_0_4, "0.4");
 }
 
 fn open_cluster(release: &str, version: &str) {
@@ -118,38 +124,66 @@ fn a_backup_of_0_3_is_restored() {
     restore(cluster.on(1), VERSION_0_3);
 }
 
-fn unpack_vault(machine: &Machine) {
+#[test]
+fn a_backup_of_0_4_is_restored() {
+    let cluster = Cluster::machines("backup-0-4", 1);
+    restore(cluster.on(1), VERSION_0_4);
+}
+
+/// Unpacks a sample with a backup target into `/run`.
+fn unpack_vault(machine: &Machine, release: &str, name: &str) {
     machine.install_restic();
     machine
-        .shell(&format!(
-            "tar -xf {} -C /run",
-            sample(VERSION_0_3, "vault.tar.xz")
-        ))
+        .shell(&format!("tar -xf {} -C /run", sample(release, name)))
         .ok();
 }
 
 #[test]
 fn routes_certificates_jobs_and_backups_of_0_3_open_whole() {
-    let machine = Machine::new("site-0-3");
-    unpack(&machine, VERSION_0_3, "site.tar.xz");
-    unpack_vault(&machine);
+    open_site(VERSION_0_3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn routes_certificates_jobs_and_backups_of_0_4_open_whole() {
+    open_site(VERSION_0_4);
+}
+
+fn open_site(release: &str) {
+    let machine = Machine::new(&format!("site-{release}"));
+    unpack(&machine, release, "site.tar.xz");
+    unpack_vault(&machine, release, "vault.tar.xz");
     site::check_routes_and_jobs(&machine, "third");
     site::check_backups(&machine);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_lost_machine_returns_from_a_backup_target_of_0_3() {
-    let machine = Machine::new("vault-0-3");
-    prepare(&machine);
-    unpack_vault(&machine);
+fn users_previews_volume_ids_watches_and_dumps_of_0_4_open_whole() {
+    let machine = Machine::new("team-0-4");
+    unpack(&machine, VERSION_0_4, "team.tar.xz");
+    unpack_vault(&machine, VERSION_0_4, "team-files.tar.xz");
     machine
-        .run(&format!(
-            "cluster restore --no-install --from /run/site/vault --key {}",
-            site::key(&machine)
-        ))
+        .shell("find /run/data/images/layers -type f -empty -executable -exec cp /run/tools/demo {} ';'")
         .ok();
-    site::check_routes_and_jobs(&machine, "second");
+    team::check(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lost_machine_returns_from_the_backup_target_of_each_release() {
+    for release in [VERSION_0_3, VERSION_0_4] {
+        let machine = Machine::new(&format!("vault-{release}"));
+        prepare(&machine);
+        unpack_vault(&machine, release, "vault.tar.xz");
+        machine
+            .run(&format!(
+                "cluster restore --no-install --from /run/site/vault --key {}",
+                site::key(&machine)
+            ))
+            .ok();
+        site::check_routes_and_jobs(&machine, "second");
+    }
 }
 
 fn restore(machine: &Machine, release: &str) {
