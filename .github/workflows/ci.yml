@@ -14,16 +14,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, package, test]
+        stage: [lint, package, test, upgrade]
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
-          # `lint` compiles the command lines of earlier releases.
+          # `lint` and `upgrade` compile earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      # A fixed version, because each release of Rust formats differently.
-      - run: rustup toolchain install 1.95 --component rustfmt && rustup default 1.95
-      - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$(rustup show home)" .ci/run ${{ matrix.stage }}
+      - run: .ci/hosted ${{ matrix.stage }}

@@ -23,16 +23,3 @@ jobs:
       - run: >-
           cargo semver-checks --baseline-rev "$(tail -n 1 tests/upgrade/releases.txt)" --release-type minor --default-features
           --package compose-spec --package dockerfile --package client
-
-  upgrades:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-      - run: rustup default 1.95
-      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends pebble strace xz-utils
-      - run: sudo env "PATH=$PATH" "RUSTUP_HOME=$(rustup show home)" ORC_TESTS_MUST_RUN=1 tests/upgrade/run.sh
