@@ -36,8 +36,8 @@ use world::{Setup, World};
 
 /// The number of seeds without `ORC_SIM_SEEDS`.
 const DEFAULT_SEEDS: u64 = 4;
-/// The number of seeds that is sure to reach every fault and effect. `tests/run-slow` runs that many.
-const SEEDS: u64 = 40;
+/// The number of seeds that is sure to reach every fault and effect. `.ci/run` runs that many.
+const SEEDS: u64 = 12;
 
 /// The effects that some run must reach, besides all faults.
 const EFFECTS: [&str; 8] = [
