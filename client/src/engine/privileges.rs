@@ -10,7 +10,9 @@ const NEEDED: &[(&str, u32)] = &[
     ("CAP_KILL", 5),
     ("CAP_SETGID", 6),
     ("CAP_SETUID", 7),
+    ("CAP_SETPCAP", 8),
     ("CAP_NET_ADMIN", 12),
+    ("CAP_SYS_CHROOT", 18),
     ("CAP_SYS_ADMIN", 21),
     ("CAP_MKNOD", 27),
 ];
