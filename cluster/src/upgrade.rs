@@ -82,7 +82,7 @@ impl ClusterVersion {
     pub(crate) const ROLES: Self = Self(0, 4);
     /// Adds previews.
     pub(crate) const PREVIEWS: Self = Self(0, 4);
-    /// Also refuses a second server on database files that belong to one replica or one node.
+    /// Also refuses a second server on database files that belong to one replica, one node or another stack.
     pub(crate) const ONE_WRITER_PER_REPLICA: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);

@@ -1,4 +1,6 @@
-//! Finds the containers that run a service's database under another service name, as after a rename in the file.
+//! Finds the containers that run a service's database under another name, as after a rename or in a copy of the stack.
+
+use compose_spec::MountKind;
 
 use super::run::may_run;
 use crate::{ServiceKey, ServiceSpec, State, Task};
@@ -21,7 +23,37 @@ impl State {
         Some(server.task.container_name())
     }
 
-    /// Returns these containers in the project of a service, whichever tool has created them.
+    /// Returns a container of another stack that runs the server of a service on the same files.
+    pub(super) fn server_in_other_stack(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+    ) -> Option<&Task> {
+        let mount = spec
+            .database_mount()
+            .filter(|_| self.protects_all_databases())?;
+        // In a cluster, the same name can mean other files on each node.
+        let is_per_node =
+            mount.kind == MountKind::Bind || spec.is_global() || spec.has_database_per_node();
+        if key.stack.is_standalone() || is_per_node && self.nodes.len() > 1 {
+            return None;
+        }
+        let is_rival = |task: &Task| {
+            may_run(task)
+                && runs_same_server(spec, &task.spec)
+                && self.shares_database(key, spec, task)
+        };
+        // If both run already, a refusal would only block updates.
+        if self.tasks_of(key).any(is_rival) {
+            return None;
+        }
+        self.tasks.values().find(|task| {
+            let stack = &task.service.stack;
+            *stack != key.stack && !stack.is_standalone() && is_rival(task)
+        })
+    }
+
+    /// Returns the renamed servers in the project of a service, whichever tool has created them.
     pub(super) fn renamed_servers<'a>(
         &'a self,
         key: &'a ServiceKey,

@@ -45,6 +45,9 @@ impl State {
                     let key = ServiceKey::new(&request.spec.name, name);
                     self.check_no_compose_server(&key, spec, |labels| !request.displaces(labels))?;
                     self.check_no_orphan_server(&key, spec, request)?;
+                    if size > 0 && !request.no_start {
+                        self.check_no_other_stack(&key, spec)?;
+                    }
                     self.check_no_one_off(&key, spec)
                 })
             }
@@ -54,6 +57,7 @@ impl State {
                     self.check_replicas(&key.service, &old.spec, *size)?;
                     self.check_no_compose_server(key, &old.spec, |labels| labels.is_one_off)?;
                     self.check_no_renamed_server(key, old)?;
+                    self.check_no_other_stack(key, &old.spec)?;
                     self.check_no_one_off(key, &old.spec)
                 })
             }),
@@ -73,14 +77,14 @@ impl State {
         }
     }
 
-    fn protects_templates(&self) -> bool {
+    pub(super) fn protects_all_databases(&self) -> bool {
         self.cluster_version >= ClusterVersion::ONE_WRITER_PER_REPLICA
     }
 
     /// Returns the database mount of a spec, if the cluster's version protects that kind of mount.
     pub(super) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
         spec.database_mount()
-            .filter(|mount| self.protects_templates() || spec.is_fixed_mount(mount))
+            .filter(|mount| self.protects_all_databases() || spec.is_fixed_mount(mount))
     }
 
     /// Returns whether a container with this spec would use the database files of a task.
@@ -94,7 +98,7 @@ impl State {
         let Some((wanted, used)) = files(spec).zip(files(&task.spec)) else {
             return false;
         };
-        if !has_template(&wanted) || !self.protects_templates() {
+        if !has_template(&wanted) || !self.protects_all_databases() {
             return wanted == used;
         }
         let last_slot = match spec.one_off {
@@ -132,6 +136,7 @@ impl State {
         let Some(labels) = spec.compose_labels().filter(|_| self.has_one_owner()) else {
             self.check_no_compose_server(key, spec, |_| true)?;
             self.check_no_renamed_server(key, service)?;
+            self.check_no_other_stack(key, spec)?;
             return self.check_no_one_off(key, spec);
         };
         let rival = self
@@ -154,6 +159,17 @@ impl State {
         rival.map_or(Ok(()), |rival| {
             refuse_beside(key, &service.spec, &rival.task.container_name())
         })
+    }
+
+    fn check_no_other_stack(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
+        let Some(rival) = self.server_in_other_stack(key, spec) else {
+            return Ok(());
+        };
+        let ServiceKey { stack, service } = &rival.service;
+        let hint = format!(
+            "stack `{stack}` runs a server on these files; give each stack its own volume or directory, or run `orc -p {stack} stop {service}` first"
+        );
+        spec.refuse_second_server(&key.service, &hint)
     }
 
     /// Refuses to start a database while an orphan that the request keeps is running it under its former name.
@@ -222,7 +238,7 @@ impl State {
         keys.into_iter().filter_map(move |other| {
             let is_started = starting.contains(&other);
             // Earlier versions look only at the first task of a service.
-            let count = match self.protects_templates() {
+            let count = match self.protects_all_databases() {
                 true => usize::MAX,
                 false => 1,
             };
@@ -266,7 +282,7 @@ impl State {
         other: &ServiceKey,
     ) -> bool {
         let mut tasks = self.tasks_of(other).filter(|task| may_run(task));
-        if self.protects_templates() {
+        if self.protects_all_databases() {
             return tasks.any(|task| self.shares_database(key, spec, task));
         }
         // Earlier versions compare the sources as the Compose file names them.
@@ -312,6 +328,7 @@ impl State {
             return Ok(());
         };
         self.check_no_compose_server(&key, spec, |_| true)?;
+        self.check_no_other_stack(&key, spec)?;
         if !self.is_database_used_by(&key, spec, &key) {
             return self.check_no_one_off(&key, spec);
         }

@@ -12,6 +12,10 @@ const PER_REPLICA: &str = "data-{{.Task.Slot}}";
 
 /// Returns a stack whose service `db` mounts a volume or a host path, and is updated start-first.
 fn project(source: &str, target: &str, replicas: u32) -> ApplyStack {
+    named_project("hello", source, target, replicas)
+}
+
+fn named_project(name: &str, source: &str, target: &str, replicas: u32) -> ApplyStack {
     let (mount, volumes) = match source.starts_with('/') {
         true => (
             json!({"type": "bind", "source": source, "target": target}),
@@ -24,7 +28,7 @@ fn project(source: &str, target: &str, replicas: u32) -> ApplyStack {
     };
     let deploy = json!({"replicas": replicas, "update_config": {"order": "start-first"}});
     let db = json!({"image": "postgres", "volumes": [mount], "deploy": deploy});
-    stack(json!({"name": "hello", "services": {"db": db}, "volumes": volumes}))
+    stack(json!({"name": name, "services": {"db": db}, "volumes": volumes}))
 }
 
 fn running(request: ApplyStack) -> Bench {
@@ -51,6 +55,13 @@ fn run(bench: &mut Bench, volume: &str, command: Option<&str>) -> Result<(), Ref
     })?;
     bench.converge();
     Ok(())
+}
+
+fn set_run(action: RunAction) -> ChangeKind {
+    ChangeKind::SetRun {
+        services: vec![key("db")],
+        action,
+    }
 }
 
 fn is_refused<T>(result: Result<T, Refusal>) -> bool {
@@ -154,10 +165,6 @@ fn a_one_off_starts_no_server_on_the_volume_of_a_running_replica() {
 
 #[test]
 fn a_replica_does_not_start_beside_the_server_of_a_one_off() {
-    let set_run = |action| ChangeKind::SetRun {
-        services: vec![key("db")],
-        action,
-    };
     let mut bench = running(project(PER_REPLICA, DATABASE, 2));
     bench
         .apply(set_run(RunAction::Stop(Default::default())))
@@ -180,5 +187,32 @@ fn a_renamed_service_is_refused_only_if_it_gets_the_same_volumes() {
         renamed.spec.services.insert("pg".to_owned(), spec);
         renamed.declared_services = ["pg".to_owned()].into();
         assert_eq!(is_refused(bench.up(renamed)), refused, "{source}");
+    }
+}
+
+#[test]
+fn a_copy_of_a_stack_starts_no_server_on_the_files_of_the_original() {
+    for (source, is_stopped, refused) in [
+        ("data", false, true),
+        (PER_REPLICA, false, true),
+        ("/srv/db", false, true),
+        ("data", true, false),
+        ("{{.Service.Name}}-{{.Task.Slot}}", false, false),
+    ] {
+        let mut bench = running(project(source, DATABASE, 1));
+        if is_stopped {
+            bench
+                .apply(set_run(RunAction::Stop(Default::default())))
+                .unwrap();
+            bench.converge();
+        }
+        let copy = named_project("staging", source, DATABASE, 1);
+        assert_eq!(is_refused(bench.up(copy)), refused, "{source}");
+        bench.converge();
+        assert_eq!(
+            is_refused(bench.apply(set_run(RunAction::Start))),
+            is_stopped,
+            "{source}"
+        );
     }
 }
