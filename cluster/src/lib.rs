@@ -14,13 +14,11 @@ pub mod access;
 mod apply;
 mod apply_stack;
 pub mod attributes;
-mod blame;
 mod brought;
 mod bundle;
 mod certificates;
 mod change;
 mod compose_labels;
-pub mod convergence;
 mod data;
 mod deploy;
 mod devices;
@@ -34,7 +32,6 @@ mod from_project;
 mod fuzz;
 mod hash;
 mod heartbeat;
-mod history;
 mod id;
 mod import;
 mod index;
@@ -45,7 +42,6 @@ pub mod limits;
 pub mod load;
 mod managers;
 mod membership;
-mod migration;
 mod needs;
 mod network_spec;
 mod node;
@@ -72,16 +68,13 @@ mod task;
 mod template;
 mod time;
 pub mod trust;
-mod update;
 mod upgrade;
 pub mod view;
-mod watch;
 
 /// The types of [`ServiceSpec::compose`].
 pub use compose_spec;
 
 pub use apply_stack::ApplyStack;
-pub use blame::{Outages, Pause, PauseCause};
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
@@ -97,9 +90,6 @@ pub use event::Event;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
 pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
-pub use history::{
-    Content, History, Revision, RevisionNote, RevisionOrigin, RevisionService, Rollout,
-};
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
 pub use import::Import;
 pub use index::{AddressSet, Demand, Usage};
@@ -107,7 +97,6 @@ pub use managers::{Managers, ManagersAction};
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
 };
-pub use migration::{FIRST_SLOT, Migration, MigrationKind};
 pub use needs::HostNeed;
 pub use node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
@@ -116,7 +105,14 @@ pub use node::{
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
 pub use pools::PoolFlags;
 pub use readers::Conceal;
-pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep, Supervision};
+pub use rollout::blame::{Outages, Pause, PauseCause};
+pub use rollout::history::{
+    Content, History, Revision, RevisionNote, RevisionOrigin, RevisionService, Rollout,
+};
+pub use rollout::migration::{FIRST_SLOT, Migration, MigrationKind};
+pub use rollout::update::{Update, UpdateState, UpdateStep};
+pub use rollout::watch::WatchProgress;
+pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep, Supervision, convergence};
 pub use source::*;
 pub use specs::SpecId;
 pub use stack::OneOff;
@@ -136,9 +132,7 @@ pub use task::{
 pub use template::{TEMPLATE_LABEL, Templates, has_template};
 pub use time::{Timestamp, age};
 pub use trust::{Trust, TrustAction};
-pub use update::{Update, UpdateState, UpdateStep};
 pub use upgrade::{ClusterVersion, NewerVersion};
-pub use watch::WatchProgress;
 
 /// Returns whether a field has its default, so that its JSON can look like that of a release without the field.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::apply::stack::request_start;
 use crate::apply::{Step, conflict};
 use crate::limits::WATCH_MS;
-use crate::watch::Watch;
+use crate::rollout::watch::Watch;
 use crate::{
     DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPolicy, RunState,
     ServiceKey, ServiceSpec, StackName, Supervision, Task, Update, UpdateState,
@@ -13,7 +13,7 @@ use crate::{
 
 impl Step<'_> {
     /// Returns the watch for the newest revision, whose services have just become ready.
-    pub(super) fn new_watch(&self, name: &StackName) -> Option<Watch> {
+    pub(in crate::apply) fn new_watch(&self, name: &StackName) -> Option<Watch> {
         let state = &*self.state;
         if !state.supervises() {
             return None;
@@ -43,7 +43,12 @@ impl Step<'_> {
     }
 
     /// Turns a watch back into a rollout, so that its revision can fail or be paused.
-    pub(super) fn reopen_rollout(&mut self, name: &StackName, revision: u64, needs_guard: bool) {
+    pub(in crate::apply) fn reopen_rollout(
+        &mut self,
+        name: &StackName,
+        revision: u64,
+        needs_guard: bool,
+    ) {
         let history = self.state.histories.get_mut(name);
         let Some(history) = history.filter(|history| is_newest(history, revision)) else {
             return;
@@ -59,7 +64,7 @@ impl Step<'_> {
     }
 
     /// Gives the watches that could observe nothing during the outage of a node their full time again.
-    pub(super) fn restart_interrupted_watches(&mut self) {
+    pub(in crate::apply) fn restart_interrupted_watches(&mut self) {
         let stacks = self.state.undecided_stacks();
         let interrupted = stacks.filter(|name| self.state.is_release_interrupted(name));
         for name in Vec::from_iter(interrupted.cloned()) {
@@ -73,7 +78,7 @@ impl Step<'_> {
     }
 
     /// Keeps a watch from rolling back, because a user restarts a service that others need.
-    pub(super) fn disarm_watch(&mut self, key: &ServiceKey) {
+    pub(in crate::apply) fn disarm_watch(&mut self, key: &ServiceKey) {
         let history = self.state.histories.get(&key.stack);
         let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
         if is_watched
@@ -85,7 +90,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn supervise(
+    pub(in crate::apply) fn supervise(
         &mut self,
         name: &StackName,
         revision: u64,
@@ -136,7 +141,7 @@ impl Step<'_> {
     }
 
     /// Returns the longest `update_config.monitor` among running updates. That time is not part of a rollout's timeout.
-    pub(super) fn longest_monitor_ms(&self, name: &StackName) -> u64 {
+    pub(in crate::apply) fn longest_monitor_ms(&self, name: &StackName) -> u64 {
         let services = self.state.services_of_revision(name);
         let updating =
             services.filter(|(_, service)| self.state.supervises() && service.update.is_some());
@@ -145,7 +150,7 @@ impl Step<'_> {
     }
 
     /// Starts the stopped, exited and crashed containers of a service, as far as a request with this origin may.
-    pub(super) fn start_for(
+    pub(in crate::apply) fn start_for(
         &mut self,
         key: &ServiceKey,
         spec: &ServiceSpec,
@@ -164,7 +169,7 @@ impl Step<'_> {
     }
 
     /// Restarts the crashed containers of a service at once, because a user may have just fixed the cause.
-    pub(super) fn retry_crashed(&mut self, key: &ServiceKey) -> bool {
+    pub(in crate::apply) fn retry_crashed(&mut self, key: &ServiceKey) -> bool {
         let Some(service) = self.state.service(key).filter(|_| self.state.supervises()) else {
             return false;
         };

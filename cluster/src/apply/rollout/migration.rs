@@ -12,7 +12,7 @@ use crate::{
 
 impl Step<'_> {
     /// Remembers the migrations that were running before a request, whose spec may no longer identify them.
-    pub(super) fn record_migrations(
+    pub(in crate::apply) fn record_migrations(
         &mut self,
         request: &ApplyStack,
         mut running: BTreeMap<TaskId, MigrationKind>,
@@ -38,7 +38,7 @@ impl Step<'_> {
     }
 
     /// Decides whether the new state of a service skips its migration, and if so, takes away its container.
-    pub(super) fn skip_migration(
+    pub(in crate::apply) fn skip_migration(
         &self,
         key: &ServiceKey,
         old: Option<&Service>,
@@ -78,14 +78,18 @@ impl Step<'_> {
     }
 
     /// Does the same for a service that `failure_action: rollback` has given its previous spec.
-    pub(super) fn skip_previous_migration(&self, key: &ServiceKey, service: &mut Service) {
+    pub(in crate::apply) fn skip_previous_migration(
+        &self,
+        key: &ServiceKey,
+        service: &mut Service,
+    ) {
         let has_migrated = self.state.has_succeeded_with(key, &service.spec);
         let is_awaited = self.state.is_migration(key, service) && !service.spec.is_global();
         service.mark_migrated(has_migrated && is_awaited, has_migrated);
     }
 
     /// Remembers whether the next task of a slot continues the work of this one, which is being forgotten.
-    pub(super) fn record_move_of(&mut self, task: &Task) {
+    pub(in crate::apply) fn record_move_of(&mut self, task: &Task) {
         let Some(service) = self
             .state
             .service(&task.service)
@@ -112,7 +116,7 @@ impl Step<'_> {
 
     /// Returns whether a request for another start could hit a migration that has begun since its last report, and so
     /// interrupt or repeat it. Its agent retries automatically. A user's request is worth that risk while the node answers.
-    pub(super) fn may_be_migrating(&self, key: &ServiceKey, is_automatic: bool) -> bool {
+    pub(in crate::apply) fn may_be_migrating(&self, key: &ServiceKey, is_automatic: bool) -> bool {
         self.state.tasks_of(key).any(|task| {
             let is_silent = || {
                 self.state
@@ -134,7 +138,7 @@ impl Step<'_> {
     }
 
     /// Makes the scheduler check the services that may be waiting for a migration, if this task is one.
-    pub(super) fn touch_waiters(&mut self, stack: &StackName, id: TaskId) {
+    pub(in crate::apply) fn touch_waiters(&mut self, stack: &StackName, id: TaskId) {
         let found = self.state.stacks.get(stack);
         if found.is_some_and(|stack| stack.migrations.contains_key(&id)) {
             self.touch_services_of(stack);
@@ -179,7 +183,7 @@ impl State {
     }
 
     /// Returns the tasks of a service whose start would run the migration of an earlier version.
-    pub(super) fn superseded_migrations(&self, key: &ServiceKey) -> Vec<TaskId> {
+    pub(in crate::apply) fn superseded_migrations(&self, key: &ServiceKey) -> Vec<TaskId> {
         let Some(service) = self.service(key).filter(|_| self.supervises()) else {
             return Vec::new();
         };
@@ -193,7 +197,7 @@ impl State {
     }
 
     /// Returns whether restarting a task would run its `pre_start` steps during or after a newer release's migration.
-    pub(super) fn has_outdated_steps(&self, id: TaskId) -> bool {
+    pub(in crate::apply) fn has_outdated_steps(&self, id: TaskId) -> bool {
         self.tasks.get(&id).is_some_and(|task| {
             let is_outdated =
                 |service: &Service| service.has_migrated || !service.has_version_of(task);
@@ -204,7 +208,7 @@ impl State {
     }
 
     /// Removes the `pre_start` steps that have already run for the service from the spec of a new task.
-    pub(super) fn drop_completed_steps(
+    pub(in crate::apply) fn drop_completed_steps(
         &self,
         key: &ServiceKey,
         service: &Service,
@@ -219,7 +223,7 @@ impl State {
 
 impl Task {
     /// Keeps the next start from repeating the shared `pre_start` steps, if they have completed before.
-    pub(super) fn drop_completed_steps(&mut self) {
+    pub(in crate::apply) fn drop_completed_steps(&mut self) {
         if self.status.phase >= Phase::Started {
             drop_shared_steps(&mut self.spec);
         }

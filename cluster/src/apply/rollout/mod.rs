@@ -1,8 +1,14 @@
 //! Rollouts with a deadline: their clock, their failure, and the rollback of the whole stack.
 
+mod history;
+mod kept;
+mod migration;
+mod update;
+mod watch;
+
 use std::collections::BTreeSet;
 
-use crate::apply::kept::leave_ended_profiles;
+use self::kept::leave_ended_profiles;
 use crate::apply::{Step, conflict};
 use crate::{
     ClusterVersion, Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep,

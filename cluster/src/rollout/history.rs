@@ -28,7 +28,7 @@ pub struct History {
     #[serde(default)]
     pub(crate) guard: Option<Guard>,
     #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub(crate) assessment: crate::watch::Assessment,
+    pub(crate) assessment: crate::rollout::watch::Assessment,
 }
 
 /// A revision of a stack.

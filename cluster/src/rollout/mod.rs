@@ -1,5 +1,12 @@
 //! Decides whether a stack has reached its newest revision. The rules for each task are those of `orc up --wait`.
 
+pub(crate) mod blame;
+pub mod convergence;
+pub(crate) mod history;
+pub(crate) mod migration;
+pub(crate) mod update;
+pub(crate) mod watch;
+
 use serde::{Deserialize, Serialize};
 
 use crate::convergence::task::{is_retrying, task_progress};

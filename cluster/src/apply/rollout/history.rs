@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::access::AuditResult;
 use crate::apply::{Step, conflict};
-use crate::history::{Content, RevisionOrigin};
 use crate::rollout::RolloutProgress;
+use crate::rollout::history::{Content, RevisionOrigin};
 use crate::{
     ApplyStack, ClusterVersion, History, Refusal, RevisionNote, Rollout, ServiceKey, ServiceSpec,
     StackName, State, Timestamp, limits,
@@ -14,7 +14,7 @@ use crate::{
 
 /// What a stack was like before a change.
 #[derive(Default)]
-pub(super) struct Before {
+pub(in crate::apply) struct Before {
     /// The progress of its newest revision, if that was being applied or watched.
     progress: Option<RolloutProgress>,
     /// See [`State::broken_services`].
@@ -23,7 +23,11 @@ pub(super) struct Before {
 
 impl Step<'_> {
     /// Records the facts that a change will overwrite, but that decide the results of revisions.
-    pub(super) fn before_change(&self, name: &StackName, origin: &RevisionOrigin) -> Before {
+    pub(in crate::apply) fn before_change(
+        &self,
+        name: &StackName,
+        origin: &RevisionOrigin,
+    ) -> Before {
         let state = &*self.state;
         let progress = match state.histories.get(name) {
             Some(history) if history.is_rolling_out() => Some(state.judged_progress(name, self.at)),
@@ -36,7 +40,11 @@ impl Step<'_> {
     }
 
     /// Adds a revision if a request has changed the spec of its stack. Returns whether it did.
-    pub(super) fn record_request(&mut self, request: &ApplyStack, before: Before) -> bool {
+    pub(in crate::apply) fn record_request(
+        &mut self,
+        request: &ApplyStack,
+        before: Before,
+    ) -> bool {
         let name = &request.spec.name;
         let content = content(self.state, name);
         let new_images = &request.newer_images;
@@ -72,7 +80,7 @@ impl Step<'_> {
     }
 
     /// Adds a revision for a stack that has run without a history.
-    pub(super) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
+    pub(in crate::apply) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
         let is_ready = self.state.rollout_progress(name, self.at) == RolloutProgress::Ready;
         let content = content(self.state, name);
         self.add_revision(
@@ -93,7 +101,11 @@ impl Step<'_> {
     }
 
     /// Adds a revision after a service returned to its previous spec (`failure_action: rollback`).
-    pub(super) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
+    pub(in crate::apply) fn record_automatic_rollback(
+        &mut self,
+        name: &StackName,
+        failure: String,
+    ) {
         self.audit_rollout(name, AuditResult::Failed);
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
@@ -136,7 +148,7 @@ impl Step<'_> {
     }
 
     /// Records that all services of a stack have reached its newest revision.
-    pub(super) fn finish_rollout(
+    pub(in crate::apply) fn finish_rollout(
         &mut self,
         name: &StackName,
         revision: u64,
@@ -172,7 +184,7 @@ impl Step<'_> {
 
     /// Records that a stack will be removed. Its history remains for a while, unless the user removes all data.
     /// Returns whether there was a history to remove.
-    pub(super) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
+    pub(in crate::apply) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
         let images = running_images(self.state, name);
         let before = self.before_change(name, &RevisionOrigin::Up);
         let supervises = self.state.supervises();

@@ -23,7 +23,7 @@ impl State {
 impl Step<'_> {
     /// Returns the update that a service has after a new spec was applied. `replaced` means that its tasks will be
     /// replaced.
-    pub(super) fn update_of(
+    pub(in crate::apply) fn update_of(
         &self,
         key: &ServiceKey,
         old: &Service,
@@ -74,7 +74,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn step_update(
+    pub(in crate::apply) fn step_update(
         &mut self,
         key: &ServiceKey,
         version: Version,
@@ -147,7 +147,7 @@ impl Step<'_> {
             Some(former) if has_other_image => service.restore(Former { spec, ..former }),
             Some(former) => service.restore(former),
             None => {
-                super::stack::drop_stale_allocations(service, failed, &spec);
+                crate::apply::stack::drop_stale_allocations(service, failed, &spec);
                 // The hash of a spec does not depend on its image's id.
                 if has_other_image {
                     self.outdate_tasks(key, service);
@@ -158,7 +158,7 @@ impl Step<'_> {
     }
 
     /// Forces the replacement of all tasks. After a rollback, the failed ones have a higher count than their service.
-    pub(super) fn outdate_tasks(&self, key: &ServiceKey, service: &mut Service) {
+    pub(in crate::apply) fn outdate_tasks(&self, key: &ServiceKey, service: &mut Service) {
         if self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK {
             let counts = self.state.tasks_of(key).map(|task| task.force_update + 1);
             service.force_update = counts.fold(service.force_update, u64::max);
@@ -166,7 +166,7 @@ impl Step<'_> {
     }
 
     /// Clears the record of a rollback. The user has seen it when they send the next request for the service.
-    pub(super) fn forget_rollback(&mut self, key: &ServiceKey) {
+    pub(in crate::apply) fn forget_rollback(&mut self, key: &ServiceKey) {
         let is_rolled_back = |update: &Update| matches!(update.state, UpdateState::RolledBack(_));
         let service = self
             .state
@@ -185,7 +185,7 @@ impl Step<'_> {
 
     /// Makes the names and ports of the new version effective. This happens when the first task of the old version is
     /// replaced, or the last one is removed.
-    pub(super) fn end_former(&mut self, id: TaskId, replaced: bool) {
+    pub(in crate::apply) fn end_former(&mut self, id: TaskId, replaced: bool) {
         let Some(task) = self.state.tasks.get(&id) else {
             return;
         };
@@ -229,7 +229,7 @@ impl Step<'_> {
     }
 
     /// Restarts the dependents of a service with `restart: true` when the first replaced task was removed.
-    pub(super) fn restart_dependents_once(&mut self, key: &ServiceKey) {
+    pub(in crate::apply) fn restart_dependents_once(&mut self, key: &ServiceKey) {
         let Some(service) = decision::service_mut(self.state, key) else {
             return;
         };
@@ -257,7 +257,7 @@ impl Step<'_> {
 
     /// Marks the networks that the stack no longer declares for removal, and keeps those that it declares again.
     /// Returns whether a network changed.
-    pub(super) fn mark_unused_networks(&mut self, name: &StackName) -> bool {
+    pub(in crate::apply) fn mark_unused_networks(&mut self, name: &StackName) -> bool {
         let Some(stack) = self.state.stacks.get(name) else {
             return false;
         };
@@ -309,7 +309,7 @@ impl Step<'_> {
     }
 
     /// Keeps the network that all stacks share as long as one of them uses it. Returns whether that changed.
-    pub(super) fn update_shared_network(&mut self) -> bool {
+    pub(in crate::apply) fn update_shared_network(&mut self) -> bool {
         let name = NetworkName::shared();
         let mut stacks = self.state.stacks.values().filter(|stack| !stack.removing);
         let wanted = stacks.any(|stack| stack.networks.values().any(|spec| spec.name == name));

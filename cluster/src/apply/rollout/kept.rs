@@ -29,7 +29,7 @@ impl StackView {
 
 impl Step<'_> {
     /// Makes an automatic request keep the results of some commands. Unchanged jobs do not run again either.
-    pub(super) fn keep_manual_changes(
+    pub(in crate::apply) fn keep_manual_changes(
         &self,
         request: &mut ApplyStack,
         keeps: impl Fn(ManualCommand) -> bool,
@@ -72,7 +72,7 @@ fn keeps_replicas(key: &ServiceKey, old: &ServiceSpec, replicas: u32, new: &Serv
 }
 
 /// Keeps a rollback away from services with a profile that a user has stopped or removed. `up` leaves them alone, too.
-pub(super) fn leave_ended_profiles<'a>(
+pub(in crate::apply) fn leave_ended_profiles<'a>(
     request: &mut ApplyStack,
     run_of: impl Fn(&String) -> Option<&'a RunState>,
 ) {
