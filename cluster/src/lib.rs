@@ -31,6 +31,8 @@ mod from_project;
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod hash;
+#[doc(hidden)] // Only for orc's own crates.
+pub mod health;
 mod heartbeat;
 mod id;
 mod import;
@@ -89,6 +91,7 @@ pub use docker_access::{
 pub use event::Event;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
+pub use health::facts::pre_stop::PreStopReport;
 pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
 pub use import::Import;
@@ -124,7 +127,6 @@ pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
 pub use store::{ImageOrders, Need, Presence, SOURCE_TAG, Store, has_source_tag};
 pub use stored_file::{ExternalFiles, FileKind, StoredFile};
-pub use task::pre_stop::PreStopReport;
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
     SentSignal, StopOptions, Task, TaskStatus,

@@ -4,8 +4,6 @@
 //! `status` from the agent.
 
 mod container;
-pub(crate) mod pre_stop;
-mod warnings;
 
 use std::sync::Arc;
 

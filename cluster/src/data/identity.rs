@@ -3,7 +3,7 @@
 //! A node gives each of its volumes a random id, and reports it. From then on the state expects exactly that volume on
 //! that node, so the node neither creates it again nor uses another one in its place.
 
-use crate::{ClusterVersion, NodeId, State, Task, Volume, VolumeName};
+use crate::{ClusterVersion, NodeId, State, Volume, VolumeName};
 
 /// The label that carries the expectation in a node's assignments. [`Volume`] is released, and cannot gain a field.
 const LABEL: &str = "orc.volume-id";
@@ -44,24 +44,6 @@ impl Volume {
         let mut labels = self.spec.compose.labels.clone();
         labels.remove(LABEL);
         labels
-    }
-}
-
-impl VolumeName {
-    /// Returns the beginning of a task's problem if its node lacks the expected volume. The state recognizes this
-    /// text, because a task's status is released and cannot gain a field. So it must stay the same in later releases.
-    #[must_use]
-    pub fn missing_message(&self) -> String {
-        format!("volume `{self}` is missing on its node")
-    }
-}
-
-impl Task {
-    /// Returns whether the task waits because its node lacks a volume.
-    #[must_use]
-    pub fn lacks_volume(&self, name: &VolumeName) -> bool {
-        self.problem()
-            .is_some_and(|problem| problem.message.contains(&name.missing_message()))
     }
 }
 

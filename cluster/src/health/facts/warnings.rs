@@ -3,8 +3,8 @@
 //! An agent's warnings share one text, because that released type cannot gain a field. Clients and managers of earlier
 //! releases show the whole text.
 
-use super::TaskStatus;
 use super::pre_stop::PREFIX as PRE_STOP_PREFIX;
+use crate::TaskStatus;
 
 const LOG_PREFIX: &str = "log forwarding: ";
 const SEPARATOR: &str = "; ";
@@ -41,7 +41,7 @@ impl TaskStatus {
     }
 
     /// Returns the text of the [`crate::PreStopReport`].
-    pub(super) fn pre_stop_text(&self) -> Option<&str> {
+    pub(crate) fn pre_stop_text(&self) -> Option<&str> {
         split_at_prefix(self.warning.as_deref()?, PRE_STOP_PREFIX).1
     }
 }

@@ -3,7 +3,7 @@
 //! It is stored as text in [`crate::TaskStatus::warning`]. The first line is a
 //! summary, and the other lines are the hooks' output.
 
-use super::Task;
+use crate::Task;
 
 pub(super) const PREFIX: &str = "`pre_stop` hook ";
 const SUCCEEDED: &str = "succeeded";

@@ -1,0 +1,3 @@
+//! What is true of a replica.
+
+pub(crate) mod facts;
