@@ -265,6 +265,7 @@ mod tests {
             "x-backup.consistency.dump",
             "x-probe.http",
             "x-on-unhealthy",
+            "x-workload",
             "deploy.x-autoscale.metric.port",
             "deploy.x-balance.metric",
         ] {

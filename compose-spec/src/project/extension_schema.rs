@@ -26,6 +26,8 @@ struct ServiceExtensions<'a> {
     x_probe: ProbeFields<'a>,
     /// What to do with an unhealthy container that has a restart policy. By default, orc restarts it only if it has been healthy since its last start.
     x_on_unhealthy: Keyword<OnUnhealthyKeyword>,
+    /// Whether the service is a server, a periodic command or a one-time command. A server that exits with code 0 has failed. By default, orc infers this from the other settings.
+    x_workload: Keyword<super::Workload>,
 }
 
 #[derive(JsonSchema)]

@@ -25,7 +25,7 @@ fn fingerprint(service: &Service) -> String {
     service.scale = None;
     service.depends_on.clear();
     service.profiles.clear();
-    for key in [super::ROUTES, super::JOBS, super::BACKUP] {
+    for key in [super::ROUTES, super::JOBS, super::BACKUP, super::WORKLOAD] {
         service.extensions.0.remove(key);
     }
     if let Some(deploy) = &mut service.deploy {

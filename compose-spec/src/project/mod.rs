@@ -35,6 +35,7 @@ pub(crate) mod signal;
 mod tmpfs;
 mod values;
 mod volume;
+mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +76,8 @@ pub use values::{Bytes, Duration, FileMode, Ulimit};
 pub use volume::{
     BindOptions, ImageOptions, Mount, MountKind, TmpfsOptions, Volume, VolumeOptions,
 };
+pub(crate) use workload::WORKLOAD;
+pub use workload::Workload;
 
 /// Declares a struct in which every attribute is optional, and default values are not printed.
 macro_rules! record {

@@ -111,7 +111,8 @@ impl Checker<'_> {
 
     fn check_jobs(&mut self, project: &Project) {
         let (service, backup) = (self.service, self.service.backup());
-        for error in service.jobs().err().iter().chain(backup.as_ref().err()) {
+        let errors = [service.jobs().err(), service.workload().err()];
+        for error in errors.iter().flatten().chain(backup.as_ref().err()) {
             self.add_rule_error(error);
         }
         let has_device = |key: &&String| {
