@@ -26,6 +26,7 @@ struct Waiting {
     volumes: BTreeSet<VolumeName>,
     found: Vec<cluster::FoundVolume>,
     volume_ids: BTreeMap<VolumeName, String>,
+    listening: BTreeSet<TaskId>,
     resync: bool,
     answers: bool,
     /// Further reports may join until then.
@@ -53,6 +54,7 @@ impl Outbox {
             waiting.networks.extend(report.ended.networks);
             waiting.volumes.extend(report.ended.volumes);
             waiting.volume_ids.extend(report.ended.volume_ids);
+            waiting.listening.extend(report.ended.listening);
         });
     }
 
@@ -97,6 +99,7 @@ impl Outbox {
                         volumes: waiting.volumes.into_iter().collect(),
                         found: waiting.found,
                         volume_ids: waiting.volume_ids.into_iter().collect(),
+                        listening: waiting.listening.into_iter().collect(),
                     },
                     resync: waiting.resync,
                     ..Report::default()

@@ -1,7 +1,8 @@
 //! Gets the list of problems that every status view shows.
 
 use api::control::ProblemsRequest;
-use cluster::problems::{Crashes, Kind, Problem, Subject, Survey};
+use cluster::health::StackHealth;
+use cluster::problems::{Kind, Problem, Subject, Survey};
 use cluster::{ServiceKey, Version};
 use tokio::time::timeout;
 
@@ -48,11 +49,12 @@ impl Client {
             stacks.extend(self.stack(&ServiceKey::proxy().stack.0).await?);
         }
         for stack in &stacks {
+            let health = StackHealth::of(stack);
             for (name, service) in &stack.services {
                 survey.check_service(
                     &ServiceKey::new(&stack.name, name),
                     service,
-                    &Crashes::default(),
+                    health.replicas(service),
                 );
             }
         }

@@ -108,11 +108,12 @@ pub use node::{
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
 pub use pools::PoolFlags;
 pub use readers::Conceal;
-pub use rollout::blame::{Outages, Pause, PauseCause};
+pub use rollout::blame::{Pause, PauseCause};
 pub use rollout::history::{
     Content, History, Revision, RevisionNote, RevisionOrigin, RevisionService, Rollout,
 };
 pub use rollout::migration::{FIRST_SLOT, Migration, MigrationKind};
+pub use rollout::phase::RolloutPhase;
 pub use rollout::update::{Update, UpdateState, UpdateStep};
 pub use rollout::watch::WatchProgress;
 pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep, Supervision, convergence};

@@ -45,20 +45,36 @@ pub const REVISIONS: usize = 20;
 /// Milliseconds for which the history of a removed stack is kept: 30 days.
 pub const HISTORY_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Milliseconds that a container without a health check must run before it counts as ready. The time doubles with each
-/// of its first restarts.
+/// of its first crashes.
 pub const STEADY_MS: u64 = 1_000;
-/// Restarts after which a container that exits again counts as failed.
+/// Crashes in a row that make a crash loop.
 pub const LOOP_RESTARTS: u32 = 3;
 /// Milliseconds for which a revision is watched after its services became ready, unless `update_config.monitor` is set.
 pub const WATCH_MS: u64 = 60_000;
 /// Milliseconds for which a watched container may be unhealthy, or wait for its restart.
 pub(crate) const WATCH_DOWN_MS: u64 = 20_000;
-/// Milliseconds until the final exit of a watched container counts. The loss of a node is known by then.
-pub(crate) const WATCH_EXIT_MS: u64 = 5_000;
-/// A container that exits within this many milliseconds has crashed quickly.
+/// Milliseconds after its end for which a watch follows up on the faults that began during it, at most.
+#[doc(hidden)]
+pub const FOLLOW_UP_MS: u64 = 5 * 60_000;
+/// Milliseconds that the result of a health check needs to reach the leader.
+pub(crate) const REPORT_MS: u64 = 2_000;
+/// Milliseconds within which the leader knows whether a node is there.
+pub(crate) const NODE_LOSS_MS: u64 = 5_000;
+/// Milliseconds by which a fault may precede the news of the outage that explains it.
+pub(crate) const EXCUSE_MS: u64 = 10_000;
+/// Milliseconds after its start until others can rely on a service without a health check.
+pub(crate) const WARM_UP_MS: u64 = 10_000;
+/// Milliseconds after its first successful health check until others can rely on a service.
+pub(crate) const RECONNECT_MS: u64 = 5_000;
+/// A server that exits with code 0 within this many milliseconds has done no work.
 pub(crate) const QUICK_RUN_MS: u64 = 2_000;
-/// Quick crashes that fail a watch. With the restart delays between them, they take more than six seconds.
-pub(crate) const QUICK_CRASHES: u32 = 7;
+/// The default of `stop_grace_period` in milliseconds.
+pub(crate) const DEFAULT_STOP_MS: u64 = 10_000;
+/// Exits and unhealthy periods that the state keeps for each task.
+pub(crate) const DOWNTIMES: usize = 20;
+/// Milliseconds after the start of a container for which its agent looks for an open port.
+#[doc(hidden)]
+pub const LISTEN_SCAN_MS: u64 = 10 * 60_000;
 /// Milliseconds for which commands keep waiting for a rollout that an outside cause has paused.
 pub(crate) const PAUSE_PATIENCE_MS: u64 = 15_000;
 /// Milliseconds for which a failed rollout waits for the last output of its container.
@@ -132,8 +148,8 @@ pub const STATE_BACKUP_MS: u64 = 6 * 3_600_000;
 pub(crate) const CRASH_LOOP_GAP_MS: u64 = 5 * 60_000;
 /// Milliseconds that a container must run before its crash loop is over, at least.
 pub(crate) const CRASH_LOOP_RECOVERY_MS: u64 = 30_000;
-/// The restart delay that a container reaches only after several short runs in a row.
-pub(crate) const CRASH_LOOP_BACKOFF_MS: u64 = 800;
+/// Milliseconds for which a crash loop must go on to be evidence. The loss of a node is known by then.
+pub(crate) const CRASH_LOOP_MS: u64 = NODE_LOSS_MS;
 /// Milliseconds after which a replica that is still starting counts as unavailable.
 pub(crate) const SLOW_START_MS: u64 = 5 * 60_000;
 /// Milliseconds for which a failed restore or rollback is listed if it has changed no data. Nothing else would clear it.

@@ -143,6 +143,9 @@ pub struct RemovedResources {
     /// The ids of assigned volumes for which the state has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_ids: Vec<(VolumeName, String)>,
+    /// The tasks without a health check that have opened one of their published or routed ports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listening: Vec<crate::TaskId>,
 }
 
 impl NodeState {

@@ -23,6 +23,13 @@ impl ServiceSpec {
         spec.compose
             .annotations
             .insert(CONCEALED.to_owned(), String::new());
+        if self.declared_workload().is_some() {
+            spec.compose.extensions = self.compose.extensions.clone();
+            spec.compose
+                .extensions
+                .0
+                .retain(|key, _| key == "x-workload");
+        }
         spec
     }
 

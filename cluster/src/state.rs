@@ -30,6 +30,8 @@ pub struct State {
     pub sources: Table<String, Source>,
     /// All tasks that agents have not removed completely.
     pub tasks: Table<TaskId, Task>,
+    /// The recent past of the tasks that have one. See [`State::has_facts`].
+    pub(crate) facts: Table<TaskId, crate::health::Facts>,
     /// The cluster; `None` on a single machine.
     pub cluster: Option<Cluster>,
     /// The labels that tokens give to their nodes, by the id of the token.
@@ -106,6 +108,7 @@ impl PartialEq for State {
             && self.histories == other.histories
             && self.sources == other.sources
             && self.tasks == other.tasks
+            && (!self.has_facts() || self.facts == other.facts)
             && self.cluster == other.cluster
             && self.token_labels == other.token_labels
             && self.nodes == other.nodes

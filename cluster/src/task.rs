@@ -22,7 +22,8 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     pub service: ServiceKey,
     /// The number of the replica, from 1. One-offs (`orc run`) are services of their own, with one slot.
     pub slot: u32,
-    /// The service's spec when the task was created. Only Docker's API changes it later. Disk and messages hold a [`crate::SpecId`].
+    /// The service's spec when the task was created. Docker's API can change it, and completed `pre_start` steps leave it.
+    /// Disk and messages hold a [`crate::SpecId`].
     pub spec: Spec,
     /// The node that runs the task. It never changes.
     pub node: NodeId,
@@ -231,7 +232,7 @@ impl Task {
         self.is_ready() || self.has_completed()
     }
 
-    /// Returns whether the container has exited successfully, and will not be restarted.
+    /// Returns whether the container has exited with code 0, and will not be restarted. For a server, that is a failure.
     pub fn has_completed(&self) -> bool {
         let exit = self.final_exit();
         exit.is_some_and(|exit| exit.code == 0 && exit.error.is_none())

@@ -84,6 +84,8 @@ impl ClusterVersion {
     pub(crate) const PREVIEWS: Self = Self(0, 4);
     /// Also refuses a second server on database files that belong to one replica, one node or another stack.
     pub(crate) const ONE_WRITER_PER_REPLICA: Self = Self(0, 5);
+    /// Stores [`crate::health::Facts`], and judges rollouts by them.
+    pub(crate) const HEALTH_FACTS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 
@@ -175,6 +177,10 @@ impl crate::ServiceSpec {
             .is_some_and(|rule| !rule.dump_covers.is_empty());
         let has_new_logging = self.compose.logging.iter().any(needs_log_forwarder);
         highest([
+            (
+                self.declared_workload().is_some(),
+                ClusterVersion::HEALTH_FACTS,
+            ),
             (has_new_logging, ClusterVersion::LOG_FORWARDING),
             (names_dump_mounts, ClusterVersion::CHECKED_BACKUPS),
             (is_confined, ClusterVersion::BOUNDARIES),
@@ -286,6 +292,10 @@ impl ChangeKind {
             Self::SetSource { action, .. } => action.needed_version(),
             Self::Access(_) => ClusterVersion::ROLES,
             Self::RollBack { .. } => ClusterVersion::DATA_ROLLBACK,
+            Self::Supervise {
+                step: crate::Supervision::Retry(_) | crate::Supervision::AwaitReports,
+                ..
+            } => ClusterVersion::HEALTH_FACTS,
             Self::Supervise { .. } => ClusterVersion::SUPERVISION,
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,

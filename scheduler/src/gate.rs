@@ -2,6 +2,7 @@
 //! `before_update` must be done, and no earlier migration may be running.
 
 use cluster::compose_spec::Condition;
+use cluster::health::{self, Judge, Replica, Verdict};
 use cluster::{
     ContainerState, DesiredState, FIRST_SLOT, Health, RunState, Service, ServiceKey, State, Task,
     Update, UpdateState,
@@ -251,10 +252,12 @@ pub(crate) fn shared_steps(state: &State, key: &ServiceKey, service: &Service) -
 }
 
 fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condition) -> Progress {
-    let check: fn(&Task) -> Progress = match condition {
-        Condition::Started => started,
-        Condition::Healthy => healthy,
-        Condition::CompletedSuccessfully => completed,
+    let check = |task: &Task| match condition {
+        Condition::Started => started(task),
+        Condition::Healthy => healthy(&state.replica(task)),
+        Condition::CompletedSuccessfully => {
+            judge(Judge::Completed, &state.replica(task).as_awaited())
+        }
     };
     let mut ready = 0;
     // Replicas that a user stopped do not count.
@@ -265,7 +268,7 @@ fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condi
         .filter(|task| service.is_current(task) && *service.run_of(task.slot) == RunState::Started);
     for task in tasks {
         // A completed task does not run again, so the state of its node does not matter.
-        let is_unknown = !state.is_up(task.node) && !task.has_completed();
+        let is_unknown = !state.is_up(task.node) && !state.has_completed(task);
         if is_unknown && service.spec.is_global() && expected > 1 {
             // The tasks on the other nodes are enough.
             expected -= 1;
@@ -314,31 +317,35 @@ fn started(task: &Task) -> Progress {
     }
 }
 
-fn healthy(task: &Task) -> Progress {
-    if let Some(exit) = task.final_exit() {
-        return Progress::Failed(format!("it exited with code {}", exit.code));
-    }
-    if !task.is_running() {
-        return preparing(task);
-    }
-    match task.container().map(|container| &container.health) {
-        Some(Health::Healthy) => Progress::Met,
-        Some(Health::Unhealthy {
-            failing_streak: 1, ..
-        }) => Progress::Failed("1 health check failed".to_owned()),
-        Some(Health::Unhealthy { failing_streak, .. }) => {
-            Progress::Failed(format!("{failing_streak} health checks failed"))
-        }
+fn healthy(replica: &Replica<'_>) -> Progress {
+    let task = replica.task;
+    let running = task.container().filter(|_| task.is_running());
+    match running.map(|container| &container.health) {
         Some(Health::None) => Progress::Failed("it has no health check".to_owned()),
-        Some(Health::Starting) | None => Progress::Pending(String::new()),
+        // One service may wait for the health of a command, and another for its completion.
+        Some(Health::Healthy) => Progress::Met,
+        _ => judge(Judge::Healthy, replica),
     }
 }
 
-fn completed(task: &Task) -> Progress {
-    match task.final_exit() {
-        Some(exit) if exit.code == 0 => Progress::Met,
-        Some(exit) => Progress::Failed(format!("it exited with code {}", exit.code)),
-        None => preparing(task),
+/// As in Docker Compose, only the present counts: a dependency that has crashed may still succeed.
+fn judge(judge: Judge, replica: &Replica<'_>) -> Progress {
+    let present = replica.present();
+    match (judge.of(present), present) {
+        (Verdict::Pass, _) => Progress::Met,
+        (Verdict::Fail, health::Condition::Unhealthy) => {
+            Progress::Failed(match replica.failed_checks() {
+                1 => "1 health check failed".to_owned(),
+                count => format!("{count} health checks failed"),
+            })
+        }
+        (Verdict::Fail, health::Condition::Resting) => {
+            Progress::Failed("it always restarts".to_owned())
+        }
+        (Verdict::Fail, _) if replica.task.problem().is_none() => {
+            Progress::Failed(format!("it {}", replica.describe_fault()))
+        }
+        _ => preparing(replica.task),
     }
 }
 

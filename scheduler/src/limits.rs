@@ -35,5 +35,3 @@ pub(crate) const IMAGE_COPIES: usize = 2;
 pub const ON_TIME_MS: u64 = 10_000;
 /// Milliseconds after the deadline of a rollout from which it gets its time again instead of failing.
 pub(crate) const MISSED_DEADLINE_MS: u64 = 30_000;
-/// Milliseconds after the start of a service that has returned from an outage, until the rollout that it has paused resumes.
-pub(crate) const WARM_UP_MS: u64 = 10_000;

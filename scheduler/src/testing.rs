@@ -186,6 +186,18 @@ impl Bench {
         let task = self.task(service, slot);
         let (id, node, mut status) = (task.id, task.node, task.status.clone());
         change(&mut status);
+        self.send_status(id, node, status);
+    }
+
+    /// Applies the part of an agent's report that a leader would write to its log.
+    pub(crate) fn send_status(
+        &mut self,
+        id: cluster::TaskId,
+        node: NodeId,
+        mut status: TaskStatus,
+    ) {
+        status.at = self.now;
+        status.take_details();
         let ended = Default::default();
         self.apply(ChangeKind::Report {
             node,

@@ -363,6 +363,8 @@ services:
     );
     let up = machine.run("up -d --wait-timeout 1");
     up.exits(1).says("`web` has waited 1 s for `job`");
-    machine.run("up --wait --wait-timeout 0 job").ok();
+    machine.run("down").ok();
+    machine.compose("services: {job: {image: orc/demo, command: [demo, exit, '0', '1']}}");
+    machine.run("up --wait --wait-timeout 0").ok();
     machine.leaves_nothing();
 }

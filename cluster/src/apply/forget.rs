@@ -33,6 +33,7 @@ impl Step<'_> {
         let Some(task) = self.state.tasks.remove(&id) else {
             return Ok(());
         };
+        self.state.facts.remove(&id);
         self.record_move_of(&task);
         let service = self.state.service(&task.service);
         let is_slot_wanted = service.is_some_and(|service| service.wants_slot(task.slot));

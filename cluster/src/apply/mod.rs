@@ -13,6 +13,7 @@ mod claims;
 mod conflict;
 mod connect;
 mod decision;
+mod facts;
 mod followed;
 mod forget;
 mod guest;

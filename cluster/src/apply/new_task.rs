@@ -72,6 +72,7 @@ impl Step<'_> {
             self.state.volumes.insert(volume.spec.name.clone(), volume);
         }
         self.occupy(&task);
+        self.expect_listener(&task);
         if let Some(service) = service_mut(self.state, key) {
             service.slots.entry(new.slot).or_default();
             if service.home.is_none() && keeps_paths {
@@ -117,7 +118,7 @@ impl Step<'_> {
 }
 
 /// Returns the value for [`Task::foreign`]. `spec` is the service's spec with its templates expanded.
-fn is_foreign(
+pub(super) fn is_foreign(
     state: &State,
     key: &ServiceKey,
     service: &Service,
@@ -228,7 +229,7 @@ fn check_new_task(
 }
 
 /// Checks that a node has the data of a service.
-fn check_data(
+pub(super) fn check_data(
     state: &State,
     key: &ServiceKey,
     service: &Service,

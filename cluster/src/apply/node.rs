@@ -110,6 +110,10 @@ impl Step<'_> {
             {
                 self.keep_rights_of_restricted_sources();
             }
+            if !self.state.has_facts() {
+                // Each manager has collected them since its own start, so they differ.
+                self.state.facts = Default::default();
+            }
             self.state.cluster_version = version;
             // A second start would bring back the homes that a user has forgotten.
             if !has_tracked {
@@ -181,6 +185,7 @@ impl Step<'_> {
             (node.state, node.lease, node.version) = (state, lease, version);
             self.touch_node(id);
             self.touch_tasks_on(id);
+            self.excuse_faults_beside(id);
         }
         Ok(())
     }

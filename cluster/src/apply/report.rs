@@ -1,11 +1,11 @@
 //! Applies reports of agents, and the gain or loss of nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, check_version, conflict};
 use crate::{
     Lease, NetworkName, Node, NodeDescription, NodeId, NodeState, Refusal, RemovedResources, Store,
-    TaskId, TaskStatus, Version, limits,
+    TaskId, TaskStatus, Timestamp, Version, limits,
 };
 
 impl Step<'_> {
@@ -86,6 +86,7 @@ impl Step<'_> {
             node.version = self.version;
             self.touch_node(id);
             self.touch_tasks_on(id);
+            self.excuse_faults_beside(id);
         }
         Ok(())
     }
@@ -136,8 +137,19 @@ impl Step<'_> {
                 "node {node} reported task {id}, which belongs to another node"
             )));
         }
+        let mut downtimes = BTreeMap::new();
         for (id, status) in statuses {
-            self.store_status(id, status);
+            if let Some(since) = self.store_status(id, status) {
+                let stack = self.state.tasks[&id].service.stack.clone();
+                let earliest = downtimes.entry(stack).or_insert(since);
+                *earliest = since.min(*earliest);
+            }
+        }
+        for (stack, since) in downtimes {
+            self.excuse_faults(&stack, since);
+        }
+        for id in &ended.listening {
+            self.confirm_listener(*id, node);
         }
         for network in &ended.networks {
             self.remove_network_from_node(node, network);
@@ -156,14 +168,12 @@ impl Step<'_> {
     }
 
     /// Stores a task's status. Late reports have no effect, because a status only moves forward. Reports about
-    /// deleted tasks are ignored.
-    fn store_status(&mut self, id: TaskId, mut status: TaskStatus) {
+    /// deleted tasks are ignored. Returns the start of a new downtime.
+    fn store_status(&mut self, id: TaskId, mut status: TaskStatus) -> Option<Timestamp> {
         if !self.state.tracks_data() {
             status.drop_tracking();
         }
-        let Some(task) = self.state.tasks.get_mut(&id) else {
-            return;
-        };
+        let task = self.state.tasks.get_mut(&id)?;
         let generation =
             |status: &TaskStatus| status.container.as_ref().map_or(0, |c| c.generation);
         let is_late = status.phase < task.status.phase
@@ -171,10 +181,15 @@ impl Step<'_> {
                 && generation(&status) < generation(&task.status));
         status.shorten();
         if is_late || task.status == status {
-            return;
+            return None;
         }
-        task.status = status;
-        if task.ready_at.is_none() && task.is_ready_or_completed() {
+        let old = std::mem::replace(&mut task.status, status);
+        let downtime = self.observe(id, old.container.as_ref());
+        let task = &self.state.tasks[&id];
+        let is_resting = self.state.has_facts()
+            && self.state.replica(task).present() == crate::health::Condition::Resting;
+        let task = self.state.tasks.get_mut(&id)?;
+        if task.ready_at.is_none() && (task.is_ready_or_completed() || is_resting) {
             task.ready_at = Some(self.at);
         }
         task.version = self.version;
@@ -187,6 +202,7 @@ impl Step<'_> {
         }
         self.end_one_off(&service);
         self.release_ports(id);
+        downtime
     }
 
     /// Records that a node has removed a network, unless it was assigned a new task in it since.
@@ -212,6 +228,17 @@ impl TaskStatus {
     /// Drops the fields that managers before [`crate::ClusterVersion::DATA`] do not read.
     pub(crate) fn drop_tracking(&mut self) {
         (self.volumes, self.warning, self.exposed, self.docker_api) = Default::default();
+    }
+
+    /// Removes the PID and the results of health checks, which only the leader keeps, and returns them.
+    #[doc(hidden)] // Only for the manager.
+    pub fn take_details(&mut self) -> Option<(Option<u32>, Vec<crate::CheckResult>)> {
+        self.shorten();
+        let container = self.container.as_mut()?;
+        // With the default timing, this is the only sign of a failure within the watch period.
+        let failed = Vec::from_iter(container.failed_check().cloned());
+        let checks = std::mem::replace(&mut container.checks, failed);
+        Some((container.pid.take(), checks))
     }
 
     /// Cuts texts that come from containers to their limit.

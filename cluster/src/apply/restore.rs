@@ -138,7 +138,8 @@ impl Step<'_> {
                 own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
             };
             let tasks = Vec::from_iter(self.state.tasks_of(key));
-            let is_done = !tasks.is_empty() && tasks.iter().all(|task| task.has_completed());
+            let is_done =
+                !tasks.is_empty() && tasks.iter().all(|task| self.state.has_completed(task));
             self.state.service(key).is_some_and(runs) && !is_done
         });
         for service in &held {

@@ -7,7 +7,7 @@ use crate::jobs::{
 };
 use crate::{
     ApplyStack, ChangeKind, Event, NodeId, Refusal, ResourceAction, RevisionOrigin, RunAction,
-    RunState, ServiceKey, StackName, State, Task, limits,
+    RunState, ServiceKey, StackName, State, limits,
 };
 
 impl State {
@@ -141,7 +141,10 @@ impl Step<'_> {
                 && service.spec.one_off.is_none();
             // Stopping a finished migration would make it run again later.
             let has_finished = self.state.tasks_of(&key).next().is_some()
-                && self.state.tasks_of(&key).all(Task::has_completed);
+                && self
+                    .state
+                    .tasks_of(&key)
+                    .all(|task| self.state.has_completed(task));
             if is_active && !has_finished {
                 running.push(key);
             }

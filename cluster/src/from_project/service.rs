@@ -85,6 +85,7 @@ pub(super) fn service_spec(
     let rules = spec.compose.autoscale().and(spec.compose.balance());
     rules.map_err(|error| error.to_string())?;
     spec.on_unhealthy()?;
+    spec.compose.workload().map_err(|error| error.to_string())?;
     spec.check_deploy()?;
     spec.check_backup()?;
     spec.compose.effective_pull_policy()?;

@@ -1,3 +1,25 @@
-//! What is true of a replica.
+//! What is true of a replica. Every command, view and rollout judges containers with this module.
+//!
+//! A [`Replica`] combines a task with its service and its [`Facts`], and has one [`Condition`]. What follows from a
+//! condition is a matter of policy, which depends on the [`Judge`].
 
+mod condition;
+mod exit;
 pub(crate) mod facts;
+mod observer;
+mod outage;
+mod replica;
+mod service;
+mod workload;
+
+pub use compose_spec::Workload;
+
+pub use self::condition::Condition;
+pub use self::exit::Cause;
+pub use self::facts::Facts;
+pub use self::facts::missing_volume::without_volume_advice;
+pub use self::observer::Observer;
+pub use self::outage::{Outage, OutageKind, Outages};
+pub use self::replica::Replica;
+pub use self::service::{Replicas, StackHealth};
+pub use crate::rollout::policy::{Judge, Verdict};

@@ -36,6 +36,8 @@ pub(crate) struct Index {
     uncounted: BTreeSet<TaskId>,
     /// The tasks that wait for a registry.
     pub(crate) pulling: BTreeMap<StackName, BTreeSet<TaskId>>,
+    /// The tasks that are being removed, and whose containers have not exited yet.
+    pub(crate) stopping: BTreeMap<StackName, BTreeSet<TaskId>>,
     pub(crate) nodes: nodes::Nodes,
     pub(crate) specs: UsedSpecs,
     pub(crate) routes: routes::Routes,
@@ -104,11 +106,16 @@ impl Index {
             self.nodes.count(task, Usage::remove);
         }
         self.specs.remove(task);
+        remove(&mut self.stopping, &task.service.stack, &task.id);
         remove(&mut self.pulling, &task.service.stack, &task.id);
     }
 
     /// Notes that a task was added or changed.
     pub(crate) fn update_task(&mut self, task: &Task, tasks: &BTreeMap<TaskId, Task>) {
+        match !task.is_wanted() && task.is_alive() && task.problem().is_none() {
+            true => insert(&mut self.stopping, &task.service.stack, task.id),
+            false => remove(&mut self.stopping, &task.service.stack, &task.id),
+        }
         match task.status.is_pulling {
             true => insert(&mut self.pulling, &task.service.stack, task.id),
             false => remove(&mut self.pulling, &task.service.stack, &task.id),

@@ -165,7 +165,13 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> Ser
         mode.take_if(|mode| !is_inside(mode));
     }
     own.extensions.0.retain(|key, _| {
-        ["x-probe", "x-on-unhealthy", ServiceSpec::KEPT_FROM_HOST].contains(&key.as_str())
+        [
+            "x-probe",
+            "x-on-unhealthy",
+            "x-workload",
+            ServiceSpec::KEPT_FROM_HOST,
+        ]
+        .contains(&key.as_str())
     });
     own.volumes_from
         .retain(|owner| !owner.starts_with("container:"));

@@ -32,6 +32,8 @@ pub enum Kind {
     ServiceStarting,
     ServicePaused,
     UpdateStalled,
+    PortClosed,
+    ReleaseRolledBack,
     LogsNotForwarded,
     RollbackRunning,
     RouteBroken,
@@ -75,6 +77,8 @@ impl Kind {
             | Self::ServiceStarting
             | Self::ServicePaused
             | Self::UpdateStalled
+            | Self::PortClosed
+            | Self::ReleaseRolledBack
             | Self::LogsNotForwarded
             | Self::RollbackRunning
             | Self::BackupMissing
@@ -101,6 +105,7 @@ impl Kind {
             Self::NodeCertificateExpiring => ("node_certificate_expiring", "node_certificate_renewed", 15, "Node {} has a new certificate"),
             Self::PortUnavailable => ("port_unavailable", "port_available", 15, "The port conflict on {} has ended"),
             Self::RollbackFailed => ("rollback_failed", "rollback_resolved", 0, "{} is no longer stopped by a failed rollback"),
+            Self::ReleaseRolledBack => ("release_rolled_back", "release_replaced", 0, "{} was deployed again"),
             Self::CannotStart | Self::CrashLoop | Self::ServiceExited | Self::ServiceUnhealthy | Self::ServiceUnavailable => {
                 ("service_failing", "service_recovered", 15, "Service {} has recovered")
             }
@@ -114,7 +119,7 @@ impl Kind {
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
-            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::CertificateMissing | Self::RestoreDrill => return None,
+            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
             // A collector is often unavailable for a while, and the lines wait for it.
             Self::LogsNotForwarded => return None,
             // The events about the service or the commit report the effects of these.

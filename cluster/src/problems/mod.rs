@@ -2,7 +2,6 @@
 //!
 //! The rules take views rather than the state, so that a client can apply them itself if no leader can answer.
 
-mod crashes;
 mod jobs;
 mod kind;
 mod nodes;
@@ -16,8 +15,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::crashes::Crashes;
-pub(crate) use self::crashes::is_crash;
 pub use self::kind::{Alert, Kind};
 pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;

@@ -46,7 +46,63 @@ fn forwarding_faults(id: &str, route: &RouteView, proxies: &Proxies) -> Vec<Stri
     faults
 }
 
+/// Returns the container ports behind the published ports of a user's service.
+fn published_ports(key: &ServiceKey, spec: &crate::ServiceSpec) -> BTreeSet<u16> {
+    match spec.one_off.is_none() && !key.is_proxy() {
+        true => spec.published_targets(),
+        false => BTreeSet::new(),
+    }
+}
+
+impl crate::State {
+    /// Returns the nodes to ask for their [`ProxyStatus`]: those with a proxy, and one for each service with published ports.
+    #[doc(hidden)] // Only for the controllers.
+    #[must_use]
+    pub fn nodes_with_listeners(&self) -> BTreeSet<NodeId> {
+        let is_ready = |node| {
+            self.nodes
+                .get(&node)
+                .is_some_and(|node| node.state == crate::NodeState::Ready)
+        };
+        let services = self
+            .services()
+            .filter(|(key, service)| !published_ports(key, &service.spec).is_empty());
+        let tasks = services.filter_map(|(key, _)| {
+            self.tasks_of(&key)
+                .find(|task| task.is_ready() && is_ready(task.node))
+        });
+        tasks
+            .map(|task| task.node)
+            .chain(self.ready_proxies().into_keys())
+            .collect()
+    }
+}
+
 impl Survey {
+    /// Reports a service whose published ports all lead nowhere. Many services publish some that they do not use.
+    pub(super) fn check_ports(
+        &mut self,
+        key: &ServiceKey,
+        spec: &crate::ServiceSpec,
+        nodes: &Proxies,
+    ) {
+        let ports = published_ports(key, spec);
+        let reason = nodes.values().find_map(|node| {
+            let mut reasons = ports
+                .iter()
+                .map(|port| node.closed_ports.get(&format!("{key}:{port}")));
+            reasons
+                .next()?
+                .filter(|_| reasons.all(|reason| reason.is_some()))
+        });
+        if let Some(reason) = reason {
+            let message = format!("{key} cannot be reached on its published ports: {reason}");
+            let subject = Subject::Service { key: key.clone() };
+            let problem = Problem::new(Kind::PortClosed, subject, self.now, message);
+            self.add(problem.hint("check its log, and the container port in `ports`"));
+        }
+    }
+
     /// Checks all routes against the reports of their proxies. Check the services first, so that no problem is listed twice.
     pub fn check_routes(&mut self, overview: &Overview, proxies: &Proxies) {
         let troubled =
@@ -64,7 +120,7 @@ impl Survey {
             }
 
             let mut faults = forwarding_faults(id, route, proxies);
-            // A server that exits with 0 looks like a completed job, and only its route shows that it is missed.
+            // A route can also lead to a command that has completed.
             for view in route
                 .targets
                 .iter()

@@ -1,14 +1,10 @@
 //! The problems of services. Each service has at most one, which comes from its worst replica.
 
-use std::collections::BTreeSet;
-
-use super::crashes::has_restart_delay;
-use super::{Crashes, Kind, Problem, Subject, Survey};
-use crate::limits::{PROBLEM_TASKS, SLOW_RESTART_MS, SLOW_START_MS};
+use super::{Kind, Problem, Subject, Survey};
+use crate::health::{self, Condition, Replica};
+use crate::limits::{DOWNTIMES, PROBLEM_TASKS, SLOW_START_MS};
 use crate::view::{ServiceView, TaskView, Wait};
-use crate::{
-    ContainerState, DesiredState, Health, RunState, ServiceKey, Task, Timestamp, UpdateState,
-};
+use crate::{ServiceKey, Timestamp, UpdateState};
 
 /// What is wrong with a replica or a service.
 struct Fault {
@@ -30,46 +26,51 @@ impl Fault {
     }
 }
 
-/// The replicas of a service that should run. Those that a user has stopped are not missing.
+/// The replicas of a service that should run, with their views.
 struct Replicas<'a> {
     service: &'a ServiceView,
-    tasks: Vec<&'a TaskView>,
+    tasks: Vec<(Replica<'a>, &'a TaskView)>,
     wanted: usize,
     working: usize,
 }
 
 impl<'a> Replicas<'a> {
-    fn of(service: &'a ServiceView) -> Self {
-        let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
-        let mut wanted = (1..=service.replicas).filter(is_started).count();
-        let mut tasks = Vec::from_iter(service.tasks.values());
-        tasks.retain(|view| is_started(&view.task.slot) && view.task.is_wanted());
-        let working = tasks.iter().filter(|view| works(view));
-        let working = BTreeSet::from_iter(working.map(|view| view.task.slot)).len();
+    fn of(service: &'a ServiceView, mut replicas: health::Replicas<'a>) -> Self {
+        let working = replicas.working();
+        let mut wanted = replicas.wanted;
         if service.spec.is_global() && working > 0 {
             // A node that is down needs no replica, and is a problem of its own.
-            let before = tasks.len();
-            tasks.retain(|view| !view.is_node_down || works(view));
-            wanted = wanted.saturating_sub(before - tasks.len());
+            let before = replicas.all.len();
+            replicas
+                .all
+                .retain(|replica| replica.present() != Condition::Unknown);
+            wanted = wanted.saturating_sub(before - replicas.all.len());
         }
+        let with_view =
+            |replica: Replica<'a>| Some((replica, service.tasks.get(&replica.task.id)?));
         Self {
             service,
-            tasks,
+            tasks: replicas.all.into_iter().filter_map(with_view).collect(),
             wanted,
             working,
         }
     }
 
+    /// Returns the replicas on nodes that are up.
+    fn reporting(&self) -> impl Iterator<Item = &Replica<'a>> {
+        let tasks = self.tasks.iter().filter(|(_, view)| !view.is_node_down);
+        tasks.map(|(replica, _)| replica)
+    }
+
     fn waits(&self) -> impl Iterator<Item = &Wait> {
-        let task_waits = self.tasks.iter().flat_map(|view| &view.waits);
+        let task_waits = self.tasks.iter().flat_map(|(_, view)| &view.waits);
         self.service.pending.values().chain(task_waits)
     }
 
     /// Describes a replica whose output does not reach its log collector.
     fn log_fault(&self) -> Option<Fault> {
-        let mut reporting = self.tasks.iter().filter(|view| !view.is_node_down);
-        reporting.find_map(|view| {
-            let status = &view.task.status;
+        self.reporting().find_map(|replica| {
+            let status = &replica.task.status;
             let predicate = "cannot forward all of its logs";
             let reason = status.log_warning()?;
             Some(Fault::new(
@@ -87,32 +88,24 @@ impl<'a> Replicas<'a> {
     }
 }
 
-fn works(view: &TaskView) -> bool {
-    let task = &view.task;
-    let rests_between_runs = task.container().is_some_and(|container| {
-        matches!(container.state, ContainerState::Restarting { .. })
-            && container
-                .exit
-                .as_ref()
-                .is_some_and(|exit| exit.code == 0 && !exit.unhealthy)
-            && has_restart_delay(task)
-    });
-    task.has_completed() || !view.is_node_down && (task.is_ready() || rests_between_runs)
-}
-
 impl Survey {
     /// Checks a service. One-off containers and backup tests report to the command or job that started them.
-    pub fn check_service(&mut self, key: &ServiceKey, service: &ServiceView, crashes: &Crashes) {
+    pub fn check_service(
+        &mut self,
+        key: &ServiceKey,
+        service: &ServiceView,
+        replicas: health::Replicas<'_>,
+    ) {
         if service.removing || service.spec.one_off.is_some() || key.stack.is_copy() {
             return;
         }
-        let replicas = Replicas::of(service);
+        let replicas = Replicas::of(service, replicas);
         let mut faults = Vec::new();
         let mut tasks = Vec::new();
-        for view in replicas.tasks.iter().filter(|view| !view.is_node_down) {
-            if let Some(fault) = self.task_fault(&view.task, crashes) {
+        for replica in replicas.reporting() {
+            if let Some(fault) = self.fault_of(replica) {
                 faults.push(fault);
-                tasks.push(view.task.id);
+                tasks.push(replica.task.id);
             }
         }
         let worst = faults
@@ -149,72 +142,74 @@ impl Survey {
         self.add(problem.hint(hint).only_warn_if(is_degraded));
     }
 
-    fn task_fault(&mut self, task: &Task, crashes: &Crashes) -> Option<Fault> {
-        if task.desired != DesiredState::Run || task.has_completed() {
-            return None;
+    fn fault_of(&mut self, replica: &Replica<'_>) -> Option<Fault> {
+        let task = replica.task;
+        let condition = replica.condition(self.now);
+        if let Some(time) = replica.changes_at(self.now) {
+            self.has_passed(time);
         }
-        let changed_at = task.status.at;
-        if let Some(problem) = task.problem() {
-            let predicate = match task.is_successor() {
-                true => "cannot start its new version",
-                false => "cannot start",
-            };
-            return Some(Fault::new(
-                Kind::CannotStart,
-                changed_at,
+        let since = replica
+            .downtimes()
+            .last()
+            .map_or(task.status.at, |last| last.since);
+        let exit = || task.container()?.exit.as_ref();
+        let of_exit =
+            |kind, predicate: String| Fault::new(kind, since, predicate, replica.exit_note());
+        let of_health = |predicate| {
+            Fault::new(
+                Kind::ServiceUnhealthy,
+                since,
                 predicate,
-                &problem.message,
-            ));
-        }
-        // The status of an earlier generation says nothing about the start that a user has just requested.
-        let container = task
-            .container()
-            .filter(|container| container.generation >= task.generation)?;
-        if let Some(exit) = &container.exit {
-            let error = exit.error.as_deref().unwrap_or_default();
-            if task.final_exit().is_some() {
-                let predicate = format!("has stopped and will not restart: {exit}");
-                return Some(Fault::new(Kind::ServiceExited, exit.at, predicate, error));
+                replica.check_output(),
+            )
+        };
+        Some(match (condition, task.problem()) {
+            (Condition::Stopped | Condition::Completed, _) => return None,
+            (_, Some(problem)) => {
+                let predicate = match task.is_successor() {
+                    true => "cannot start its new version",
+                    false => "cannot start",
+                };
+                Fault::new(
+                    Kind::CannotStart,
+                    task.status.at,
+                    predicate,
+                    &problem.message,
+                )
             }
-            if let Some(streak) = crashes.last_loop(task) {
-                let running_since = container.started_at.filter(|_| container.is_alive());
-                let recovers_at =
-                    running_since.map(|start| start.end_after(streak.recovery_ms(), self.now));
-                if !recovers_at.is_some_and(|time| self.has_passed(time)) {
-                    let predicate =
-                        format!("keeps failing: {exit}, {} times in a row", streak.crashes);
-                    return Some(Fault::new(
-                        Kind::CrashLoop,
-                        streak.began_at,
-                        predicate,
-                        error,
-                    ));
+            (Condition::CannotStart, _) => of_exit(Kind::CannotStart, "cannot start".to_owned()),
+            (Condition::Exited | Condition::Interrupted, _) => of_exit(
+                Kind::ServiceExited,
+                format!("has stopped and will not restart: {}", exit()?),
+            ),
+            (Condition::Delayed, _) => of_exit(
+                Kind::ServiceExited,
+                format!("is down until its restart delay ends: {}", exit()?),
+            ),
+            (Condition::CrashLoop | Condition::Unstable, _) => {
+                let crashes = replica.crashes();
+                let bound = if crashes.len() == DOWNTIMES {
+                    "at least "
+                } else {
+                    ""
+                };
+                let predicate = format!(
+                    "keeps failing: {}, {bound}{} times in a row",
+                    exit()?,
+                    replica.crash_count()
+                );
+                Fault {
+                    since: crashes.last().map_or(since, |first| first.since),
+                    ..of_exit(Kind::CrashLoop, predicate)
                 }
             }
-            if let ContainerState::Restarting { at } = container.state
-                && exit.code != 0
-                && !exit.was_caused_by_host()
-                && at.ms_since(exit.at) > SLOW_RESTART_MS
-            {
-                let predicate = format!("is down until its restart delay ends: {exit}");
-                return Some(Fault::new(Kind::ServiceExited, exit.at, predicate, error));
+            (Condition::Unhealthy, _) => of_health("is unhealthy"),
+            (Condition::Flapping, _) => of_health("keeps becoming unhealthy"),
+            (Condition::Paused, _) => {
+                Fault::new(Kind::ServicePaused, task.status.at, "is paused", "")
             }
-        }
-        match (container.state, &container.health) {
-            (ContainerState::Paused, _) => {
-                Some(Fault::new(Kind::ServicePaused, changed_at, "is paused", ""))
-            }
-            (
-                ContainerState::Running | ContainerState::Stopping,
-                Health::Unhealthy { output, .. },
-            ) => Some(Fault::new(
-                Kind::ServiceUnhealthy,
-                changed_at,
-                "is unhealthy",
-                output,
-            )),
-            _ => None,
-        }
+            _ => return None,
+        })
     }
 
     /// Describes a service that lacks replicas, or its new version, although no container has failed.
@@ -227,7 +222,7 @@ impl Survey {
             let (since, reason) = match (&replicas.service.update, blocker) {
                 _ if wanted == 0 => return None,
                 (Some(UpdateState::Paused(reason)), _) => (self.now, reason),
-                (_, Some(wait)) if replicas.tasks.iter().any(|view| !view.current) => {
+                (_, Some(wait)) if replicas.tasks.iter().any(|(_, view)| !view.current) => {
                     (wait.since, &wait.reason)
                 }
                 _ => return None,
@@ -240,17 +235,16 @@ impl Survey {
             ));
         }
         let starting = replicas
-            .tasks
-            .iter()
-            .filter(|view| !works(view) && !view.is_node_down);
+            .reporting()
+            .filter(|replica| !replica.present().works());
         // A replica that a user has just started again still has the status of its stop.
         let changes = starting
-            .filter(|view| {
-                view.task
-                    .container()
-                    .is_none_or(|container| container.generation >= view.task.generation)
+            .map(|replica| replica.task)
+            .filter(|task| {
+                task.container()
+                    .is_none_or(|container| container.generation >= task.generation)
             })
-            .map(|view| view.task.status.at.max(view.task.created_at));
+            .map(|task| task.status.at.max(task.created_at));
         let since = changes
             .min()
             .or(replicas.waits().map(|wait| wait.since).min());

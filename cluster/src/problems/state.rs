@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Crashes, Problem, Survey};
+use super::{Kind, Problem, Subject, Survey};
+use crate::health::Replicas;
 use crate::routes::ProxyStatus;
 use crate::view::{GroupView, Waits};
-use crate::{NodeId, Service, ServiceKey, SourceCheck, State, Task};
+use crate::{NodeId, Service, SourceCheck, State, Timestamp};
 
 /// The facts that the rules need besides the replicated state. Only the leader has them, in memory.
 #[derive(Clone, Debug, Default)]
@@ -22,13 +23,7 @@ pub struct Observations {
 
 impl Survey {
     /// Checks everything.
-    pub fn check_state(
-        &mut self,
-        state: &State,
-        waits: &Waits,
-        observed: &Observations,
-        crashes: &Crashes,
-    ) {
+    pub fn check_state(&mut self, state: &State, waits: &Waits, observed: &Observations) {
         if let Some(managers) = state.managers() {
             let nodes = Vec::from_iter(state.nodes.values());
             self.check_managers(&observed.group);
@@ -44,11 +39,14 @@ impl Survey {
         }
         self.check_disks(state);
         for (key, service) in state.services() {
+            let replicas = state.replicas(&key, service);
             // A view copies all tasks, which is too slow for the healthy majority of a large cluster.
-            if !is_clearly_healthy(state, &key, service) {
-                self.check_service(&key, &state.service_view(&key, service, waits), crashes);
+            if !is_clearly_healthy(service, &replicas, self.now) {
+                self.check_service(&key, &state.service_view(&key, service, waits), replicas);
             }
+            self.check_ports(&key, &service.spec, &observed.proxies);
         }
+        self.check_late_rollbacks(state);
         for (key, job) in &state.jobs {
             self.check_job(key, job);
         }
@@ -70,23 +68,40 @@ impl Survey {
             }
         }
     }
+
+    /// Reports the rollbacks that no command has reported. A Git-managed stack has [`Kind::SyncFailed`] instead.
+    fn check_late_rollbacks(&mut self, state: &State) {
+        for (name, history) in &state.histories {
+            if history.assessment.is_late
+                && history.removed_at.is_none()
+                && let Some(newest) = history.newest()
+                && let Some(failure) = &newest.note.failure
+                && state.owner_of(name).is_none()
+            {
+                let failed = newest.number - 1;
+                let message =
+                    format!("r{failed} of stack {name} was rolled back after its deployment");
+                let subject = Subject::Stack { name: name.clone() };
+                let mut problem =
+                    Problem::new(Kind::ReleaseRolledBack, subject, newest.at, message);
+                problem.detail.clone_from(failure);
+                self.add(problem.hint(format!(
+                    "see `{}`, and deploy again",
+                    name.logs_command(failed)
+                )));
+            }
+        }
+    }
 }
 
-fn is_clearly_healthy(state: &State, key: &ServiceKey, service: &Service) -> bool {
-    let is_healthy = |task: &Task| {
-        task.is_ready_or_completed()
-            && task.problem().is_none()
-            && task.status.log_warning().is_none()
-            && task
-                .container()
-                .is_some_and(|container| container.restarts == 0)
-            && service.is_current(task)
-            && state
-                .nodes
-                .get(&task.node)
-                .is_some_and(|node| node.state == crate::NodeState::Ready)
-    };
+fn is_clearly_healthy(service: &Service, replicas: &Replicas<'_>, now: Timestamp) -> bool {
     service.update.is_none()
-        && state.tasks_of(key).count() == service.size() as usize
-        && state.tasks_of(key).all(is_healthy)
+        && replicas.all.len() == replicas.wanted
+        && replicas.all.iter().all(|replica| {
+            let task = replica.task;
+            replica.condition(now).works()
+                && task.problem().is_none()
+                && task.status.log_warning().is_none()
+                && service.is_current(task)
+        })
 }

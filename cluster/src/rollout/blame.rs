@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::released;
+use crate::health::{Condition, OutageKind, Outages, Replica};
 use crate::limits::WATCH_MS;
 use crate::{
-    ContainerState, Health, History, Revision, Rollout, RolloutProgress, RunState, Service,
-    ServiceKey, StackName, State, Task, Timestamp,
+    ContainerState, Health, RolloutProgress, RunState, Service, ServiceKey, StackName, State, Task,
+    Timestamp,
 };
 
 /// A wait that does not count against a rollout.
@@ -38,54 +40,6 @@ impl Pause {
     #[must_use]
     pub fn is_outside(&self) -> bool {
         self.cause == PauseCause::Outside
-    }
-}
-
-impl History {
-    /// Returns the revisions that a chain of automatic rollbacks can restore. A restored revision is rolled back in turn
-    /// if it has never passed its watch, so the chain ends at the newest revision that has.
-    pub(crate) fn reachable_by_rollback(&self) -> Vec<&Revision> {
-        let mut reachable = Vec::new();
-        let revisions = self.revisions.iter().rev();
-        for revision in revisions.filter(|revision| revision.rollout == Rollout::Succeeded) {
-            reachable.push(revision);
-            if !self.is_watched(revision) && !self.assessment.unproven.contains(&revision.number) {
-                break;
-            }
-        }
-        reachable
-    }
-
-    /// Returns whether a failure of the newest revision would start an automatic rollback.
-    pub(crate) fn may_roll_back(&self) -> bool {
-        let of_rollout = self.guard().map(|guard| guard.policy);
-        let of_watch = self
-            .assessment
-            .watch
-            .as_ref()
-            .and_then(|watch| watch.policy);
-        of_rollout
-            .or(of_watch)
-            .is_some_and(|policy| policy.rolls_back)
-    }
-
-    /// Returns the oldest revision to which a chain of automatic rollbacks could still lead.
-    fn fallback(&self) -> Option<&Revision> {
-        let newest = self.newest().filter(|_| self.may_roll_back())?;
-        let oldest = self.reachable_by_rollback().pop()?;
-        (oldest.number < newest.number).then_some(oldest)
-    }
-
-    /// Returns whether a change that may still be rolled back is responsible for a service: it has changed the service,
-    /// or `may_be_victim` says that it could have broken it.
-    fn is_on_trial(&self, service: &str, may_be_victim: bool) -> bool {
-        let pair = self.fallback().zip(self.newest());
-        let has_changed = |(old, new): (&Revision, &Revision)| {
-            let both = old.services.get(service).zip(new.services.get(service));
-            !both.is_some_and(|(old, new)| old.is_same_as(new))
-        };
-        !self.assessment.excused.contains(service)
-            && pair.is_some_and(|pair| may_be_victim || has_changed(pair))
     }
 }
 
@@ -146,56 +100,101 @@ impl State {
             }
             _ => true,
         };
-        let is_lost = |task: &Task| !self.is_up(task.node) && !task.has_completed();
+        let is_lost = |task: &Task| !self.is_up(task.node) && !self.has_completed(task);
+        let has_failed_recently = |task: &Task| match self.has_facts() {
+            true => self.replica(task).fault_free_at(WATCH_MS, now).is_some(),
+            false => released::has_crashed_recently(task, now),
+        };
         is_failing
             || (self.tasks_to_start(key, service))
-                .any(|task| is_lost(task) || task.recovers_at(now).is_some())
+                .any(|task| is_lost(task) || has_failed_recently(task))
     }
 
-    /// Returns the services of a stack that have no ready replica although they have done nothing wrong.
+    /// Returns the unavailable services of a stack.
+    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
-    pub fn outages(&self, stack: &StackName) -> Outages {
-        let services = self.services_of_revision(stack);
-        let outages = services.filter_map(|(key, service)| {
-            let outage = self.outage_of(&key, service)?;
-            Some((key.service, outage))
+    pub fn outages(&self, stack: &StackName, now: Timestamp) -> Outages {
+        let services = self
+            .services_of_revision(stack)
+            .filter(|(_, service)| service.size() > 0);
+        let replicas =
+            services.map(|(key, service)| (key.service.clone(), self.replicas(&key, service)));
+        let mut outages = Outages::of(replicas, now);
+        outages.0.retain(|name, outage| {
+            let key = ServiceKey::new(stack, name);
+            let lost_home = || self.lost_home(&key, &self.service(&key)?.spec);
+            if outage.kind == OutageKind::Waiting && lost_home().is_some() {
+                outage.kind = OutageKind::Host;
+            }
+            match outage.kind {
+                _ if !self.is_excused(&key) => {}
+                // Otherwise one broken health check would turn off all rollbacks.
+                OutageKind::Failing | OutageKind::Waiting => return false,
+                // The services that declare no dependency on it were already doing without it.
+                OutageKind::Host | OutageKind::Starting => outage.kind = OutageKind::Failing,
+                OutageKind::Stopped | OutageKind::Paused => {}
+            }
+            true
         });
-        Outages(outages.collect())
+        outages
+    }
+
+    /// Returns the replicas of the newest revision that went down before a time through no fault of their own, if the
+    /// engine supervises that revision.
+    #[doc(hidden)] // Only for the scheduler.
+    pub fn victims<'a>(
+        &'a self,
+        stack: &'a StackName,
+        until: Timestamp,
+    ) -> impl Iterator<Item = Replica<'a>> {
+        let history = self.histories.get(stack);
+        let is_supervised = history.is_some_and(|history| history.policy().is_some());
+        let tasks = self.judged_tasks(stack).take_while(move |_| is_supervised);
+        tasks
+            .map(|task| self.evidence(task))
+            .filter(move |replica| {
+                let mut disturbances = replica
+                    .downtimes()
+                    .iter()
+                    .filter(|downtime| downtime.is_disturbance());
+                replica.is_victim() && disturbances.next().is_none_or(|first| first.since <= until)
+            })
+    }
+
+    /// Returns a task's replica as evidence about the newest revision.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn evidence<'a>(&'a self, task: &'a Task) -> Replica<'a> {
+        let history = self.histories.get(&task.service.stack);
+        let from = history.and_then(|history| Some(history.newest()?.at));
+        self.replica(task).as_evidence(from.unwrap_or_default())
+    }
+
+    /// Returns whether [`crate::Supervision::Retry`] would start a task sooner than its restart policy does.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn can_retry(&self, task: &Task, now: Timestamp) -> bool {
+        use Condition::{CrashLoop, Delayed, Exited, Interrupted};
+        self.has_facts()
+            && matches!(
+                self.replica(task).condition(now),
+                Exited | Interrupted | CrashLoop | Delayed
+            )
+            && !self.is_migrating(&task.service)
     }
 
     /// Returns whether the failure of a machine has stopped all replicas of a service that the newest revision has changed.
     pub(crate) fn is_release_interrupted(&self, stack: &StackName) -> bool {
+        let is_available = |task: &Task| {
+            task.is_wanted()
+                && (self.has_completed(task) || task.is_ready() && self.is_up(task.node))
+        };
         self.judged_services(stack).any(|(key, service)| {
-            self.outage_of(&key, service)
-                .is_some_and(|outage| outage.affects_all)
+            service.run == RunState::Started
+                && !self.tasks_of(&key).any(is_available)
+                && self.interruption(&key, service).is_some()
                 && self.is_changed_by_newest(&key, service)
         })
-    }
-
-    fn outage_of(&self, key: &ServiceKey, service: &Service) -> Option<Outage> {
-        let name = &key.service;
-        let of_dependents = |reason| Outage {
-            reason,
-            affects_all: false,
-        };
-        if service.run != RunState::Started {
-            return (service.size() > 0).then(|| of_dependents(Outages::stopped(name)));
-        }
-        let tasks = || self.tasks_of(key).filter(|task| task.is_wanted());
-        if tasks().any(|task| task.has_completed() || task.is_ready() && self.is_up(task.node)) {
-            return None;
-        }
-        let is_paused = |task: &Task| {
-            let container = task.container();
-            container.is_some_and(|container| container.state == ContainerState::Paused)
-        };
-        match self.interruption(key, service) {
-            Some(reason) => Some(Outage {
-                reason,
-                affects_all: !self.is_excused(key),
-            }),
-            None => (tasks().any(is_paused)).then(|| of_dependents(format!("`{name}` is paused"))),
-        }
     }
 
     /// Describes the failure of a machine that keeps a replica of a service from running.
@@ -205,7 +204,7 @@ impl State {
         let tasks = || {
             self.tasks_of(key).filter(|task| {
                 task.is_wanted()
-                    && !task.has_completed()
+                    && !self.has_completed(task)
                     && *service.run_of(task.slot) == RunState::Started
             })
         };
@@ -217,7 +216,7 @@ impl State {
         }
         let has_completed = || {
             self.tasks_of(key)
-                .any(|task| service.is_current(task) && task.has_completed())
+                .any(|task| service.is_current(task) && self.has_completed(task))
         };
         if let Some(node) = self
             .lost_home(key, &service.spec)
@@ -248,39 +247,4 @@ fn is_recovering(task: &Task) -> bool {
                 .as_ref()
                 .is_some_and(|exit| exit.was_caused_by_host())
     })
-}
-
-/// The unavailable services of a stack, which can make others fail.
-#[derive(Debug)]
-pub struct Outages(BTreeMap<String, Outage>);
-
-#[derive(Debug)]
-struct Outage {
-    reason: String,
-    /// Whether it also explains failures of services that do not declare a dependency on it. Many files declare none.
-    affects_all: bool,
-}
-
-impl Outages {
-    /// Describes a service that a user has stopped.
-    #[must_use]
-    pub fn stopped(name: &str) -> String {
-        format!("`{name}` is stopped; run `orc start {name}`")
-    }
-
-    /// Returns whether a service is unavailable.
-    #[must_use]
-    pub fn contains(&self, name: &str) -> bool {
-        self.0.contains_key(name)
-    }
-
-    /// Returns another service whose outage may be the reason why a service fails, and a description of that outage.
-    #[must_use]
-    pub fn cause_for(&self, name: &str, service: &Service) -> Option<(&str, &str)> {
-        let dependencies = &service.spec.compose.depends_on;
-        let mut others = self.0.iter().filter(|(other, _)| *other != name);
-        let cause =
-            others.find(|(other, outage)| outage.affects_all || dependencies.contains_key(*other));
-        cause.map(|(other, outage)| (other.as_str(), outage.reason.as_str()))
-    }
 }

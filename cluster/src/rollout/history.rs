@@ -183,26 +183,6 @@ impl History {
         })
     }
 
-    /// Returns the revision to restore if the user names none: the newest successful one that differs from what runs.
-    /// If the stack was removed, nothing runs.
-    #[must_use]
-    pub fn rollback_target(&self) -> Option<&Revision> {
-        let newest = self.newest()?;
-        let runs = self.removed_at.is_none();
-        let mut successful = self.revisions.iter().rev().filter(|revision| {
-            revision.rollout == Rollout::Succeeded
-                && !(runs && self.has_same_content(revision, newest))
-        });
-        successful.next().or((!runs).then_some(newest))
-    }
-
-    /// Returns the revision to restore after the one with this number has failed.
-    #[must_use]
-    pub fn last_success_before(&self, number: u64) -> Option<&Revision> {
-        let mut earlier = self.revisions.iter().rev();
-        earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
-    }
-
     /// Returns whether two revisions have the same services, networks, volumes and images. Unknown images are equal to
     /// all others.
     #[must_use]
@@ -373,7 +353,7 @@ impl History {
 }
 
 /// Returns whether two specs mean the same. Flags of `orc up` can change the pull policy.
-fn is_same_spec(a: &Arc<ServiceSpec>, b: &Arc<ServiceSpec>) -> bool {
+pub(super) fn is_same_spec(a: &Arc<ServiceSpec>, b: &Arc<ServiceSpec>) -> bool {
     let plain = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
         (spec.image_id, spec.compose.pull_policy, spec.external) = (None, None, None);

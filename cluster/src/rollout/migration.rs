@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use compose_spec::Condition;
 use serde::{Deserialize, Serialize};
 
-use crate::convergence::task::is_looping;
+use super::released;
 use crate::{
     ClusterVersion, ContainerState, Gate, Phase, Service, ServiceKey, ServiceSpec, StackName,
     State, Task, TaskId,
@@ -33,6 +33,7 @@ pub struct Migration<'a> {
     /// The task that runs it.
     pub task: &'a Task,
     kind: MigrationKind,
+    keeps_failing: bool,
 }
 
 impl Migration<'_> {
@@ -40,10 +41,7 @@ impl Migration<'_> {
     #[must_use]
     pub fn is_working(&self) -> bool {
         let task = self.task;
-        let keeps_failing = task.container().is_some_and(|container| {
-            container.generation >= task.generation && is_looping(container)
-        });
-        task.problem().is_none() && !task.status.is_pulling && !keeps_failing
+        task.problem().is_none() && !task.status.is_pulling && !self.keeps_failing
     }
 
     /// Returns whether it runs once for the whole service, rather than once for each replica or node.
@@ -114,12 +112,17 @@ impl State {
     /// Returns whether a service runs once, and other services wait for its completion.
     #[must_use]
     pub fn is_migration(&self, key: &ServiceKey, service: &Service) -> bool {
-        let mut dependents = self.dependents(key);
         self.supervises()
             && !service.removing
             && service.spec.can_complete()
-            && dependents
-                .any(|(_, other)| !other.removing && other.spec.awaits_completion_of(&key.service))
+            && self.is_awaited(key)
+    }
+
+    /// Returns whether another service waits for the completion of this one.
+    pub(crate) fn is_awaited(&self, key: &ServiceKey) -> bool {
+        let mut dependents = self.dependents(key);
+        dependents
+            .any(|(_, other)| !other.removing && other.spec.awaits_completion_of(&key.service))
     }
 
     /// Returns the unfinished migration of a task.
@@ -142,7 +145,15 @@ impl State {
         };
         // Removing its node is the user's way to say that a migration no longer runs there.
         let is_known = self.supervises() && self.nodes.contains_key(&task.node);
-        is_known.then_some(Migration { task, kind })
+        let keeps_failing = match self.has_facts() {
+            true => !task.is_alive() && self.replica(task).is_in_crash_loop(),
+            false => released::is_looping(task),
+        };
+        is_known.then_some(Migration {
+            task,
+            kind,
+            keeps_failing,
+        })
     }
 
     /// Returns whether a service has an unfinished migration.

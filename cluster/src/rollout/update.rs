@@ -76,6 +76,21 @@ impl ServiceSpec {
     }
 }
 
+impl Service {
+    /// Returns the sum of the pauses that `update_config.delay` puts between the groups of an update.
+    pub(crate) fn update_delays_ms(&self) -> u64 {
+        let Some(config) = self.spec.update_config() else {
+            return 0;
+        };
+        let later_replicas = u64::from(self.size().saturating_sub(1));
+        let pauses = later_replicas.checked_div(config.parallelism.unwrap_or(1));
+        let delay_ms = config
+            .delay
+            .and_then(|delay| u64::try_from(delay.as_nanos() / 1_000_000).ok());
+        pauses.unwrap_or(0).saturating_mul(delay_ms.unwrap_or(0))
+    }
+}
+
 impl Update {
     /// Returns whether tasks remain to be replaced or monitored.
     #[must_use]

@@ -134,6 +134,7 @@ enum Key {
     Login(String),
     Dashboard,
     AuditEntry(u64),
+    Facts(TaskId),
 }
 
 #[derive(Serialize, Deserialize)]

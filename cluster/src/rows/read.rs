@@ -120,6 +120,7 @@ impl Reader {
             Key::User(name) => state.users.read(name, value)?,
             Key::Login(hash) => state.logins.read(hash, value)?,
             Key::AuditEntry(number) => state.audit_log.read(number, value)?,
+            Key::Facts(id) => state.facts.read(id, value)?,
             Key::RestoredSite => state.restored_site = from_slice(value)?,
             Key::Routing => state.routing = from_slice(value)?,
             Key::Dashboard => state.dashboard = from_slice(value)?,

@@ -62,6 +62,10 @@ impl KnownRows {
         writer.write_table(&mut state.logins, Key::Login);
         writer.write(&Key::Dashboard, state.dashboard.as_ref(), Vec::new());
         writer.write_table(&mut state.audit_log, Key::AuditEntry);
+        match state.has_facts() {
+            true => writer.write_table(&mut state.facts, Key::Facts),
+            false => state.facts.take_changes(false, |_, _| {}),
+        }
         writer.write_table(&mut state.files, Key::File);
         writer.write_table(&mut state.homes, Key::Homes);
         state

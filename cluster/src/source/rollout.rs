@@ -12,7 +12,7 @@ impl State {
         services.find_map(|(key, service)| {
             let mut tasks = self.tasks_to_start(&key, service).peekable();
             let node = self.name_of_node(tasks.peek()?.node)?;
-            let is_stranded = tasks.all(|task| !self.is_up(task.node) && !task.has_completed());
+            let is_stranded = tasks.all(|task| !self.is_up(task.node) && !self.has_completed(task));
             is_stranded.then(|| format!("`{}` is on node {node}, which is down", key.service))
         })
     }
@@ -26,7 +26,7 @@ impl State {
             let is_waiting = service.started_slots().count()
                 > self
                     .tasks_to_start(&key, service)
-                    .filter(|task| self.is_up(task.node) || task.has_completed())
+                    .filter(|task| self.is_up(task.node) || self.has_completed(task))
                     .count();
             is_waiting.then(|| {
                 format!(
@@ -35,6 +35,26 @@ impl State {
                 )
             })
         })
+    }
+
+    /// Returns the state of a stack whose last reports all say that it is ready.
+    fn status_when_ready(&self, name: &StackName, is_watched: bool, now: Timestamp) -> Status {
+        if let Some(reason) = self.stranded_service(name) {
+            return Status::new(SyncState::Unhealthy, reason);
+        }
+        let Some((reason, until)) = self.instability(name, now).filter(|_| self.has_facts()) else {
+            return Status::new(SyncState::Healthy, "");
+        };
+        // The watch will tell a rough start from a bad release.
+        let state = if is_watched {
+            SyncState::Updating
+        } else {
+            SyncState::Unhealthy
+        };
+        Status {
+            look_again: Some(until),
+            ..Status::new(state, reason)
+        }
     }
 
     /// Returns the result of the last commit that was applied to a stack.
@@ -83,10 +103,7 @@ impl State {
         }
         match progress {
             RolloutProgress::Ready if is_guarded => Status::new(SyncState::Updating, ""),
-            RolloutProgress::Ready => match self.stranded_service(name) {
-                Some(reason) => Status::new(SyncState::Unhealthy, reason),
-                None => Status::new(SyncState::Healthy, ""),
-            },
+            RolloutProgress::Ready => self.status_when_ready(name, history.is_watched(newest), now),
             RolloutProgress::Blocked(reason) if is_guarded => Status {
                 is_progressing: false,
                 ..Status::new(SyncState::Updating, reason)

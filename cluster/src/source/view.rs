@@ -201,9 +201,9 @@ impl State {
                     task.warnings()
                         .map(|text| format!("{}: {text}", task.container_name()))
                 }));
-                let tasks = self.tasks_to_start(&key, service);
-                replicas.0 += tasks.filter(|task| task.is_ready_or_completed()).count();
-                replicas.1 += service.started_slots().count();
+                let of_service = self.replicas(&key, service);
+                replicas.0 += of_service.working();
+                replicas.1 += of_service.wanted;
             }
         }
         FollowedView {

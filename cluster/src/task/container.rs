@@ -25,7 +25,8 @@ pub struct ContainerStatus {
     pub signal: Option<SentSignal>,
     /// The result of the health checks.
     pub health: Health,
-    /// The last health checks when the result last changed, oldest first. The log does not hold them.
+    /// The last health checks when the result last changed, oldest first. The log holds only a failed check of a
+    /// container that still counts as healthy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckResult>,
     /// The digest of the image's configuration (`sha256:...`).

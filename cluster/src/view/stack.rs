@@ -68,7 +68,7 @@ impl State {
 
     /// Returns whether a node has been silent since the managers moved. It keeps its tasks for a while, but their
     /// statuses may be as old as a backup.
-    fn is_left_behind(&self, id: crate::NodeId) -> bool {
+    pub(crate) fn is_left_behind(&self, id: crate::NodeId) -> bool {
         let moved_at = self.managers().and_then(|managers| managers.moved_at);
         match self.nodes.get(&id).map(|node| node.state).zip(moved_at) {
             Some((

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::problems::{Crashes, Kind, Observations, Problem, Survey};
+use cluster::problems::{Kind, Observations, Problem, Survey};
 use cluster::view::Waits;
 use cluster::{Presence, State, Timestamp, Version};
 
@@ -14,7 +14,6 @@ use crate::{Agenda, Controller, Input, notify};
 #[derive(Default)]
 pub(crate) struct ProblemList {
     pub(crate) problems: Vec<Problem>,
-    crashes: Crashes,
     valid_until: Option<Timestamp>,
 }
 
@@ -27,10 +26,8 @@ impl ProblemList {
         observed: &Observations,
         now: Timestamp,
     ) -> Self {
-        let mut crashes = self.crashes.clone();
-        crashes.update(state);
         let mut survey = Survey::at(now);
-        survey.check_state(state, waits, observed, &crashes);
+        survey.check_state(state, waits, observed);
         // Finding the needed images reads every revision, so it is only done after a fetch has failed.
         let mut images = state
             .stores
@@ -55,7 +52,6 @@ impl ProblemList {
         }
         Self {
             problems,
-            crashes,
             valid_until,
         }
     }

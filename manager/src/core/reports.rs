@@ -1,6 +1,6 @@
 //! Decides which parts of the agents' reports reach the log.
 //!
-//! No decision needs PIDs or the results of single health checks, so the leader keeps them in memory. The next leader
+//! No decision needs PIDs or the log of health checks, so the leader keeps them in memory. The next leader
 //! gets them again, because a session begins with the statuses in the log, and the agent reports all differences.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,12 +39,8 @@ impl Reports {
     }
 
     fn take_details(&mut self, id: TaskId, status: &mut TaskStatus) {
-        status.shorten();
-        if let Some(container) = &mut status.container {
-            let (pid, checks) = (
-                container.pid.take(),
-                std::mem::take(&mut container.checks).into(),
-            );
+        if let Some((pid, checks)) = status.take_details() {
+            let checks = checks.into();
             self.details.insert(id, Details { pid, checks });
         }
     }
@@ -138,7 +134,7 @@ impl ManagerCore {
         let Report {
             description,
             mut statuses,
-            ended,
+            mut ended,
             sequence,
             store,
             ..
@@ -160,6 +156,7 @@ impl ManagerCore {
                         ..status.clone()
                     }
         });
+        ended.listening.retain(|id| self.state.awaits_listener(*id));
         let description = description
             .map(|new| self.with_usable_key(node, new))
             .filter(|new| known.is_none_or(|known| known.description != *new));

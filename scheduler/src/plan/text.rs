@@ -77,6 +77,10 @@ fn line(state: &State, change: &ChangeKind) -> String {
         ChangeKind::Supervise { stack, step, .. } => match step {
             cluster::Supervision::EndWatch => format!("end the watch of {stack}"),
             cluster::Supervision::Pause(_) => format!("pause the rollout of {stack}"),
+            cluster::Supervision::Retry(_) => {
+                format!("restart the interrupted services of {stack}")
+            }
+            cluster::Supervision::AwaitReports => format!("await the reports about {stack}"),
             cluster::Supervision::Resume => format!("resume the rollout of {stack}"),
         },
         ChangeKind::OpenGate { task: id, .. } => format!("open {}", task(id)),

@@ -27,7 +27,7 @@ pub(super) fn assign_slots(
     let (mut occupied, mut completed) = (BTreeSet::new(), BTreeSet::new());
     for task in state.tasks_of(key).filter(|task| task.is_wanted()) {
         occupied.insert(task.node);
-        completed.extend(task.has_completed().then_some(task.node));
+        completed.extend(round.state.has_completed(task).then_some(task.node));
         // The service may have had another mode before.
         if !nodes.contains_key(&task.slot) && !nodes.values().any(|node| *node == task.node) {
             nodes.insert(task.slot, task.node);

@@ -23,6 +23,7 @@ use crate::wait::WaitReason;
 use crate::{gate, order, reap};
 use create::Vacancy;
 use lost::must_reschedule;
+pub(crate) use place::is_stopped_by_drain;
 
 /// Reconciles one service: its tasks, its empty slots, and its removal.
 pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {

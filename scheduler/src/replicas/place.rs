@@ -53,7 +53,7 @@ impl ServicePass<'_> {
     }
 
     /// Returns whether this round leaves a successor unchanged. A second change of the same task would be stale.
-    fn only_waits(&self, round: &Round<'_>, next: &Task) -> bool {
+    pub(super) fn only_waits(&self, round: &Round<'_>, next: &Task) -> bool {
         self.service.is_current(next)
             && next.desired == DesiredState::Run
             && *self.service.run_of(next.slot) == cluster::RunState::Started
@@ -105,7 +105,7 @@ impl ServicePass<'_> {
 
 /// Returns whether `orc node drain --all` keeps a task stopped. It leaves finished tasks and one-offs alone, because they
 /// would run again afterwards.
-pub(super) fn is_stopped_by_drain(round: &Round<'_>, task: &Task) -> bool {
+pub(crate) fn is_stopped_by_drain(round: &Round<'_>, task: &Task) -> bool {
     let node = round.state.nodes.get(&task.node);
     node.is_some_and(|node| node.member.stops_tasks)
         && !task.has_finished()

@@ -7,16 +7,16 @@ mod tests;
 
 use cluster::compose_spec::Duration;
 use cluster::{
-    ChangeKind, Guard, History, Revision, RevisionOrigin, Rollout, RolloutProgress, RolloutStep,
-    StackName, Supervision, WatchProgress,
+    ChangeKind, Guard, Revision, RevisionOrigin, RolloutPhase, RolloutProgress, RolloutStep,
+    StackName, Supervision, Timestamp, WatchProgress,
 };
 
-use self::pause::Blame;
+use self::pause::{Blame, Victims};
 use crate::decide::Round;
 use crate::limits::MISSED_DEADLINE_MS;
 
 /// A decision about the newest revision of a stack.
-enum Verdict {
+enum Transition {
     Finish,
     Fail(RolloutStep),
     Supervise(Supervision),
@@ -26,53 +26,77 @@ enum Verdict {
 pub(crate) fn finish(round: &mut Round<'_>, is_affected: impl Fn(&StackName) -> bool) {
     let state = round.state;
     for name in state.undecided_stacks().filter(|name| is_affected(name)) {
-        let Some(newest) = state.histories.get(name).and_then(History::newest) else {
+        let history = state.histories.get(name);
+        let Some((history, newest)) =
+            history.and_then(|history| Some((history, history.newest()?)))
+        else {
             continue;
         };
-        let verdict = match newest.rollout {
-            Rollout::Running(_) => judge_rollout(round, name, newest),
-            Rollout::Failed(_) => judge_recovery(round, name),
-            _ => judge_watch(round, name),
+        let transition = match history.phase() {
+            RolloutPhase::Applying { guard: None } => {
+                is_ready(round, name).then_some(Transition::Finish)
+            }
+            RolloutPhase::Applying { guard: Some(guard) } | RolloutPhase::Paused { guard, .. } => {
+                judge_rollout(round, name, newest, guard)
+            }
+            RolloutPhase::Failing { until } => {
+                let end = Transition::Fail(RolloutStep::End { output: None });
+                has_passed(round, until).then_some(end)
+            }
+            RolloutPhase::Watching { until } => judge_watch(round, name, until),
+            RolloutPhase::Failed => has_recovered(round, name).then_some(Transition::Finish),
+            RolloutPhase::Settled => None,
         };
         let (stack, revision) = (name.clone(), newest.number);
-        round.changes.extend(verdict.map(|verdict| match verdict {
-            Verdict::Finish => ChangeKind::FinishRollout { stack, revision },
-            Verdict::Fail(step) => ChangeKind::FailRollout {
-                stack,
-                revision,
-                step,
-            },
-            Verdict::Supervise(step) => ChangeKind::Supervise {
-                stack,
-                revision,
-                step,
-            },
-        }));
+        round
+            .changes
+            .extend(transition.map(|transition| match transition {
+                Transition::Finish => ChangeKind::FinishRollout { stack, revision },
+                Transition::Fail(step) => ChangeKind::FailRollout {
+                    stack,
+                    revision,
+                    step,
+                },
+                Transition::Supervise(step) => ChangeKind::Supervise {
+                    stack,
+                    revision,
+                    step,
+                },
+            }));
     }
+}
+
+/// Returns whether a time has come, and sets a timer otherwise.
+fn has_passed(round: &mut Round<'_>, time: Timestamp) -> bool {
+    round.wake_at((round.now < time).then_some(time));
+    time <= round.now
+}
+
+fn is_ready(round: &mut Round<'_>, stack: &StackName) -> bool {
+    let progress = round.state.judged_progress(stack, round.now);
+    round.wake_at(progress.look_again());
+    round.wake_at(round.state.progress_changes_at(stack, round.now));
+    progress == RolloutProgress::Ready
 }
 
 fn judge_rollout<'a>(
     round: &mut Round<'a>,
     stack: &'a StackName,
     revision: &Revision,
-) -> Option<Verdict> {
-    let progress = round.state.judged_progress(stack, round.now);
-    round.wake_at(progress.look_again());
-    if progress == RolloutProgress::Ready {
-        return Some(Verdict::Finish);
-    }
-    let guard = round.state.guard_of(stack)?;
-    let is_late = guard.deadline <= round.now;
-    if guard.failure.is_some() {
-        round.wake_at((!is_late).then_some(guard.deadline));
-        return is_late.then_some(Verdict::Fail(RolloutStep::End { output: None }));
+    guard: &Guard,
+) -> Option<Transition> {
+    if is_ready(round, stack) {
+        return Some(Transition::Finish);
     }
     let blame = Blame::of(round, stack);
+    if !blame.retries.is_empty() {
+        return Some(Transition::Supervise(Supervision::Retry(blame.retries)));
+    }
     let reason_of =
         |pause: &Option<cluster::Pause>| pause.as_ref().map(|pause| pause.reason.clone());
     if reason_of(&blame.pause) != reason_of(&guard.pause) {
         let step = blame.pause.map_or(Supervision::Resume, Supervision::Pause);
-        return Some(Verdict::Supervise(step));
+        return Some(Transition::Supervise(step));
     }
     let has_deadline = guard.paused_at.is_none() && guard.pause.is_none();
     // No leader was running at the deadline, so the containers may not have been running either.
@@ -80,11 +104,15 @@ fn judge_rollout<'a>(
         && round.state.supervises()
         && round.now.ms_since(guard.deadline) > MISSED_DEADLINE_MS
     {
-        return Some(Verdict::Supervise(Supervision::Resume));
+        return Some(Transition::Supervise(Supervision::Resume));
     }
+    let is_late = has_deadline && has_passed(round, guard.deadline);
     let failure = failure(round, stack, revision, guard, &blame);
-    round.wake_at((has_deadline && failure.is_none()).then_some(guard.deadline));
-    failure.map(|reason| Verdict::Fail(RolloutStep::Fail(reason)))
+    if is_late && failure.is_none() {
+        // Only services that are not at fault are missing, so the rule above will apply.
+        round.wake_at(Some(guard.deadline.plus_ms(MISSED_DEADLINE_MS + 1)));
+    }
+    failure.map(|reason| Transition::Fail(RolloutStep::Fail(reason)))
 }
 
 /// Returns why a supervised rollout has failed.
@@ -98,6 +126,7 @@ fn failure(
     let services = blame.own.iter().cloned();
     match round.state.worst_progress(stack, services, round.now) {
         RolloutProgress::Failed(reason) => Some(reason),
+        RolloutProgress::Ready => None,
         _ if guard.paused_at.is_some() => None,
         // A user is waiting. A commit gets more time, because it may arrive before its image.
         RolloutProgress::Blocked(reason) if revision.note.origin == RevisionOrigin::Up => {
@@ -119,44 +148,39 @@ fn failure(
     }
 }
 
-fn judge_watch(round: &mut Round<'_>, stack: &StackName) -> Option<Verdict> {
+fn judge_watch<'a>(
+    round: &mut Round<'a>,
+    stack: &'a StackName,
+    until: Timestamp,
+) -> Option<Transition> {
     let state = round.state;
-    match state.watch_progress(stack, round.now)? {
-        WatchProgress::Pending { look_again } => {
+    let progress = state.watch_progress(stack, round.now)?;
+    let victims = Victims::of(round, stack, until);
+    let step = match (progress, victims.pause) {
+        (WatchProgress::Failed { reason, .. }, _) => {
+            return Some(Transition::Fail(RolloutStep::Fail(reason)));
+        }
+        _ if !victims.retries.is_empty() => Supervision::Retry(victims.retries),
+        (_, Some(pause)) => Supervision::Pause(pause),
+        (WatchProgress::Pending { look_again }, _) => {
             round.wake_at(look_again);
-            None
+            return None;
         }
-        WatchProgress::Passed => Some(Verdict::Supervise(Supervision::EndWatch)),
-        WatchProgress::Failed {
-            service: key,
-            reason,
-        } => {
-            let outages = state.outages(stack);
-            Some(
-                match outages.cause_for(&key.service, state.service(&key)?) {
-                    Some(cause) => {
-                        Verdict::Supervise(Supervision::Pause(pause::without(round, cause)))
-                    }
-                    None => Verdict::Fail(RolloutStep::Fail(reason)),
-                },
-            )
+        _ if !victims.waiting.is_empty()
+            && !has_passed(round, until.plus_ms(cluster::limits::FOLLOW_UP_MS)) =>
+        {
+            return None;
         }
-    }
+        _ if state.may_have_missed_reports(stack, round.now) => Supervision::AwaitReports,
+        _ => Supervision::EndWatch,
+    };
+    Some(Transition::Supervise(step))
 }
 
-/// Lets a failed revision succeed if it works after all. One that crash-loops is ready between its crashes, so it has to
-/// keep running for a while.
-fn judge_recovery(round: &mut Round<'_>, stack: &StackName) -> Option<Verdict> {
+/// Returns whether a failed revision works after all. One that crash-loops is ready between its crashes.
+fn has_recovered(round: &mut Round<'_>, stack: &StackName) -> bool {
     let state = round.state;
-    if !state.supervises() {
-        return None;
-    }
-    let progress = state.judged_progress(stack, round.now);
-    round.wake_at(progress.look_again());
-    if progress != RolloutProgress::Ready {
-        return None;
-    }
-    let recovers_at = state.recovers_at(stack, round.now);
-    round.wake_at(recovers_at);
-    recovers_at.is_none().then_some(Verdict::Finish)
+    state.supervises()
+        && is_ready(round, stack)
+        && (state.instability(stack, round.now)).is_none_or(|(_, until)| has_passed(round, until))
 }

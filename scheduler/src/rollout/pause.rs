@@ -1,18 +1,62 @@
 //! Finds the waits and failures that a rollout is not to blame for.
 
+use std::collections::BTreeSet;
+
+use cluster::health::{Condition, OutageKind, Outages};
 use cluster::{
-    Gate, NodeState, Outages, Pause, PauseCause, RolloutProgress, RunState, Service, ServiceKey,
-    StackName,
+    Gate, NodeState, Pause, PauseCause, RolloutProgress, RunState, Service, ServiceKey, StackName,
+    Timestamp,
 };
 
 use crate::decide::Round;
-use crate::limits::WARM_UP_MS;
 use crate::{gate, replicas};
 
+/// The services of a revision that are failing through no fault of their own.
+#[derive(Default)]
+pub(super) struct Victims {
+    /// Those that still wait for another service.
+    pub(super) waiting: BTreeSet<String>,
+    /// Those that can start again now.
+    pub(super) retries: BTreeSet<String>,
+    /// Set if a wait may last until a user helps.
+    pub(super) pause: Option<Pause>,
+}
+
+impl Victims {
+    /// Finds the services that went down before `until`.
+    pub(super) fn of<'a>(round: &mut Round<'a>, stack: &'a StackName, until: Timestamp) -> Self {
+        let state = round.state;
+        let mut victims = Self::default();
+        let mut outages = None;
+        for replica in state.victims(stack, until) {
+            let task = replica.task;
+            let name = task.service.service.clone();
+            let outages = outages.get_or_insert_with(|| state.outages(stack, round.now));
+            // After a reboot, all services would wait for each other.
+            let cause = outages.cause_for(&replica).filter(|(needed, _)| {
+                replica.present() != Condition::Interrupted
+                    || task.spec.compose.depends_on.contains_key(*needed)
+            });
+            if let Some((needed, outage)) = cause {
+                round.wake_at(outage.ends_at);
+                let pause = || pause_for(round, &task.service, needed, outage.kind);
+                victims.pause = victims.pause.or_else(pause);
+                victims.waiting.insert(name);
+            } else if state.can_retry(task, round.now) {
+                victims.retries.insert(name);
+            }
+        }
+        victims
+    }
+}
+
 /// The unfinished services of a rollout, divided by who is responsible for them.
+#[derive(Default)]
 pub(super) struct Blame<'a> {
     /// The services whose failure would be the fault of the revision.
     pub(super) own: Vec<(ServiceKey, &'a Service)>,
+    /// See [`Victims::retries`].
+    pub(super) retries: BTreeSet<String>,
     /// Why the deadline does not apply now.
     pub(super) pause: Option<Pause>,
 }
@@ -22,34 +66,39 @@ impl<'a> Blame<'a> {
         let state = round.state;
         if !state.supervises() {
             let own = state.judged_services(stack).collect();
-            return Self { own, pause: None };
-        }
-        let outages = state.outages(stack);
-        let pause = state.guard_of(stack).and_then(|guard| guard.pause.as_ref());
-        if let Some(needed) = pause.and_then(|pause| pause.needed_service.as_ref())
-            && !outages.contains(needed)
-            && is_warming_up(round, &ServiceKey::new(stack, needed))
-        {
             return Self {
-                own: Vec::new(),
-                pause: pause.cloned(),
+                own,
+                ..Self::default()
             };
         }
-        let mut own = Vec::new();
-        let mut excuse = None;
+        let outages = state.outages(stack, round.now);
+        let Victims {
+            waiting,
+            retries,
+            pause,
+        } = Victims::of(round, stack, Timestamp(u64::MAX));
+        let mut excuse = lasting_pause(round, stack, &outages).or(pause);
+        let has_outside = outages.has_outside();
         let mut delay = None;
+        let mut own = Vec::new();
         for (key, service) in state.judged_services(stack) {
             let progress =
                 state.worst_progress(stack, [(key.clone(), service)].into_iter(), round.now);
             if service.run != RunState::Started {
                 let is_awaited = matches!(progress, RolloutProgress::Starting { .. });
-                delay = delay.or_else(|| is_awaited.then(|| Outages::stopped(&key.service)));
+                delay = delay.or_else(|| is_awaited.then(|| stopped(&key.service)));
             } else if progress != RolloutProgress::Ready {
-                let outage = outages.cause_for(&key.service, service);
-                let cause = outage.map(|outage| without(round, outage));
-                let broken = || Some(outside(round, &broken_dependency(round, &key, service)?));
-                if let Some(cause) = cause.or_else(broken) {
-                    excuse.get_or_insert(cause);
+                if let Some((needed, kind)) = awaited_outage(round, &outages, &key, service)
+                    .or_else(|| has_outside.then(|| outside_outage(round, &outages, &key))?)
+                {
+                    excuse = excuse.or_else(|| pause_for(round, &key, &needed, kind));
+                    continue;
+                }
+                if let Some(reason) = drain(round, &key) {
+                    delay = Some(reason);
+                    continue;
+                }
+                if waiting.contains(&key.service) {
                     continue;
                 }
                 delay = delay
@@ -61,41 +110,100 @@ impl<'a> Blame<'a> {
         // Excuses come first, because failed containers are retried when the reason for a pause changes.
         let delay = delay.map(|reason| outside(round, &reason));
         let pause = excuse.or(delay).or_else(|| migration(round, stack));
-        Self { own, pause }
+        Self {
+            own,
+            retries,
+            pause,
+        }
     }
 }
 
-/// Returns whether a service has returned from an outage too recently for others to use it. Without a health check, a database
-/// counts as ready before it accepts connections.
-fn is_warming_up(round: &mut Round<'_>, key: &ServiceKey) -> bool {
-    let (state, now) = (round.state, round.now);
-    let Some(service) = state
-        .service(key)
-        .filter(|service| !state.is_migration(key, service))
-    else {
-        return false;
-    };
-    let starts = state
+/// Returns the present pause until its cause is gone, although the victims may run for a moment between their crashes.
+fn lasting_pause(round: &mut Round<'_>, stack: &StackName, outages: &Outages) -> Option<Pause> {
+    let pause = round.state.guard_of(stack)?.pause.as_ref()?;
+    let needed = pause.needed_service.as_ref()?;
+    let outage = outages.get(needed)?;
+    round.wake_at(outage.ends_at);
+    let was_failing = round.state.is_excused(&ServiceKey::new(stack, needed));
+    (outage.is_brief || outage.is_outside() || was_failing).then(|| pause.clone())
+}
+
+/// Returns the outage that keeps a service from starting.
+fn awaited_outage(
+    round: &Round<'_>,
+    outages: &Outages,
+    key: &ServiceKey,
+    service: &Service,
+) -> Option<(String, OutageKind)> {
+    let state = round.state;
+    let is_held = state
         .tasks_of(key)
-        .filter_map(|task| task.container()?.started_at);
-    let warm_at = starts
-        .max()
-        .map(|at| at.end_after(WARM_UP_MS, now))
-        .filter(|at| now < *at);
-    round.wake_at(warm_at);
-    match state.service_progress(key, service, now) {
-        RolloutProgress::Ready => warm_at.is_some(),
-        RolloutProgress::Starting { .. } => true,
-        _ => false,
+        .any(|task| task.gate == Gate::Held || !service.is_current(task));
+    let blocker = is_held
+        .then(|| gate::check(state, key, service, gate::Start::First))
+        .flatten();
+    if let Some(needed) = blocker.as_ref().and_then(gate::Blocker::dependency) {
+        let ongoing = outages
+            .get(needed)
+            .filter(|outage| outage.ends_at.is_none() || !outage.is_brief);
+        if ongoing.is_some() || state.is_excused(&ServiceKey::new(&key.stack, needed)) {
+            return Some((
+                needed.to_owned(),
+                ongoing.map_or(OutageKind::Failing, |outage| outage.kind),
+            ));
+        }
     }
+    None
 }
 
-/// Returns the pause for the outage of a service.
-pub(super) fn without(round: &Round<'_>, (service, reason): (&str, &str)) -> Pause {
-    Pause {
-        needed_service: Some(service.to_owned()),
-        ..outside(round, reason)
-    }
+/// Returns the outage outside the revision that may keep a service from becoming healthy.
+fn outside_outage(
+    round: &Round<'_>,
+    outages: &Outages,
+    key: &ServiceKey,
+) -> Option<(String, OutageKind)> {
+    let state = round.state;
+    let (needed, outage) = outages.cause_for(&state.replica(state.tasks_of(key).next()?))?;
+    (outage.is_outside() && outage.ends_at.is_none()).then(|| (needed.to_owned(), outage.kind))
+}
+
+/// Returns the pause for the outage of a needed service, unless the revision is responsible for that service.
+fn pause_for(
+    round: &Round<'_>,
+    victim: &ServiceKey,
+    needed: &str,
+    kind: OutageKind,
+) -> Option<Pause> {
+    let state = round.state;
+    let key = ServiceKey::new(&victim.stack, needed);
+    let reason = match kind {
+        OutageKind::Stopped => stopped(needed),
+        OutageKind::Paused => format!("`{needed}` is paused"),
+        _ => state.interruption(&key, state.service(&key)?).or_else(|| {
+            let name = &victim.service;
+            (state.is_excused(&key))
+                .then(|| format!("`{name}` needs `{needed}`, which was already failing"))
+        })?,
+    };
+    Some(Pause {
+        needed_service: Some(needed.to_owned()),
+        ..outside(round, &reason)
+    })
+}
+
+fn stopped(name: &str) -> String {
+    format!("`{name}` is stopped; run `orc start {name}`")
+}
+
+/// Describes a replica that `orc node drain --all` keeps stopped.
+fn drain(round: &Round<'_>, key: &ServiceKey) -> Option<String> {
+    let mut tasks = round.state.tasks_of(key);
+    let task = tasks.find(|task| replicas::is_stopped_by_drain(round, task))?;
+    Some(format!(
+        "`{}` is stopped until `orc node activate {}`",
+        key.service,
+        round.name_of(task.node)
+    ))
 }
 
 fn outside(round: &Round<'_>, reason: &str) -> Pause {
@@ -121,23 +229,6 @@ fn migration(round: &Round<'_>, stack: &StackName) -> Option<Pause> {
         reason: format!("waiting for the migration of `{name}`"),
         needed_service: None,
         since: round.now,
-    })
-}
-
-/// Describes the dependency that keeps new containers from starting, if it was failing before the revision.
-fn broken_dependency(round: &Round<'_>, key: &ServiceKey, service: &Service) -> Option<String> {
-    let state = round.state;
-    let mut tasks = state.tasks_of(key);
-    if !tasks.any(|task| service.is_current(task) && task.gate == Gate::Held) {
-        return None;
-    }
-    let blocker = gate::check(state, key, service, gate::Start::First)?;
-    let dependency = ServiceKey::new(&key.stack, blocker.dependency()?);
-    state.is_excused(&dependency).then(|| {
-        format!(
-            "`{}` needs `{}`, which was already failing",
-            key.service, dependency.service
-        )
     })
 }
 

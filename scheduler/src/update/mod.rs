@@ -75,7 +75,7 @@ pub(crate) fn plan_rollout(
     };
     if let Some(update) = service.update.as_ref().filter(|update| update.is_active()) {
         rollout.step = pass.step(update);
-        rollout.wake_at = pass.wake_at(update);
+        rollout.wake_at = pass.wake_at();
     }
     rollout
 }
@@ -132,7 +132,8 @@ fn slots_of<'a>(state: &'a State, key: &ServiceKey, service: &Service) -> BTreeM
 
 /// Returns whether a task was started, so that removing it early could interrupt the service.
 pub(crate) fn has_started(task: &Task) -> bool {
-    task.status.phase >= Phase::Started
+    // The task of `RestartElsewhere` was ready on its lost node.
+    task.status.phase >= Phase::Started || task.ready_at.is_some()
 }
 
 /// One pass over the slots of a service.
@@ -247,7 +248,7 @@ impl RolloutPass<'_> {
             true if self.starts_first() && old.is_ready() => Replacement::Wait(SLOT_IN_USE),
             true if successor.is_prepared() => Replacement::Stop,
             true => Replacement::Wait("running until its replacement is prepared"),
-            false if successor.is_ready_or_completed() => Replacement::Stop,
+            false if self.can_take_over(successor) => Replacement::Stop,
             false => Replacement::Wait("running until its replacement is ready"),
         }
     }
@@ -268,7 +269,7 @@ impl RolloutPass<'_> {
         let delay_over = current
             .ready_at
             .is_some_and(|at| self.now >= at.end_after(self.policy.delay_ms, self.now));
-        !(current.is_ready_or_completed() && delay_over)
+        !(self.can_take_over(current) && delay_over)
     }
 
     fn has_failed(&self, slot: u32) -> bool {

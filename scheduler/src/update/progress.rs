@@ -1,8 +1,7 @@
 //! The progress of an update as a whole: failures, pauses, rollback and its end.
 
-use std::collections::BTreeSet;
-
-use cluster::{Health, Task, Timestamp, Update, UpdateState, UpdateStep};
+use cluster::health::{Condition, Judge, Replica, Verdict};
+use cluster::{Task, Timestamp, Update, UpdateState, UpdateStep};
 
 use super::policy::OnFailure;
 use super::{RolloutPass, Slot};
@@ -43,6 +42,9 @@ impl RolloutPass<'_> {
                 OnFailure::Continue => {}
             }
         }
+        if let Some(reason) = self.interruption() {
+            return Some(UpdateStep::Pause(reason));
+        }
         let is_done = |(number, slot): (&u32, &Slot<'_>)| {
             !slot.is_removing
                 && slot.outdated.is_empty()
@@ -68,61 +70,90 @@ impl RolloutPass<'_> {
     fn is_done(&self, number: u32, task: &Task) -> bool {
         self.has_failed(number)
             || !self.belongs_to_update(task)
-            || (task.is_ready_or_completed() && self.was_monitored(task))
+            || (self.can_take_over(task) && self.was_monitored(task))
     }
 
     fn was_monitored(&self, task: &Task) -> bool {
-        task.ready_at
-            .is_some_and(|at| self.now >= at.end_after(self.policy.monitor_ms, self.now))
+        self.end_after(task, self.policy.monitor_ms)
+            .is_some_and(|end| self.now >= end)
+    }
+
+    /// Returns when a task will have been ready and undisturbed for some time.
+    fn end_after(&self, task: &Task, ms: u64) -> Option<Timestamp> {
+        Some(
+            self.evidence(task)
+                .undisturbed_since()?
+                .end_after(ms, self.now),
+        )
+    }
+
+    fn evidence<'t>(&'t self, task: &'t Task) -> Replica<'t> {
+        let from = self.service.update.as_ref().map(|update| update.started_at);
+        self.state
+            .replica(task)
+            .as_evidence(from.unwrap_or_default())
+    }
+
+    /// As in Swarm, a new task is also monitored during the delay that follows it.
+    fn verdict(&self, task: &Task) -> Verdict {
+        let end = self.end_after(task, self.policy.monitor_ms.max(self.policy.delay_ms));
+        self.evidence(task).verdict_of_update(end, self.now)
+    }
+
+    /// Returns whether a new task works well enough to stop an old one for it.
+    pub(super) fn can_take_over(&self, task: &Task) -> bool {
+        match &self.service.update {
+            Some(update)
+                if update.is_active() && self.state.has_facts() && self.belongs_to_update(task) =>
+            {
+                match self.has_failed(task.slot) {
+                    true => self.evidence(task).verdict(Judge::Update, self.now) == Verdict::Pass,
+                    false => self.verdict(task) == Verdict::Pass,
+                }
+            }
+            // A task that has paused the update is ready between its crashes.
+            _ if self.is_paused() && self.has_failed(task.slot) => false,
+            _ => self.state.replica(task).present().works(),
+        }
     }
 
     /// Returns how a new task failed while it was monitored.
     fn failure(&self, task: &Task) -> Option<String> {
-        if self.was_monitored(task) {
-            return None;
-        }
-        // The exits of an earlier generation were before a user's request to try again.
-        if let Some(container) = task
-            .container()
-            .filter(|container| container.generation >= task.generation)
-        {
-            if let Some(exit) = container.exit.as_ref().filter(|exit| {
-                container.restarts > 0
-                    || exit.error.is_some()
-                    || task.final_exit().is_some() && exit.code != 0
-            }) {
-                let error = exit
-                    .error
-                    .as_ref()
-                    .map(|error| format!(": {error}"))
-                    .unwrap_or_default();
-                return Some(format!("exited with code {}{error}", exit.code));
-            }
-            if let Health::Unhealthy { output, .. } = &container.health {
-                return Some(format!("is unhealthy: {}", output.trim()));
-            }
-        }
-        let problem = task
-            .status
-            .problem
-            .as_ref()
-            .filter(|problem| problem.retry_at.is_none())?;
-        Some(format!("failed to start: {}", problem.message))
+        (self.verdict(task) == Verdict::Fail).then(|| self.evidence(task).describe_fault())
     }
 
-    /// Returns when the next delay or monitoring period ends.
-    pub(super) fn wake_at(&self, update: &Update) -> Option<Timestamp> {
-        let deadlines: BTreeSet<Timestamp> = self
-            .tasks_of_update()
-            .filter(|(slot, _)| !update.failed.contains_key(slot))
-            .filter_map(|(_, task)| task.ready_at)
-            .flat_map(|at| {
-                [
-                    at.end_after(self.policy.delay_ms, self.now),
-                    at.end_after(self.policy.monitor_ms, self.now),
-                ]
-            })
-            .collect();
-        deadlines.into_iter().find(|at| *at > self.now)
+    /// Describes a new task that stays down without having failed the update, unless a supervised rollout deals with it.
+    fn interruption(&self) -> Option<String> {
+        if self.state.guard_of(&self.key.stack).is_some() {
+            return None;
+        }
+        let (slot, task) = self.tasks_of_update().find(|(slot, task)| {
+            matches!(
+                self.evidence(task).condition(self.now),
+                Condition::Interrupted
+                    | Condition::Exited
+                    | Condition::CrashLoop
+                    | Condition::Unhealthy
+            ) && self.verdict(task) == Verdict::Wait(None)
+                && !self.has_failed(*slot)
+        })?;
+        let fault = self.evidence(task).describe_fault();
+        Some(format!("{}-{slot} {fault}", self.key.service))
+    }
+
+    /// Returns when the next delay or monitoring period ends, or a verdict changes.
+    pub(super) fn wake_at(&self) -> Option<Timestamp> {
+        let times = self.tasks_of_update().flat_map(|(_, task)| {
+            [
+                task.ready_at
+                    .map(|at| at.end_after(self.policy.delay_ms, self.now)),
+                self.end_after(task, self.policy.monitor_ms),
+                self.verdict(task).look_again(),
+                self.evidence(task)
+                    .verdict(Judge::Update, self.now)
+                    .look_again(),
+            ]
+        });
+        times.flatten().filter(|at| *at > self.now).min()
     }
 }

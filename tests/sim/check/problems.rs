@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::problems::{Crashes, Kind, Observations, Problem, Subject, Survey};
+use cluster::problems::{Kind, Observations, Problem, Subject, Survey};
 use cluster::{ServiceKey, State, Task};
 
 use super::Violation;
@@ -14,7 +14,6 @@ const PATIENCE: u32 = 10;
 
 #[derive(Default)]
 pub(crate) struct ProblemChecks {
-    crashes: Crashes,
     /// The services without a running container and without a problem, with the number of checks that found them so.
     unlisted: BTreeMap<ServiceKey, u32>,
     /// The problems that [`Sabotage::StickyProblems`] keeps.
@@ -32,12 +31,7 @@ impl World {
         };
         let checks = &self.checks.problems;
         let mut problems = Survey::run(self.clock(host), |survey| {
-            survey.check_state(
-                core.state(),
-                core.waits(),
-                &Observations::default(),
-                &checks.crashes,
-            )
+            survey.check_state(core.state(), core.waits(), &Observations::default())
         });
         problems.extend(checks.stale.iter().cloned());
         problems
@@ -49,11 +43,7 @@ impl World {
         let Ok(state) = self.leader_state() else {
             return Ok(());
         };
-        let mut next = ProblemChecks {
-            crashes: self.checks.problems.crashes.clone(),
-            ..ProblemChecks::default()
-        };
-        next.crashes.update(state);
+        let mut next = ProblemChecks::default();
         let works = |task: &Task| {
             task.has_completed()
                 || self.agents[host_of(task.node.0)]

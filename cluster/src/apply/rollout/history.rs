@@ -61,10 +61,12 @@ impl Step<'_> {
             {
                 last.rollout = Rollout::Running(String::new());
             }
+            // The user has accepted a rollback by deploying the restored release.
+            let was_late = !request.partial && std::mem::take(&mut history.assessment.is_late);
             self.state
                 .lookup
                 .update_history(name, self.state.histories.get(name));
-            return was_removed;
+            return was_removed || was_late;
         }
         self.add_revision(name, content, new_images, request.note.clone(), before);
         // The rest that `down` leaves of a stack must not become the target of a rollback.
@@ -140,6 +142,7 @@ impl Step<'_> {
             last.rollout = Rollout::RolledBack(failure);
         }
         end_rollout(history, before.progress, supervises);
+        history.assessment.is_late &= note.failure.is_some();
         history.add(content, new_images, note, self.at);
         history.assessment.excused = excused;
         self.state
@@ -177,6 +180,7 @@ impl Step<'_> {
         self.state
             .lookup
             .update_history(name, self.state.histories.get(name));
+        self.end_paused_updates(name);
         self.touch_stack(name);
         self.audit_rollout(name, AuditResult::Succeeded);
         Ok(())

@@ -5,12 +5,13 @@ use compose_spec::manifest::ManualCommand;
 use crate::apply::Step;
 use crate::apply::conflict::check_replicas;
 use crate::view::StackView;
-use crate::{ApplyStack, ClusterVersion, RunState, ServiceKey, ServiceSpec, Task};
+use crate::{ApplyStack, ClusterVersion, RunState, ServiceKey, ServiceSpec};
 
 impl StackView {
     /// Makes a user's rollback keep the numbers of `orc scale`. Unchanged jobs and ended profiles do not run again.
     pub fn keep_manual_changes(&self, request: &mut ApplyStack) {
         leave_ended_profiles(request, |name| Some(&self.services.get(name)?.run));
+        let health = crate::health::StackHealth::of(self);
         for (name, spec) in &request.spec.services {
             let Some(old) = self.services.get(name).filter(|old| !old.removing) else {
                 continue;
@@ -20,7 +21,7 @@ impl StackView {
                 request.scale.insert(name.clone(), old.replicas);
             }
             let is_started = old.run == RunState::Started && old.stopped_slots.is_empty();
-            if is_started && old.tasks.values().all(|view| view.task.has_completed()) {
+            if is_started && health.has_completed(old) {
                 request.not_started.insert(name.clone());
             }
         }
@@ -51,7 +52,10 @@ impl Step<'_> {
                 request.scale.insert(name.clone(), old.replicas);
             }
             let is_left_alone = match old.run == RunState::Started && old.stopped_slots.is_empty() {
-                true => self.state.tasks_of(&key).all(Task::has_completed),
+                true => self
+                    .state
+                    .tasks_of(&key)
+                    .all(|task| self.state.has_completed(task)),
                 false => keeps(ManualCommand::Stop) && old.run != RunState::Absent,
             };
             request

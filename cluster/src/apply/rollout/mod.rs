@@ -18,7 +18,7 @@ use crate::{
 impl Step<'_> {
     /// Gives the newest revision a deadline, unless it has one or has succeeded. Returns whether it did.
     pub(super) fn guard_rollout(&mut self, name: &StackName, mut policy: RolloutPolicy) -> bool {
-        let monitor_ms = self.longest_monitor_ms(name);
+        let waits_ms = self.planned_waits_ms(name);
         let Some(history) = self.state.histories.get_mut(name) else {
             return false;
         };
@@ -41,13 +41,13 @@ impl Step<'_> {
             return false;
         };
         newest.rollout = Rollout::Running(String::new());
-        history.guard = Some(Guard::new(policy, self.at.plus_ms(monitor_ms)));
+        history.guard = Some(Guard::new(policy, self.at.plus_ms(waits_ms)));
         self.state.lookup.update_history(name, Some(history));
         true
     }
 
-    /// Stops the clocks of the changed stacks while they pull images. Otherwise a registry that is down would roll back a
-    /// good commit for good.
+    /// Stops the clocks of the changed stacks while they pull images, stop old containers or save data. None of that says
+    /// anything about the new release.
     pub(super) fn update_deadlines(&mut self) {
         let changed = self.events.iter().filter_map(|event| match event {
             Event::Task(_, key) | Event::TaskGone(_, key) | Event::Service(key) => Some(&key.stack),
@@ -65,7 +65,9 @@ impl Step<'_> {
             let saves = |(_, job): (_, &crate::jobs::Job)| {
                 job.update.as_ref().is_some_and(|own| !own.has_failed)
             };
-            let is_paused = self.state.is_pulling(name) || self.state.jobs_of(name).any(saves);
+            let is_paused = self.state.is_pulling(name)
+                || self.state.is_stopping_old(name)
+                || self.state.jobs_of(name).any(saves);
             let Some(guard) = self
                 .state
                 .histories
@@ -143,10 +145,8 @@ impl Step<'_> {
             .history(name, self.at)
             .filter(|_| policy.rolls_back);
         let request = history.and_then(|history| {
-            let target = history.last_success_before(history.newest()?.number)?;
             let note = RevisionNote::automatic_rollback(reason.clone());
-            (!history.has_same_content(target, history.newest()?))
-                .then(|| history.restore(name, target, note))
+            Some(history.restore(name, history.automatic_target()?, note))
         });
         if let Some(mut request) = request {
             request.rollout = Some(policy);

@@ -100,6 +100,7 @@ impl Step<'_> {
                         "service {key} is already being rolled back"
                     )));
                 }
+                self.note_late_rollback(key);
                 std::mem::swap(&mut update.previous_spec, &mut service.spec);
                 (update.state, update.started_at) = (UpdateState::RollingBack(reason), self.at);
                 update.failed.clear();
@@ -133,6 +134,45 @@ impl Step<'_> {
             self.drop_unused_networks(&key.stack);
         }
         Ok(())
+    }
+
+    /// `orc up` returns once all replicas are replaced, so it may not report the rollback of such an update.
+    fn note_late_rollback(&mut self, key: &ServiceKey) {
+        if self.state.has_facts()
+            && self.has_only_new_tasks(key)
+            && let Some(history) = self.state.histories.get_mut(&key.stack)
+        {
+            history.assessment.is_late = true;
+        }
+    }
+
+    fn has_only_new_tasks(&self, key: &ServiceKey) -> bool {
+        let service = self.state.service(key);
+        service.is_some_and(|service| {
+            self.state
+                .tasks_of(key)
+                .all(|task| service.is_current(task))
+        })
+    }
+
+    /// Ends the paused updates that have nothing left to replace, because their revision works after all.
+    pub(super) fn end_paused_updates(&mut self, stack: &StackName) {
+        let is_paused = |update: &Update| matches!(update.state, UpdateState::Paused(_));
+        let ended = self.state.judged_services(stack).filter(|(key, service)| {
+            self.state.has_facts()
+                && service.update.as_ref().is_some_and(is_paused)
+                && self.has_only_new_tasks(key)
+        });
+        for (key, service) in Vec::from_iter(ended.map(|(key, service)| (key, service.clone()))) {
+            self.store_service(
+                &key,
+                Service {
+                    update: None,
+                    ..service
+                },
+            );
+            self.drop_unused_networks(stack);
+        }
     }
 
     /// Completes a service that has got its previous spec back.

@@ -1,10 +1,12 @@
 //! Starts and ends the watch over a revision, and pauses and resumes its rollout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::stack::request_start;
 use crate::apply::{Step, conflict};
-use crate::limits::WATCH_MS;
+use crate::health::Condition;
+use crate::limits::{NODE_LOSS_MS, WATCH_MS};
+use crate::rollout::released;
 use crate::rollout::watch::Watch;
 use crate::{
     DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPolicy, RunState,
@@ -29,16 +31,14 @@ impl Step<'_> {
         let tasks = changed.flat_map(|(key, service)| state.tasks_to_start(&key, service));
         let servers = tasks.filter(|task| !task.has_completed());
         let period_ms = servers.map(remaining_ms).max().unwrap_or(WATCH_MS);
-        let restarts = state.judged_tasks(name).filter_map(|task| {
-            let restarts = task.container()?.restarts;
-            (restarts > 0).then_some((task.id, restarts))
-        });
+        let restarts = released::restarts(state.judged_tasks(name).filter(|_| !state.has_facts()));
         let has_servers = state.judged_tasks(name).any(|task| !task.has_completed());
         (has_servers && period_ms > 0).then(|| Watch {
             since: self.at,
             period_ms,
             policy: state.guard_of(name).map(|guard| guard.policy),
-            restarts: restarts.collect(),
+            restarts,
+            reports_due_at: None,
         })
     }
 
@@ -49,6 +49,7 @@ impl Step<'_> {
         revision: u64,
         needs_guard: bool,
     ) {
+        let has_facts = self.state.has_facts();
         let history = self.state.histories.get_mut(name);
         let Some(history) = history.filter(|history| is_newest(history, revision)) else {
             return;
@@ -56,6 +57,7 @@ impl Step<'_> {
         let Some(watch) = history.assessment.watch.take() else {
             return;
         };
+        history.assessment.is_late |= has_facts;
         let policy = watch.policy.or(needs_guard.then(RolloutPolicy::default));
         history.guard = policy.map(|policy| Guard::new(policy, self.at));
         if let Some(newest) = history.revisions.last_mut() {
@@ -77,11 +79,13 @@ impl Step<'_> {
         }
     }
 
-    /// Keeps a watch from rolling back, because a user restarts a service that others need.
+    /// Keeps a watch from rolling back, because a user restarts a service that others need. From cluster version 0.5, the
+    /// faults that this causes are excused instead.
     pub(in crate::apply) fn disarm_watch(&mut self, key: &ServiceKey) {
         let history = self.state.histories.get(&key.stack);
         let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
         if is_watched
+            && !self.state.has_facts()
             && self.state.dependents(key).next().is_some()
             && let Some(history) = self.state.histories.get_mut(&key.stack)
             && let Some(watch) = &mut history.assessment.watch
@@ -112,6 +116,21 @@ impl Step<'_> {
                 self.set_pause(name, Some(pause));
             }
             Supervision::Resume if is_guarded => self.set_pause(name, None),
+            Supervision::Retry(services) if is_watched || is_guarded => {
+                self.retry_failures(name, |key| services.contains(&key.service));
+                self.restart_deadline(name);
+                let at = self.at;
+                if let Some(watch) = self.watch_mut(name) {
+                    // The start stays, because the faults of other services still count.
+                    watch.period_ms = watch.period_ms.max(at.ms_since(watch.since) + WATCH_MS);
+                }
+            }
+            Supervision::AwaitReports if is_watched => {
+                let due_at = self.at.plus_ms(NODE_LOSS_MS);
+                if let Some(watch) = self.watch_mut(name) {
+                    watch.reports_due_at = Some(due_at);
+                }
+            }
             _ => {
                 return Err(conflict(format!(
                     "revision r{revision} of stack `{name}` is not being supervised"
@@ -124,29 +143,48 @@ impl Step<'_> {
         Ok(())
     }
 
+    fn watch_mut(&mut self, name: &StackName) -> Option<&mut Watch> {
+        self.state
+            .histories
+            .get_mut(name)?
+            .assessment
+            .watch
+            .as_mut()
+    }
+
     /// Sets why a rollout waits, and gives it its full time again.
     fn set_pause(&mut self, name: &StackName, pause: Option<Pause>) {
-        let monitor_ms = self.longest_monitor_ms(name);
-        let history = self.state.histories.get_mut(name);
-        let Some(guard) = history.and_then(|history| history.guard.as_mut()) else {
-            return;
-        };
-        let was_interrupted = guard.pause.as_ref().is_some_and(Pause::is_outside);
-        guard.deadline = self.at.plus_ms(guard.policy.timeout_ms).plus_ms(monitor_ms);
-        guard.paused_at = guard.paused_at.map(|_| self.at);
-        guard.pause = pause;
-        if was_interrupted {
-            self.retry_failures(name);
+        let guard = self.restart_deadline(name);
+        let previous = guard.and_then(|guard| std::mem::replace(&mut guard.pause, pause));
+        if previous.is_some_and(|pause| pause.is_outside()) {
+            self.retry_failures(name, |_| true);
         }
     }
 
-    /// Returns the longest `update_config.monitor` among running updates. That time is not part of a rollout's timeout.
-    pub(in crate::apply) fn longest_monitor_ms(&self, name: &StackName) -> u64 {
-        let services = self.state.services_of_revision(name);
-        let updating =
-            services.filter(|(_, service)| self.state.supervises() && service.update.is_some());
-        let times = updating.filter_map(|(_, service)| service.spec.monitor_ms());
-        times.max().unwrap_or_default()
+    fn restart_deadline(&mut self, name: &StackName) -> Option<&mut Guard> {
+        let waits_ms = self.planned_waits_ms(name);
+        let guard = self.state.histories.get_mut(name)?.guard.as_mut()?;
+        guard.deadline = self.at.plus_ms(guard.policy.timeout_ms).plus_ms(waits_ms);
+        guard.paused_at = guard.paused_at.map(|_| self.at);
+        Some(guard)
+    }
+
+    /// Returns the time that running updates spend on `monitor` and `delay`. It is not part of a rollout's timeout.
+    pub(super) fn planned_waits_ms(&self, name: &StackName) -> u64 {
+        let mut monitor_ms = 0;
+        let mut delays_ms = 0;
+        for (_, service) in self.state.services_of_revision(name) {
+            if self.state.supervises() && service.update.is_some() {
+                monitor_ms = service
+                    .spec
+                    .monitor_ms()
+                    .unwrap_or_default()
+                    .max(monitor_ms);
+                // A service may wait for the whole update of another one.
+                delays_ms = service.update_delays_ms().saturating_add(delays_ms);
+            }
+        }
+        monitor_ms.saturating_add(if self.state.has_facts() { delays_ms } else { 0 })
     }
 
     /// Starts the stopped, exited and crashed containers of a service, as far as a request with this origin may.
@@ -174,26 +212,46 @@ impl Step<'_> {
             return false;
         };
         let tasks = self.state.tasks_to_start(key, service);
-        let crashed = Vec::from_iter(
-            tasks
-                .filter(|task| task.is_backing_off())
-                .map(|task| task.id),
-        );
-        self.change_tasks(key, |task| crashed.contains(&task.id) && task.retry())
+        let crashed = ids(tasks.filter(|task| self.is_backing_off(task)));
+        self.change_tasks(key, |task| retry(task, &crashed))
+    }
+
+    /// Returns whether a container has crashed, and is waiting for its restart.
+    fn is_backing_off(&self, task: &Task) -> bool {
+        if !self.state.has_facts() {
+            return released::is_backing_off(task);
+        }
+        match self.state.replica(task).present() {
+            Condition::Restarting | Condition::Delayed => true,
+            // `request_start` handles the problems that an agent reports.
+            Condition::CannotStart => task.problem().is_none(),
+            _ => false,
+        }
     }
 
     /// Gives the containers that failed during an outage a new start, so that only new failures count.
-    fn retry_failures(&mut self, name: &StackName) {
+    fn retry_failures(&mut self, name: &StackName, is_selected: impl Fn(&ServiceKey) -> bool) {
         let services = self.state.judged_services(name);
         let started = services.filter(|(key, service)| {
-            service.run == RunState::Started && !self.may_be_migrating(key, true)
+            is_selected(key)
+                && service.run == RunState::Started
+                && !self.may_be_migrating(key, true)
         });
         let started = BTreeMap::from_iter(started.map(|(key, service)| (key, service.clone())));
         for (key, mut service) in started {
+            let crashed = ids(self
+                .state
+                .tasks_of(&key)
+                .filter(|task| self.is_backing_off(task)));
+            let completed = ids(self
+                .state
+                .tasks_of(&key)
+                .filter(|task| self.state.has_completed(task)));
             self.change_tasks(&key, |task| {
                 let is_due = service.is_current(task) && task.desired == DesiredState::Run;
-                let starts =
-                    is_due && !task.has_completed() && (request_start(task) || task.retry());
+                let starts = is_due
+                    && !completed.contains(&task.id)
+                    && (request_start(task) || retry(task, &crashed));
                 if starts {
                     task.drop_completed_steps();
                 }
@@ -208,13 +266,15 @@ impl Step<'_> {
     }
 }
 
-impl Task {
-    /// Ends the restart delay of a crashed container, and resets its count of restarts. Returns whether it did.
-    fn retry(&mut self) -> bool {
-        let is_backing_off = self.is_backing_off();
-        self.generation += u64::from(is_backing_off);
-        is_backing_off
-    }
+/// Ends the restart delay of a task if it is among the crashed ones, and resets its count of restarts. Returns whether it is.
+fn retry(task: &mut Task, crashed: &BTreeSet<crate::TaskId>) -> bool {
+    let has_crashed = crashed.contains(&task.id);
+    task.generation += u64::from(has_crashed);
+    has_crashed
+}
+
+fn ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<crate::TaskId> {
+    tasks.map(|task| task.id).collect()
 }
 
 fn is_newest(history: &History, revision: u64) -> bool {

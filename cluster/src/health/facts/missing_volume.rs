@@ -19,3 +19,10 @@ impl Task {
             .is_some_and(|problem| problem.message.contains(&name.missing_message()))
     }
 }
+
+/// Returns a task's problem without its advice to run `orc why`, if the problem is a missing volume.
+#[must_use]
+pub fn without_volume_advice(problem: &str) -> Option<String> {
+    let (before, after) = problem.split_once(crate::MISSING_VOLUME_ADVICE)?;
+    Some([before, after].concat())
+}

@@ -2,17 +2,19 @@
 //! Pure: the time is an argument.
 
 mod stalled;
-pub(crate) mod task;
+mod task;
+pub(crate) mod text;
 
 use std::collections::BTreeSet;
 
+use crate::health::{Judge, StackHealth, Verdict};
 use crate::view::{ServiceView, StackView, TaskView};
-use crate::{DesiredState, Health, RunState, Timestamp, UpdateState};
+use crate::{DesiredState, RunState, Timestamp, UpdateState};
 use compose_spec::Condition;
 
 use crate::step::{Status, Step};
 pub use stalled::is_stalled;
-use task::{TaskProgress, is_looping};
+use task::TaskProgress;
 
 /// Number of nodes that the line of a service names.
 const SHOWN_NODES: usize = 5;
@@ -114,8 +116,19 @@ pub enum Convergence {
 
 /// Returns the progress of a service at a time.
 pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
+    progress_with(&StackHealth::default(), service, goal, now)
+}
+
+/// Like [`progress`], with what is known about the service's stack.
+#[doc(hidden)] // Only for orc's own crates.
+pub fn progress_with(
+    health: &StackHealth<'_>,
+    service: &ServiceView,
+    goal: Goal,
+    now: Timestamp,
+) -> Progress {
     if goal.is_start() && service.run == RunState::Started && !service.stopped_slots.is_empty() {
-        return progress(&without_stopped_slots(service), goal, now);
+        return progress_with(health, &without_stopped_slots(service), goal, now);
     }
     if goal.is_start() && (service.removing || service.run != RunState::Started) {
         let text = match service.removing {
@@ -139,7 +152,8 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
         .values()
         .filter(|view| is_relevant(view, goal));
     let counted: Vec<&TaskView> = counted.collect();
-    let look = |view: &&TaskView| task::view_progress(view, goal, now);
+    let look =
+        |view: &&TaskView| task::view_progress(view, health.replica(service, view), goal, now);
     let looks: Vec<TaskProgress> = counted.iter().map(look).collect();
     let done = looks
         .iter()
@@ -289,6 +303,18 @@ pub fn convergence(
     goal: Goal,
     now: Timestamp,
 ) -> Convergence {
+    convergence_with(&StackHealth::of(view), view, names, goal, now)
+}
+
+/// Like [`convergence`], with what is known about the stack's past.
+#[doc(hidden)] // Only for orc's own crates.
+pub fn convergence_with(
+    health: &StackHealth<'_>,
+    view: &StackView,
+    names: &BTreeSet<String>,
+    goal: Goal,
+    now: Timestamp,
+) -> Convergence {
     let mut failed = BTreeSet::new();
     let mut waiting = BTreeSet::new();
     let mut working = false;
@@ -301,7 +327,7 @@ pub fn convergence(
             }
             continue;
         };
-        let progress = progress(service, goal, now);
+        let progress = progress_with(health, service, goal, now);
         look_again = [look_again, progress.look_again]
             .into_iter()
             .flatten()
@@ -318,7 +344,7 @@ pub fn convergence(
         let lost: Vec<&str> = waiting
             .iter()
             .copied()
-            .filter(|name| depends_on_failure(view, name, &failed))
+            .filter(|name| depends_on_failure(health, view, name, &failed, now))
             .collect();
         if lost.is_empty() {
             break;
@@ -335,34 +361,36 @@ pub fn convergence(
     }
 }
 
-fn depends_on_failure(view: &StackView, name: &str, failed: &BTreeSet<&str>) -> bool {
-    let Some(service) = view.services.get(name) else {
-        return false;
+/// Returns whether a dependency has failed, or has started but will not satisfy its condition.
+fn depends_on_failure(
+    health: &StackHealth<'_>,
+    view: &StackView,
+    name: &str,
+    failed: &BTreeSet<&str>,
+    now: Timestamp,
+) -> bool {
+    let cannot_satisfy = |service: &ServiceView, condition| {
+        let judge = match condition {
+            Condition::Started => return false,
+            Condition::Healthy => Judge::Healthy,
+            Condition::CompletedSuccessfully => Judge::Completed,
+        };
+        service
+            .tasks
+            .values()
+            .filter(|task| is_current(task))
+            .any(|task| {
+                let replica = health
+                    .replica(service, task)
+                    .as_evidence(Timestamp::default());
+                replica.verdict(judge, now) == Verdict::Fail
+            })
     };
-    service
-        .spec
-        .compose
-        .depends_on
-        .iter()
-        .any(|(needed, dependency)| {
-            let never = dependency.condition != Condition::Started
-                && view
-                    .services
-                    .get(needed)
-                    .is_some_and(|service| cannot_satisfy(service, dependency.condition));
-            dependency.required && (failed.contains(needed.as_str()) || never)
-        })
-}
-
-/// Returns whether a service has started, but will not satisfy the condition of its dependents.
-fn cannot_satisfy(service: &ServiceView, condition: Condition) -> bool {
-    let current = service.tasks.values().filter(|view| is_current(view));
-    current
-        .filter(|view| !task::is_retrying(&view.task))
-        .filter_map(|view| view.task.container())
-        .any(|container| {
-            let unhealthy = condition == Condition::Healthy
-                && matches!(container.health, Health::Unhealthy { .. });
-            unhealthy || is_looping(container)
-        })
+    let services = view.services.get(name).into_iter();
+    let mut dependencies = services.flat_map(|service| &service.spec.compose.depends_on);
+    dependencies.any(|(needed, dependency)| {
+        let service = view.services.get(needed);
+        let never = service.is_some_and(|service| cannot_satisfy(service, dependency.condition));
+        dependency.required && (failed.contains(needed.as_str()) || never)
+    })
 }

@@ -1,10 +1,10 @@
 //! Determines the progress of one task towards a goal.
 
-use crate::view::Wait;
-use crate::{ContainerState, ContainerStatus, DesiredState, Exit, Health, Phase, Task, Timestamp};
-
+use super::text::describe;
 use super::{Class, Goal};
-use crate::limits;
+use crate::health::{Condition, Judge, Replica, Verdict};
+use crate::view::{TaskView, Wait};
+use crate::{ContainerState, DesiredState, Phase, Task, Timestamp};
 
 /// The progress of one task.
 pub(crate) struct TaskProgress {
@@ -39,65 +39,66 @@ impl TaskProgress {
     }
 }
 
-/// Returns the progress of a task towards a goal.
-pub(crate) fn task_progress(
-    task: &Task,
+fn task_progress(
+    replica: Replica<'_>,
     wait: Option<&Wait>,
     goal: Goal,
     now: Timestamp,
 ) -> TaskProgress {
-    if goal == Goal::Stopped {
-        return stopping(task, wait);
-    }
-    if let Some(exit) = task.final_exit() {
-        return ended(exit, goal);
-    }
-    // After a failed hook the container keeps running.
-    let lasting = task
-        .status
-        .problem
-        .as_ref()
-        .filter(|problem| problem.retry_at.is_none());
-    if let Some(problem) = lasting.filter(|_| task.is_running()) {
-        return TaskProgress::new(Class::Failed, "running").note(&problem.message);
-    }
-    if task.is_running() {
-        return running(task, goal, now);
-    }
-    if let Some(problem) = task.problem() {
-        return TaskProgress::new(Class::Failed, "failed").note(&problem.message);
-    }
-    if let Some(container) = task.container()
-        && let ContainerState::Restarting { .. } = container.state
-    {
-        return restarting(container, goal);
-    }
-    if let Some(container) = task.container()
-        && container.is_alive()
-    {
-        // A restart: the task keeps its container.
-        return TaskProgress::new(Class::Working, "stopping");
-    }
-    if goal == Goal::Created && task.status.phase >= Phase::Prepared {
-        return TaskProgress::new(Class::Done, "created");
-    }
-    if let Some(wait) = wait {
-        return pending(wait);
-    }
-    TaskProgress::new(
-        Class::Working,
-        match task.status.phase {
-            Phase::Assigned => "pending",
-            Phase::Preparing | Phase::Prepared | Phase::Started => "starting",
-            Phase::Removed => "removed",
+    let task = replica.task;
+    let (replica, judge) = match goal {
+        Goal::Stopped => return stopping(task, wait),
+        Goal::Completed => (replica.as_awaited(), Judge::Completed),
+        _ => (replica, Judge::Wait),
+    };
+    let present = replica.present();
+    let verdict = replica
+        .as_evidence(Timestamp::default())
+        .verdict(judge, now);
+    let has_error = task.final_exit().is_some_and(|exit| exit.error.is_some());
+    let (mut word, note) = describe(&replica);
+    let class = match present {
+        Condition::Blocked | Condition::CannotStart => Class::Failed,
+        _ if has_error => Class::Failed,
+        Condition::Pending | Condition::Stopped | Condition::Unknown => {
+            match (task.problem(), wait) {
+                (Some(problem), _) => {
+                    return TaskProgress::new(Class::Failed, "failed").note(&problem.message);
+                }
+                _ if goal == Goal::Created
+                    && task.status.phase >= Phase::Prepared
+                    && (task.is_running() || !task.is_alive()) =>
+                {
+                    return TaskProgress::new(Class::Done, "created");
+                }
+                (_, Some(wait)) if !task.is_alive() => return pending(wait),
+                _ => Class::Working,
+            }
+        }
+        Condition::Recovering if goal.is_start() => Class::Working,
+        _ if !goal.is_strict() => Class::Done,
+        _ => match verdict {
+            Verdict::Pass => Class::Done,
+            Verdict::Wait(_) => Class::Working,
+            Verdict::Fail => Class::Failed,
         },
-    )
+    };
+    if present == Condition::Starting && class == Class::Done {
+        "started".clone_into(&mut word);
+    }
+    TaskProgress {
+        class,
+        bad: present.is_failing(),
+        word,
+        note,
+        look_again: verdict.look_again().filter(|_| goal.is_strict()),
+    }
 }
 
-/// Does the same as [`task_progress`], but the status of a task on a node that is down is unknown. Global services start
-/// without such nodes.
+/// Returns the progress of a task towards a goal. Global services start without the nodes that are down.
 pub(super) fn view_progress(
-    view: &crate::view::TaskView,
+    view: &TaskView,
+    replica: Replica<'_>,
     goal: Goal,
     now: Timestamp,
 ) -> TaskProgress {
@@ -113,27 +114,11 @@ pub(super) fn view_progress(
             None => unknown(Class::Waiting).note(&down),
         };
     }
-    // A power cut or a killed shim says nothing about the next start.
-    let is_recovering = view.task.container().is_some_and(|container| {
-        matches!(container.state, ContainerState::Restarting { .. })
-            && container
-                .exit
-                .as_ref()
-                .is_some_and(Exit::was_caused_by_host)
-    });
-    match &view.waits {
-        _ if is_recovering && goal.is_start() && view.task.problem().is_none() => {
-            TaskProgress::new(Class::Working, "restarting")
-        }
-        None if is_retrying(&view.task) && goal.is_start() => {
-            TaskProgress::new(Class::Working, "starting")
-        }
-        wait => task_progress(&view.task, wait.as_ref(), goal, now),
-    }
+    task_progress(replica, view.waits.as_ref(), goal, now)
 }
 
 /// Returns whether only a node that is down knows if a task has reached the goal.
-pub(super) fn is_unknown(view: &crate::view::TaskView, goal: Goal) -> bool {
+pub(super) fn is_unknown(view: &TaskView, goal: Goal) -> bool {
     let task = &view.task;
     let is_known = match goal {
         Goal::Stopped => task.is_at_rest(),
@@ -170,104 +155,4 @@ fn stopping(task: &Task, wait: Option<&Wait>) -> TaskProgress {
         _ => TaskProgress::new(Class::Working, "stopping")
             .note(wait.map_or("", |wait| wait.reason.as_str())),
     }
-}
-
-fn ended(exit: &Exit, goal: Goal) -> TaskProgress {
-    let word = format!("exited ({})", exit.code);
-    match &exit.error {
-        Some(error) => TaskProgress::new(Class::Failed, word).note(error).bad(),
-        None if exit.code == 0 => TaskProgress::new(Class::Done, "completed"),
-        None => {
-            let class = if goal.is_strict() {
-                Class::Failed
-            } else {
-                Class::Done
-            };
-            TaskProgress::new(class, word)
-                .note(if exit.oom { "out of memory" } else { "" })
-                .bad()
-        }
-    }
-}
-
-/// Returns the progress of a container that waits for its next start. A single exit is normal with a restart policy,
-/// but a container that keeps exiting has failed.
-fn restarting(container: &ContainerStatus, goal: Goal) -> TaskProgress {
-    let exit = container.exit.as_ref();
-    let error = exit.and_then(|exit| exit.error.as_deref());
-    let code = exit.map_or(0, |exit| exit.code);
-    let note = match error {
-        Some(error) => error.to_owned(),
-        None if exit.is_some_and(|exit| exit.unhealthy) => "was unhealthy".to_owned(),
-        None => format!("exited ({code})"),
-    };
-    let class = match goal {
-        _ if error.is_some() => Class::Failed,
-        _ if goal.is_strict() && is_looping(container) => Class::Failed,
-        _ if goal.is_strict() => Class::Working,
-        _ => Class::Done,
-    };
-    let note = match container.restarts {
-        0 => note,
-        1 => format!("{note}, restarted once"),
-        count => format!("{note}, restarted {count} times"),
-    };
-    TaskProgress::new(class, "restarting").note(&note).bad()
-}
-
-/// Returns whether a new start was requested for a container that was waiting for its restart. Its old exits no longer count.
-pub(crate) fn is_retrying(task: &Task) -> bool {
-    task.problem().is_none()
-        && task.container().is_some_and(|container| {
-            container.generation < task.generation
-                && matches!(container.state, ContainerState::Restarting { .. })
-        })
-}
-
-/// Returns whether a container keeps exiting.
-pub(crate) fn is_looping(container: &ContainerStatus) -> bool {
-    matches!(container.state, ContainerState::Restarting { .. })
-        && container.restarts >= limits::LOOP_RESTARTS
-}
-
-fn running(task: &Task, goal: Goal, now: Timestamp) -> TaskProgress {
-    if goal == Goal::Completed {
-        return TaskProgress::new(Class::Working, "running");
-    }
-    let Some(container) = task.container() else {
-        return TaskProgress::new(Class::Done, "running");
-    };
-    match &container.health {
-        Health::Healthy => TaskProgress::new(Class::Done, "healthy"),
-        Health::Starting if goal == Goal::Healthy => TaskProgress::new(Class::Working, "starting"),
-        Health::Starting => TaskProgress::new(Class::Done, "started"),
-        Health::Unhealthy { output, .. } => {
-            let class = if goal == Goal::Healthy {
-                Class::Failed
-            } else {
-                Class::Done
-            };
-            TaskProgress::new(class, "unhealthy")
-                .note(output.trim())
-                .bad()
-        }
-        Health::None => {
-            let steady = container
-                .started_at
-                .map(|at| at.end_after(steady_ms(container.restarts), now));
-            match steady.filter(|at| goal == Goal::Healthy && now < *at) {
-                Some(at) => TaskProgress {
-                    look_again: Some(at),
-                    ..TaskProgress::new(Class::Working, "running")
-                },
-                None => TaskProgress::new(Class::Done, "running"),
-            }
-        }
-    }
-}
-
-/// Returns for how many milliseconds a container without a health check must run before `--wait` counts it as running.
-/// The time doubles with each restart.
-fn steady_ms(restarts: u32) -> u64 {
-    limits::STEADY_MS << restarts.min(limits::LOOP_RESTARTS)
 }

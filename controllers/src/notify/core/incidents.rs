@@ -191,7 +191,9 @@ impl<'p> TroubledServices<'p> {
             };
             if problem.is_error() {
                 services.failing.insert(key);
-            } else if ![Kind::ImageMissing, Kind::UpdateStalled].contains(&problem.kind) {
+            } else if ![Kind::ImageMissing, Kind::UpdateStalled, Kind::PortClosed]
+                .contains(&problem.kind)
+            {
                 services.degraded.insert(key);
             }
         }

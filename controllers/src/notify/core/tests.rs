@@ -6,7 +6,7 @@ use cluster::view::{MemberView, Waits};
 use cluster::{
     ApplyStack, CertificateStatus, Change, ChangeKind, ClusterVersion, ContainerState,
     ContainerStatus, Exit, FileDigests, Health, Node, NodeDescription, NodeState, SourceAction,
-    SourceCheck, SourceSettings, StackSpec, StoredFile, Timestamp,
+    SourceCheck, SourceSettings, StackSpec, StoredFile, TaskId, TaskStatus, Timestamp,
 };
 use serde_json::json;
 
@@ -23,6 +23,8 @@ struct Bench {
     delivered: Vec<Value>,
     /// The number of deliveries that the receiver will refuse.
     refusals: usize,
+    /// The agent's next report.
+    statuses: BTreeMap<TaskId, TaskStatus>,
 }
 
 impl Bench {
@@ -34,6 +36,7 @@ impl Bench {
             now: Timestamp(1 << 40),
             delivered: Vec::new(),
             refusals: 0,
+            statuses: BTreeMap::new(),
         };
         bench.state.cluster_version = ClusterVersion::CURRENT;
         let description = NodeDescription {
@@ -80,6 +83,15 @@ impl Bench {
 
     /// Lets seconds pass, and returns the event and subject of each delivered message.
     fn pass(&mut self, seconds: u64) -> Vec<String> {
+        let statuses = Vec::from_iter(std::mem::take(&mut self.statuses));
+        if !statuses.is_empty() {
+            let kind = ChangeKind::Report {
+                node: NodeId(1),
+                statuses,
+                ended: Default::default(),
+            };
+            self.state.apply(Change { at: self.now, kind }).unwrap();
+        }
         let first = self.delivered.len();
         for _ in 0..seconds {
             let list = self.controller.list.take().unwrap_or_default();
@@ -155,11 +167,12 @@ impl Bench {
         let task = self
             .state
             .tasks
-            .values_mut()
+            .values()
             .find(|task| task.service.service == service)
             .unwrap();
-        task.status.at = self.now;
-        task.status.container.as_mut().unwrap()
+        let status = self.statuses.entry(task.id).or_insert(task.status.clone());
+        status.at = self.now;
+        status.container.as_mut().unwrap()
     }
 
     fn node(&mut self) -> &mut Node {
@@ -389,8 +402,25 @@ fn a_clean_exit_is_a_problem_only_behind_a_route() {
         bench.crash(service).code = 0;
         bench.container(service).state = ContainerState::Exited;
     }
-    assert_eq!(bench.pass(70), ["route_broken shop.localhost"]);
-    assert_eq!(bench.listed(), ["error route_broken shop.localhost"]);
+    assert_eq!(bench.pass(70), ["service_failing shop/web"]);
+    assert_eq!(bench.listed(), ["error service_exited shop/web"]);
+}
+
+#[test]
+fn short_unhealthy_periods_add_up_to_one_incident() {
+    let mut bench = Bench::new();
+    let mut events = Vec::new();
+    for _ in 0..10 {
+        bench.container("db").health = Health::Unhealthy {
+            failing_streak: 3,
+            output: String::new(),
+        };
+        events.extend(bench.pass(10));
+        bench.container("db").health = Health::Healthy;
+        events.extend(bench.pass(4));
+    }
+    assert_eq!(events, ["service_failing shop/db"]);
+    assert_eq!(bench.pass(40), ["service_recovered shop/db"]);
 }
 
 #[test]

@@ -183,7 +183,7 @@ fn a_rollout_resumes_only_when_a_stopped_dependency_has_warmed_up() {
 fn a_second_commit_does_not_excuse_a_service_that_the_first_one_broke() {
     let mut shop = settled(1, with_mailer("one"));
     shop.deploy(with_mailer("two"));
-    shop.run_for(5_000);
+    shop.run_for(15_000);
     shop.failing = vec!["mailer"];
     shop.run_for(3_000);
     shop.deploy(with_mailer("three"));
@@ -234,17 +234,21 @@ fn a_watch_starts_again_when_the_node_of_the_release_returns() {
 }
 
 #[test]
-fn restarting_a_dependency_keeps_the_watch_from_rolling_back() {
+fn restarting_a_dependency_excuses_only_the_crashes_until_it_is_back() {
     let services = |web: &str| json!({"db": {"image": "db"}, "web": {"image": web, "depends_on": {"db": {"condition": "service_started"}}}});
-    let mut shop = settled(1, services("one"));
-    shop.deploy(services("two"));
-    shop.run_for(5_000);
-    let restart = ChangeKind::SetRun {
-        services: vec![key("db")],
-        action: cluster::RunAction::Restart(Default::default()),
-    };
-    shop.bench.apply(restart).unwrap();
-    shop.failing = vec!["web"];
-    shop.run_for(30_000);
-    assert_eq!(shop.results(), ["succeeded", "failed"]);
+    for (failing_ms, result) in [(9_000, "succeeded"), (30_000, "rolled back")] {
+        let mut shop = settled(1, services("one"));
+        shop.deploy(services("two"));
+        shop.run_for(5_000);
+        let restart = ChangeKind::SetRun {
+            services: vec![key("db")],
+            action: cluster::RunAction::Restart(Default::default()),
+        };
+        shop.bench.apply(restart).unwrap();
+        shop.failing = vec!["web"];
+        shop.run_for(failing_ms);
+        shop.failing.clear();
+        shop.run_for(100_000);
+        assert_eq!(shop.results()[1], result);
+    }
 }

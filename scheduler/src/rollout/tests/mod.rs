@@ -2,6 +2,7 @@
 
 mod blame;
 mod deadlines;
+mod evidence;
 mod migrations;
 mod roles;
 mod watch;
@@ -22,6 +23,7 @@ const STEP_MS: u64 = 500;
 /// - `crash-MS` exits that long after each start, and restarts after 100 ms.
 /// - `slow-MS` is unhealthy for that long.
 /// - `job-MS` exits with code 0 after that time.
+/// - `tick-MS` does the same, and restarts after 10 s.
 /// - `steps-MS` needs that long for its `pre_start` steps, if it has any.
 ///
 /// Anything after a colon only distinguishes releases.
@@ -133,19 +135,7 @@ impl Shop {
             self.starts
                 .push(format!("{} {}", task.service.service, image(&task)));
         }
-        let statuses = vec![(
-            task.id,
-            TaskStatus {
-                at: self.bench.now,
-                ..status
-            },
-        )];
-        let report = ChangeKind::Report {
-            node: task.node,
-            statuses,
-            ended: Default::default(),
-        };
-        self.bench.apply(report).unwrap();
+        self.bench.send_status(task.id, task.node, status);
         true
     }
 
@@ -205,6 +195,11 @@ impl Shop {
                 }
                 ("job", ContainerState::Running) if is_due => {
                     (container.state, container.exit) = (ContainerState::Exited, exit(0));
+                }
+                ("tick", ContainerState::Running) if is_due => {
+                    let at = now.plus_ms(10_000);
+                    container.state = ContainerState::Restarting { at };
+                    container.exit = exit(0);
                 }
                 ("slow", _) if is_due => container.health = Health::Healthy,
                 ("slow", _) => {

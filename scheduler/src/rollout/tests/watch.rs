@@ -60,7 +60,7 @@ fn a_single_crash_only_prolongs_the_watch() {
     shop.failing.clear();
     shop.run_for(50_000);
     assert_eq!(shop.results(), ["succeeded", "watched"]);
-    shop.run_for(15_000);
+    shop.run_for(20_000);
     assert_eq!(shop.results(), ["succeeded", "succeeded"]);
 }
 
@@ -168,7 +168,7 @@ fn a_release_that_stays_unhealthy_is_rolled_back_although_each_check_is_a_new_re
                 output: String::new(),
             };
         });
-        shop.run_for(if failing_streak < 7 { 4_000 } else { 5_000 });
+        shop.run_for(if failing_streak < 7 { 4_000 } else { 10_000 });
     }
     assert_eq!(shop.reason(2), "`web` is unhealthy");
     assert_eq!(shop.running("web"), ["good"]);
@@ -178,6 +178,7 @@ fn a_release_that_stays_unhealthy_is_rolled_back_although_each_check_is_a_new_re
 fn a_watch_does_not_end_while_health_checks_are_failing() {
     let mut shop = established();
     shop.deploy(web("slow-0"));
+    shop.run_for(30_000);
     for (code, result) in [(1, "watched"), (0, "succeeded")] {
         let check = cluster::CheckResult {
             began_at: shop.bench.now,

@@ -12,7 +12,7 @@ use crate::testing::{Bench, check, key, stack};
 fn parallelism_and_delay_limit_the_rollout() {
     let mut bench = updated(
         3,
-        &json!({"update_config": {"parallelism": 2, "delay": "10s", "monitor": "1s"}}),
+        &json!({"update_config": {"parallelism": 2, "delay": "10s", "monitor": "500ms"}}),
     );
     check(&bench.decide().0, "prepare web-1 on a\nprepare web-2 on a");
     check(
@@ -26,7 +26,7 @@ fn parallelism_and_delay_limit_the_rollout() {
     let ready_at = task(&bench, 1, "new").ready_at.unwrap();
     assert_eq!(
         decision.wake_at,
-        Some(ready_at.plus_ms(1_000)),
+        Some(ready_at.plus_ms(500)),
         "the end of the watch"
     );
     advance_clock(&mut bench, 9_000);
@@ -279,16 +279,15 @@ fn a_rollback_replaces_slots_that_were_updated_already() {
 }
 
 #[test]
-fn failures_after_the_monitoring_period_are_ignored() {
+fn an_exit_after_the_monitoring_period_pauses_the_update_without_failing_it() {
     let mut bench = updated(
         2,
-        &json!({"update_config": {"monitor": "1s", "delay": "1m"}}),
+        &json!({"update_config": {"monitor": "1s", "failure_action": "rollback"}}),
     );
     bench.decide();
     switch_over(&mut bench);
     perform_work(&mut bench);
-    advance_clock(&mut bench, 1_000);
+    advance_clock(&mut bench, 2_000);
     crash(&mut bench, 1, "new");
-    check(&bench.decide().0, "");
-    assert_eq!(state(&bench), Some(UpdateState::Running));
+    check(&bench.decide().0, "pause update of web");
 }

@@ -1,0 +1,215 @@
+//! A task with everything that is needed to judge it, and the patterns in its recent downtimes.
+
+use super::facts::{Downtime, Excuse};
+use super::workload::Siblings;
+use super::{Cause, Facts};
+use crate::limits::{
+    CRASH_LOOP_GAP_MS, CRASH_LOOP_MS, CRASH_LOOP_RECOVERY_MS, LOOP_RESTARTS, STEADY_MS, WARM_UP_MS,
+};
+use crate::{Health, ServiceSpec, Task, Timestamp};
+
+/// A task with its service and its facts. [`super::StackHealth`] and [`crate::State::replica`] create it.
+#[derive(Clone, Copy)]
+pub struct Replica<'a> {
+    pub task: &'a Task,
+    /// The service's spec if the task is up to date, because a change of routes does not reach the task's own copy.
+    pub(super) spec: &'a ServiceSpec,
+    pub(super) siblings: Siblings<'a>,
+    /// Whether another service waits for its completion.
+    pub(super) is_awaited: bool,
+    pub(super) is_node_down: bool,
+    /// Whether its node has missed heartbeats.
+    pub(super) is_node_silent: bool,
+    /// Whether a fault may yet turn out to be the effect of another node's failure.
+    pub(crate) has_other_nodes: bool,
+    /// `None` for a single view, which shows nothing of the past.
+    pub(super) facts: Option<&'a Facts>,
+    /// See [`Replica::as_evidence`].
+    pub(super) evidence_from: Option<Timestamp>,
+}
+
+impl<'a> Replica<'a> {
+    /// Returns the replica as evidence about a release. Faults that ended before `from` or before a requested restart
+    /// do not count, and those that another service's outage explains become [`super::Condition::Recovering`] or
+    /// [`super::Condition::Interrupted`].
+    #[must_use]
+    pub fn as_evidence(self, from: Timestamp) -> Self {
+        Self {
+            evidence_from: Some(from),
+            ..self
+        }
+    }
+
+    /// Returns the replica as seen by something that waits for its completion.
+    #[must_use]
+    pub fn as_awaited(self) -> Self {
+        Self {
+            is_awaited: true,
+            ..self
+        }
+    }
+
+    pub(super) fn facts(&self) -> &'a Facts {
+        self.facts.unwrap_or(Facts::NONE)
+    }
+
+    /// Returns the downtimes from the last requested start on, the oldest first.
+    pub(crate) fn downtimes(&self) -> &'a [Downtime] {
+        let container = self.task.container();
+        if container.is_none_or(|container| container.generation < self.task.generation) {
+            return &[];
+        }
+        let all = &self.facts().downtimes;
+        let request = all
+            .iter()
+            .rposition(|downtime| downtime.cause == Cause::Requested);
+        let is_over =
+            |downtime: &&Downtime| downtime.until.is_some() && downtime.until <= self.evidence_from;
+        &all[all
+            .iter()
+            .take_while(is_over)
+            .count()
+            .max(request.unwrap_or(0))..]
+    }
+
+    /// Returns the downtimes that only the container itself can have caused.
+    pub(crate) fn faults(&self) -> impl DoubleEndedIterator<Item = &'a Downtime> + use<'a> {
+        self.downtimes()
+            .iter()
+            .filter(|downtime| downtime.is_own_fault())
+    }
+
+    /// Returns the excuse for the present downtime.
+    pub(crate) fn excuse(&self) -> Option<Excuse> {
+        self.downtimes()
+            .last()
+            .filter(|last| last.until.is_none())?
+            .excuse
+    }
+
+    /// Returns whether the replica is failing through no fault of its own.
+    pub(crate) fn is_victim(&self) -> bool {
+        match self.present() {
+            super::Condition::Interrupted => true,
+            super::Condition::Blocked | super::Condition::CannotStart => false,
+            present => present.is_failing() && self.excuse().is_some(),
+        }
+    }
+
+    /// Returns the latest downtimes of one kind that followed each other closely, the newest first.
+    fn streak(&self, is_of_kind: fn(Cause) -> bool) -> Vec<&'a Downtime> {
+        let newest_first = self.downtimes().iter().rev();
+        let in_a_row = newest_first.take_while(|downtime| downtime.cause != Cause::Completed);
+        let mut streak: Vec<&Downtime> = Vec::new();
+        for downtime in in_a_row.filter(|downtime| is_of_kind(downtime.cause)) {
+            if let Some(next) = streak.last() {
+                // An excuse is void if the container fails right after the outage, too.
+                let gap_ms = match downtime.excuse.is_some() && next.excuse.is_none() {
+                    true => WARM_UP_MS,
+                    false => CRASH_LOOP_GAP_MS,
+                };
+                if next.since.ms_since(downtime.until.unwrap_or(next.since)) > gap_ms {
+                    break;
+                }
+            }
+            streak.push(downtime);
+        }
+        streak
+    }
+
+    /// The one definition of "keeps failing". A short burst is no evidence, because any hiccup of a database causes one.
+    fn is_repeated(&self, streak: &[&Downtime]) -> bool {
+        let [newest, .., oldest] = streak else {
+            return false;
+        };
+        streak.len() >= LOOP_RESTARTS as usize
+            && (self.evidence_from.is_none()
+                || newest.since.ms_since(oldest.since) >= CRASH_LOOP_MS)
+    }
+
+    /// Returns the last crashes in a row, the newest first.
+    pub(crate) fn crashes(&self) -> Vec<&'a Downtime> {
+        self.streak(Cause::is_crash)
+    }
+
+    /// Returns whether the last crashes are a loop, which may have ended since.
+    pub(crate) fn is_in_crash_loop(&self) -> bool {
+        match self.facts {
+            Some(_) => self.is_repeated(&self.crashes()),
+            None => self.crash_count() > LOOP_RESTARTS,
+        }
+    }
+
+    /// Returns the number of crashes in a row. Without facts, all exits count unless the last one was clean.
+    pub(crate) fn crash_count(&self) -> u32 {
+        match (self.facts, self.task.container()) {
+            (None, Some(container))
+                if self.has_crashed()
+                    || container.exit.as_ref().is_none_or(|exit| exit.code != 0) =>
+            {
+                container
+                    .restarts
+                    .saturating_add(u32::from(!container.is_alive()))
+            }
+            _ => self.crashes().len().try_into().unwrap_or(u32::MAX),
+        }
+    }
+
+    pub(super) fn crash_loop_end(&self, now: Timestamp) -> Option<Timestamp> {
+        self.end_of(&self.crashes(), now)
+    }
+
+    pub(super) fn flapping_end(&self, now: Timestamp) -> Option<Timestamp> {
+        self.end_of(&self.streak(|cause| cause == Cause::Unhealthy), now)
+    }
+
+    /// Returns when a repeated fault is over: the container must work clearly longer than it did between its faults.
+    fn end_of(&self, streak: &[&Downtime], now: Timestamp) -> Option<Timestamp> {
+        let newest = streak.first().filter(|_| self.is_repeated(streak))?;
+        let runs = streak.windows(2).take(2);
+        let run_ms = runs
+            .filter_map(|pair| Some(pair[0].since.ms_since(pair[1].until?)))
+            .max()?;
+        let least_ms = match newest.excuse {
+            Some(_) if self.evidence_from.is_some() => return None,
+            Some(_) => 0,
+            None => CRASH_LOOP_RECOVERY_MS,
+        };
+        Some(
+            newest
+                .until?
+                .end_after(run_ms.saturating_mul(2).max(least_ms), now),
+        )
+    }
+
+    /// Returns when the last fault will have been over for `ms` milliseconds, unless it already has.
+    #[must_use]
+    pub fn fault_free_at(&self, ms: u64, now: Timestamp) -> Option<Timestamp> {
+        let last = self
+            .faults()
+            .rfind(|fault| fault.cause != Cause::FailedCheck)?;
+        Some(last.until?.end_after(ms, now)).filter(|at| now < *at)
+    }
+
+    /// Returns when a container without a health check will have run long enough to count, unless it already has. The
+    /// time doubles with each crash.
+    pub(crate) fn steady_at(&self, now: Timestamp) -> Option<Timestamp> {
+        let container = self
+            .task
+            .container()
+            .filter(|container| container.health == Health::None)?;
+        let ms = STEADY_MS << self.crash_count().min(LOOP_RESTARTS);
+        Some(container.started_at?.end_after(ms, now)).filter(|at| now < *at)
+    }
+
+    /// Returns since when the replica has been ready without a disturbance from outside.
+    #[must_use]
+    pub fn undisturbed_since(&self) -> Option<Timestamp> {
+        let disturbances = self
+            .downtimes()
+            .iter()
+            .filter(|downtime| downtime.is_disturbance());
+        let ends = disturbances.filter_map(|downtime| downtime.until);
+        Some(ends.fold(self.task.ready_at?, Timestamp::max))
+    }
+}

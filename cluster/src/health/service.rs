@@ -1,0 +1,157 @@
+//! Finds the replicas of a service in the state or in a view, and counts those that work.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::workload::Siblings;
+use super::{Condition, Facts, Replica};
+use crate::view::{ServiceView, StackView, TaskView};
+use crate::{ClusterVersion, RunState, Service, ServiceKey, ServiceSpec, State, Task, TaskId};
+
+/// The replicas of a service that should run. Those that a user has stopped are not missing.
+pub struct Replicas<'a> {
+    pub(super) spec: &'a ServiceSpec,
+    /// The tasks of these replicas, of any version.
+    pub all: Vec<Replica<'a>>,
+    pub wanted: usize,
+}
+
+impl Replicas<'_> {
+    /// Returns the number of replicas that work.
+    #[must_use]
+    pub fn working(&self) -> usize {
+        let working = self.all.iter().filter(|replica| replica.present().works());
+        let slots = BTreeSet::from_iter(working.map(|replica| replica.task.slot));
+        slots.len().min(self.wanted)
+    }
+}
+
+/// What is known about a stack besides the view of one service. The default knows nothing.
+#[derive(Default)]
+pub struct StackHealth<'a> {
+    siblings: Siblings<'a>,
+    /// The services whose completion others wait for.
+    awaited: BTreeSet<&'a str>,
+    pub(super) facts: Option<&'a BTreeMap<TaskId, Facts>>,
+}
+
+impl<'a> StackHealth<'a> {
+    /// Reads a single view. [`super::Observer`] also knows the past.
+    #[must_use]
+    pub fn of(stack: &'a StackView) -> Self {
+        let services = stack.services.values().filter(|service| !service.removing);
+        let awaited = services.flat_map(|service| {
+            let names = service.spec.compose.depends_on.keys().map(String::as_str);
+            names.filter(|name| service.spec.awaits_completion_of(name))
+        });
+        Self {
+            siblings: Siblings::Viewed(stack),
+            awaited: awaited.collect(),
+            facts: None,
+        }
+    }
+
+    /// Returns the replica of a task.
+    #[must_use]
+    pub fn replica(&self, service: &'a ServiceView, view: &'a TaskView) -> Replica<'a> {
+        let task = &view.task;
+        Replica {
+            task,
+            spec: current_spec(&service.spec, task),
+            siblings: self.siblings,
+            is_awaited: self.awaited.contains(task.service.service.as_str()),
+            is_node_down: view.is_node_down,
+            is_node_silent: false,
+            has_other_nodes: false,
+            facts: self
+                .facts
+                .map(|facts| facts.get(&task.id).unwrap_or(Facts::NONE)),
+            evidence_from: None,
+        }
+    }
+
+    /// Returns whether all containers of a service have finished their work.
+    #[must_use]
+    pub fn has_completed(&self, service: &'a ServiceView) -> bool {
+        let mut tasks = service.tasks.values();
+        tasks.all(|view| self.replica(service, view).present() == Condition::Completed)
+    }
+
+    /// Returns the replicas of a service.
+    #[must_use]
+    pub fn replicas(&self, service: &'a ServiceView) -> Replicas<'a> {
+        let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
+        let tasks = service.tasks.values();
+        let tasks = tasks.filter(|view| is_started(&view.task.slot) && view.task.is_wanted());
+        Replicas {
+            spec: &service.spec,
+            all: tasks.map(|view| self.replica(service, view)).collect(),
+            wanted: (1..=service.replicas).filter(is_started).count(),
+        }
+    }
+}
+
+fn current_spec<'a>(of_service: &'a ServiceSpec, task: &'a Task) -> &'a ServiceSpec {
+    match of_service.hash == task.spec.hash {
+        true => of_service,
+        false => &task.spec,
+    }
+}
+
+#[doc(hidden)] // Only for orc's own crates.
+impl State {
+    /// Returns whether [`Facts`] are replicated, so that [`State::apply`] may use them. Until then, each manager keeps
+    /// those since its start in memory.
+    #[must_use]
+    pub fn has_facts(&self) -> bool {
+        self.cluster_version >= ClusterVersion::HEALTH_FACTS
+    }
+
+    /// Returns the replica of a task.
+    #[must_use]
+    pub fn replica<'a>(&'a self, task: &'a Task) -> Replica<'a> {
+        let key = &task.service;
+        let stack = self.stacks.get(&key.stack);
+        let service = stack.and_then(|stack| stack.services.get(&key.service));
+        Replica {
+            task,
+            spec: service.map_or(&task.spec, |service| current_spec(&service.spec, task)),
+            siblings: stack.map_or(Siblings::Unknown, Siblings::Stored),
+            is_awaited: self.is_awaited(key),
+            is_node_down: !self.is_up(task.node) || self.is_left_behind(task.node),
+            is_node_silent: self
+                .nodes
+                .get(&task.node)
+                .is_some_and(|node| node.state != crate::NodeState::Ready),
+            has_other_nodes: self.nodes.len() > 1,
+            facts: Some(self.facts.get(&task.id).unwrap_or(Facts::NONE)),
+            evidence_from: None,
+        }
+    }
+
+    /// Returns the replicas of a service.
+    #[must_use]
+    pub fn replicas<'a>(&'a self, key: &ServiceKey, service: &'a Service) -> Replicas<'a> {
+        let tasks = self.tasks_of(key);
+        let tasks = tasks
+            .filter(|task| *service.run_of(task.slot) == RunState::Started && task.is_wanted());
+        Replicas {
+            spec: &service.spec,
+            all: tasks.map(|task| self.replica(task)).collect(),
+            wanted: service.started_slots().count(),
+        }
+    }
+
+    /// Returns whether a task has finished its work. Up to cluster version 0.4, every exit with code 0 counts.
+    #[must_use]
+    pub fn has_completed(&self, task: &Task) -> bool {
+        task.has_completed()
+            && (!self.has_facts() || self.replica(task).present() == Condition::Completed)
+    }
+
+    /// Returns whether an agent's report that a task listens would be news.
+    #[must_use]
+    pub fn awaits_listener(&self, task: TaskId) -> bool {
+        let listening = self.facts.get(&task).and_then(|facts| facts.listening);
+        self.has_facts() && listening != Some(super::facts::Listening::Confirmed)
+    }
+}

@@ -1,0 +1,111 @@
+//! Chooses the revisions that rollbacks restore.
+
+use std::collections::BTreeSet;
+
+use crate::{History, Revision, Rollout};
+
+impl History {
+    /// Returns the revision to restore if the user names none: the newest successful one that differs from what runs.
+    /// If the stack was removed, nothing runs.
+    #[must_use]
+    pub fn rollback_target(&self) -> Option<&Revision> {
+        let newest = self.newest()?;
+        let runs = self.removed_at.is_none();
+        let mut successful = self.revisions.iter().rev().filter(|revision| {
+            revision.rollout == Rollout::Succeeded
+                && !(runs && self.is_same_release(revision, newest))
+        });
+        successful.next().or((!runs).then_some(newest))
+    }
+
+    /// Returns the revision to restore after the one with this number has failed.
+    #[must_use]
+    pub fn last_success_before(&self, number: u64) -> Option<&Revision> {
+        let mut earlier = self.revisions.iter().rev();
+        earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
+    }
+
+    /// Returns whether two revisions have the same content, apart from the `depends_on` that `--no-deps` removes.
+    fn is_same_release(&self, old: &Revision, new: &Revision) -> bool {
+        let mut restored = new.clone();
+        for (name, spec, _) in self.services(new) {
+            if let Some(before) = old.services.get(name)
+                && let Some(before_spec) = self.specs.get(&before.spec)
+                && let Some(service) = restored.services.get_mut(name)
+            {
+                let mut stripped = (**before_spec).clone();
+                stripped.compose.depends_on.clear();
+                if super::history::is_same_spec(&stripped.into(), spec) {
+                    service.spec = before.spec;
+                }
+            }
+        }
+        self.has_same_content(old, &restored)
+    }
+
+    /// Returns the revision that an automatic rollback restores, unless that would change nothing.
+    pub(crate) fn automatic_target(&self) -> Option<&Revision> {
+        let newest = self.newest()?;
+        let target = self.last_success_before(newest.number);
+        target.filter(|target| !self.has_same_content(target, newest))
+    }
+
+    /// Returns the unproven revisions that have the same content as the newest one.
+    pub(crate) fn unproven_twins(&self) -> BTreeSet<u64> {
+        let is_twin = |number: &u64| {
+            let pair = self.revision(*number).zip(self.newest());
+            pair.is_some_and(|(other, newest)| self.has_same_content(other, newest))
+        };
+        let unproven = self.assessment.unproven.iter().copied();
+        unproven.filter(is_twin).collect()
+    }
+
+    /// Returns the revisions that a chain of automatic rollbacks can restore. A restored revision is rolled back in turn
+    /// if it has never passed its watch, so the chain ends at the newest revision that has.
+    pub(crate) fn reachable_by_rollback(&self) -> Vec<&Revision> {
+        let mut reachable = Vec::new();
+        let revisions = self.revisions.iter().rev();
+        for revision in revisions.filter(|revision| revision.rollout == Rollout::Succeeded) {
+            reachable.push(revision);
+            if !self.is_watched(revision) && !self.assessment.unproven.contains(&revision.number) {
+                break;
+            }
+        }
+        reachable
+    }
+
+    /// Returns whether a failure of the newest revision would start an automatic rollback.
+    pub(crate) fn may_roll_back(&self) -> bool {
+        self.policy().is_some_and(|policy| policy.rolls_back)
+    }
+
+    /// Returns the rules for the newest revision while the engine supervises it.
+    pub(super) fn policy(&self) -> Option<crate::RolloutPolicy> {
+        let of_rollout = self.guard().map(|guard| guard.policy);
+        let of_watch = self
+            .assessment
+            .watch
+            .as_ref()
+            .and_then(|watch| watch.policy);
+        of_rollout.or(of_watch)
+    }
+
+    /// Returns the oldest revision to which a chain of automatic rollbacks could still lead.
+    fn fallback(&self) -> Option<&Revision> {
+        let newest = self.newest().filter(|_| self.may_roll_back())?;
+        let oldest = self.reachable_by_rollback().pop()?;
+        (oldest.number < newest.number).then_some(oldest)
+    }
+
+    /// Returns whether a change that may still be rolled back is responsible for a service: it has changed the service,
+    /// or `may_be_victim` says that it could have broken it.
+    pub(super) fn is_on_trial(&self, service: &str, may_be_victim: bool) -> bool {
+        let pair = self.fallback().zip(self.newest());
+        let has_changed = |(old, new): (&Revision, &Revision)| {
+            let both = old.services.get(service).zip(new.services.get(service));
+            !both.is_some_and(|(old, new)| old.is_same_as(new))
+        };
+        !self.assessment.excused.contains(service)
+            && pair.is_some_and(|pair| may_be_victim || has_changed(pair))
+    }
+}
