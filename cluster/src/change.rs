@@ -235,6 +235,13 @@ pub enum ChangeKind {
         /// The new value.
         outdated: bool,
     },
+    /// Replaces an outdated task on a lost node with one of the same version on its successor's node.
+    RestartElsewhere {
+        /// The task.
+        task: TaskId,
+        /// The task's version that the decision is based on.
+        version: Version,
+    },
     /// Sets the desired state of a task.
     SetDesired {
         /// The task.

@@ -296,6 +296,7 @@ impl ChangeKind {
                 step: crate::Supervision::Retry(_) | crate::Supervision::AwaitReports,
                 ..
             } => ClusterVersion::HEALTH_FACTS,
+            Self::RestartElsewhere { .. } => ClusterVersion::HEALTH_FACTS,
             Self::Supervise { .. } => ClusterVersion::SUPERVISION,
             Self::PutStore(..) => ClusterVersion::LOST_NODES,
             Self::Autoscale { .. } => ClusterVersion::LOAD,

@@ -49,6 +49,13 @@ impl Blocker {
         }
     }
 
+    pub(crate) fn is_migration(&self) -> bool {
+        matches!(
+            self.awaited,
+            Awaited::Migration | Awaited::Dependency(Condition::CompletedSuccessfully)
+        )
+    }
+
     pub(crate) fn is_backup(&self) -> bool {
         self.awaited == Awaited::Backup
     }

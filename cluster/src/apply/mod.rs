@@ -117,6 +117,7 @@ fn decided_service(state: &State, kind: &ChangeKind) -> Option<ServiceKey> {
         | ChangeKind::Update { service, .. } => Some(service.clone()),
         ChangeKind::OpenGate { task, .. }
         | ChangeKind::SetOutdated { task, .. }
+        | ChangeKind::RestartElsewhere { task, .. }
         | ChangeKind::SetDesired { task, .. } => {
             state.tasks.get(task).map(|task| task.service.clone())
         }
@@ -238,6 +239,7 @@ impl Step<'_> {
                 version,
                 desired,
             } => self.set_desired(task, version, desired),
+            ChangeKind::RestartElsewhere { task, version } => self.restart_elsewhere(task, version),
             ChangeKind::Forget(what) => self.forget(what),
             ChangeKind::RaiseVersion(version) => self.raise_version(version),
             // The caller handles requests and reports.

@@ -72,6 +72,7 @@ fn line(state: &State, change: &ChangeKind) -> String {
             let verb = if *outdated { "move" } else { "keep" };
             format!("{verb} {}", task(id))
         }
+        ChangeKind::RestartElsewhere { task: id, .. } => format!("restart {} elsewhere", task(id)),
         ChangeKind::FinishRollout { stack, revision } => format!("finish r{revision} of {stack}"),
         ChangeKind::FailRollout { stack, .. } => format!("fail the rollout of {stack}"),
         ChangeKind::Supervise { stack, step, .. } => match step {

@@ -5,15 +5,15 @@ use cluster::{ChangeKind, Forgotten, RunState, Task};
 
 use super::{ServicePass, Vacancy, replace, set_outdated};
 use crate::decide::Round;
-use crate::place;
 use crate::wait::WaitReason;
+use crate::{gate, place};
 
 /// Returns whether a task on a lost node must move. A finished job does not run again.
 pub(super) fn must_reschedule(round: &Round<'_>, run: &RunState, task: &Task) -> bool {
     match run {
         // It ends with its node, and never gets another task.
         _ if task.spec.standalone().is_some() => !round.state.nodes.contains_key(&task.node),
-        RunState::Started => !task.has_completed(),
+        RunState::Started => !round.state.has_completed(task),
         // A node that left the cluster cannot confirm the stop.
         RunState::Stopped(_) => !round.state.nodes.contains_key(&task.node),
         RunState::Absent => false,
@@ -61,6 +61,12 @@ impl ServicePass<'_> {
         if self.stays_on_lost_node(round, task) {
             return;
         }
+        if self.must_restart_elsewhere(round, task) {
+            return round.changes.push(ChangeKind::RestartElsewhere {
+                task: task.id,
+                version: task.version,
+            });
+        }
         match self.other_in_slot(round, task) {
             None => _ = self.create_task(round, task.slot, Vacancy::Replacing(task)),
             Some(next)
@@ -72,6 +78,17 @@ impl ServicePass<'_> {
             }
             Some(_) => self.remove(round, task),
         }
+    }
+
+    /// Returns whether the old version can run on its successor's node, while the new one waits for a migration.
+    fn must_restart_elsewhere(&mut self, round: &Round<'_>, task: &Task) -> bool {
+        round.state.refuge_of(task).is_some_and(|(successor, old)| {
+            self.only_waits(round, successor)
+                && self
+                    .gate(round, task.slot)
+                    .is_some_and(|blocker| blocker.is_migration())
+                && gate::check(round.state, self.key, &old, gate::Start::Failover).is_none()
+        })
     }
 
     /// Returns whether the container would still be useful if its node returned now.

@@ -62,6 +62,7 @@ impl Kind {
             | ChangeKind::Supervise { .. }
             | ChangeKind::OpenGate { .. }
             | ChangeKind::SetOutdated { .. }
+            | ChangeKind::RestartElsewhere { .. }
             | ChangeKind::SetDesired { .. }
             | ChangeKind::Forget(_)
             | ChangeKind::RaiseVersion(_) => return None,

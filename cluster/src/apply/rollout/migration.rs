@@ -230,7 +230,7 @@ impl Task {
     }
 }
 
-fn drop_shared_steps(spec: &mut Arc<ServiceSpec>) {
+pub(super) fn drop_shared_steps(spec: &mut Arc<ServiceSpec>) {
     if spec.has_shared_pre_start() {
         let steps = &mut Arc::make_mut(spec).compose.pre_start;
         steps.retain(|step| step.per_replica == Some(true));

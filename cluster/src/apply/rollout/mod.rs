@@ -1,5 +1,6 @@
 //! Rollouts with a deadline: their clock, their failure, and the rollback of the whole stack.
 
+mod failover;
 mod history;
 mod kept;
 mod migration;

@@ -233,6 +233,12 @@ fn a_migration_whose_start_hangs_on_a_lost_node_gets_no_second_copy() {
     lose(&mut shop.bench, node);
     shop.run_for(30_000);
     assert_eq!(shop.starts, [""; 0]);
+    assert_eq!(shop.bench.state.tasks_in_slot(&key("web"), 1).count(), 1);
+    assert!(
+        shop.bench
+            .waits()
+            .contains("the migration may still be running there")
+    );
 }
 
 #[test]
@@ -273,4 +279,28 @@ fn a_replica_that_moves_before_its_first_start_still_waits_for_the_migration() {
     shop.run_for(10_000);
     assert_ne!(shop.bench.task("web", 1).id, first);
     assert!(shop.running("web").is_empty());
+}
+
+#[test]
+fn the_old_release_starts_elsewhere_if_its_node_fails_during_the_migration() {
+    for order in ["stop-first", "start-first"] {
+        let services = |migration: &str, web: &str| {
+            let mut services = release("migrate", migration, web);
+            services["db"]["deploy"] = placed("==a");
+            services["migrate"]["deploy"] = placed("==a");
+            services["web"]["deploy"] = placed("!=a");
+            services["web"]["deploy"]["update_config"] = json!({"order": order});
+            services
+        };
+        let mut shop = established(3, services("job-0:1", "one"));
+        shop.deploy(services("job-500000:2", "two"));
+        let node = shop.node_of("web");
+        lose(&mut shop.bench, node);
+        shop.run_for(1_000);
+        assert_eq!(shop.running("web"), ["one"], "{order}");
+        shop.run_for(600_000);
+        assert_eq!(shop.starts, ["migrate job-500000:2", "web one", "web two"]);
+        assert_eq!(shop.results(), ["succeeded"; 2]);
+        assert!(shop.bench.state.has_exact_lookup());
+    }
 }
