@@ -28,6 +28,7 @@ fn record(restarts: u32) -> Record {
         restarts,
         streak: 2,
         previous_exit: Some(Timestamp(3)),
+        stop_signal: None,
     }
 }
 

@@ -144,8 +144,15 @@ impl LocalTask {
                 && (Policy::after_reboot(task).ever_restarts()
                     || shutdown.awaited.contains(&task.service))
         });
-        if !returns || self.starts.is_next_recorded || self.lane.retry.is_some() {
+        if self.starts.is_next_recorded || self.lane.retry.is_some() {
             return Ok(());
+        }
+        if !returns {
+            // No manager may have heard of the signal, which is all that tells this exit from a completion.
+            return self.save(Record {
+                stop_signal: self.report.signal,
+                ..self.starts.record.clone()
+            });
         }
         self.start(Record {
             generation,

@@ -185,6 +185,7 @@ impl LocalTask {
                     restarts,
                     streak,
                     previous_exit: None,
+                    stop_signal: None,
                 })
             }
         }
@@ -199,6 +200,10 @@ impl LocalTask {
         if let Container::Ended(ended) = &self.container {
             record.previous_exit = Some(ended.exit.at);
         }
+        self.save(record)
+    }
+
+    pub(crate) fn save(&self, record: Record) -> Todo {
         Step::SaveRecord(record.clone()).with(Action::SaveRecord(self.id, Some(record)))
     }
 

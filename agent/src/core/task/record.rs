@@ -23,6 +23,9 @@ pub struct Record {
     pub streak: u32,
     /// When the run before the last start ended. If that is still the newest exit, the start has not happened.
     pub previous_exit: Option<Timestamp>,
+    /// The signal with which a shutdown has ended the last run for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<cluster::SentSignal>,
 }
 
 impl fmt::Display for Record {
@@ -31,7 +34,9 @@ impl fmt::Display for Record {
             f,
             "generation {} restarts {} streak {}",
             self.generation, self.restarts, self.streak
-        )
+        )?;
+        self.stop_signal
+            .map_or(Ok(()), |signal| write!(f, " stopped by {}", signal.number))
     }
 }
 

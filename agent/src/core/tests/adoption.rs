@@ -132,6 +132,7 @@ fn a_recorded_start_that_did_not_happen_is_performed() {
         restarts: 0,
         streak: 0,
         previous_exit: Some(Timestamp(999_000)),
+        stop_signal: None,
     };
     inventory.records.insert(TaskId(1), record);
     bench.assigned.tasks.get_mut(&TaskId(1)).unwrap().generation = 2;
@@ -152,6 +153,7 @@ fn a_completed_start_is_not_repeated() {
         restarts: 0,
         streak: 0,
         previous_exit: Some(Timestamp(899_000)),
+        stop_signal: None,
     };
     inventory.records.insert(TaskId(1), record);
     bench.assigned.tasks.get_mut(&TaskId(1)).unwrap().generation = 2;

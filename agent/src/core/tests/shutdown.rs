@@ -72,5 +72,9 @@ fn an_interrupted_job_that_others_wait_for_runs_again_although_it_exits_cleanly(
     }
     bench.work();
     assert!(bench.has_shut_down());
-    assert!(bench.has_seen("do save record 1") && !bench.has_seen("do save record 2"));
+    for (task, is_final) in [(1, false), (2, true)] {
+        let prefix = format!("do save record {task}");
+        let record = bench.trace.iter().find(|line| line.starts_with(&prefix));
+        assert_eq!(record.unwrap().contains("stopped by 15"), is_final);
+    }
 }
