@@ -177,6 +177,7 @@ impl Tools {
             Action::Watch(task) => self.watch_with_socket(id, task, false).await,
             Action::WatchDashboard(task) => self.watch_with_socket(id, task, true).await,
             Action::WatchProxy(task) => self.watch_proxy(id, task).await,
+            Action::FindListener(pid, ports) => Ok(crate::routes::listeners::find(pid, &ports)),
             Action::Drain(pid, proxies, ms) => routes::drain(pid, proxies, ms).await,
             Action::Signal(task, signal) => {
                 of_runtime(runtime.send_stop_signal(&task.to_string(), signal).await)

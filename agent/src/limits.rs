@@ -245,6 +245,10 @@ pub const RECORDED_MS: u64 = 3_600_000;
 pub const RECORDED_REPLICAS: usize = 2_000;
 /// The time that a routed container has to open its first port.
 pub const LISTEN_START_MS: u64 = 30_000;
+/// The shortest pause between two looks for the first open port of a container.
+pub(crate) const LISTEN_FIRST_MS: u64 = 500;
+/// The longest such pause.
+pub(crate) const LISTEN_LONGEST_MS: u64 = 15_000;
 /// The time for which a port that was open is not checked again.
 pub const LISTENER_CACHE_MS: u64 = 15_000;
 /// The files of a mounted directory that are searched for sockets before a test of backups starts.

@@ -185,6 +185,8 @@ pub enum Action {
     RunCheck(TaskId, Box<ExecConfig>),
     /// Probes the container from outside. Results in [`Outcome::Probed`].
     Probe(TaskId, Box<ProbeRequest>),
+    /// Checks whether the container with this PID listens on any of these TCP ports. Results in [`Outcome::Listening`].
+    FindListener(u32, std::collections::BTreeSet<u16>),
     /// Runs a lifecycle hook in the container. Results in [`Outcome::Probed`].
     Hook(TaskId, Box<ExecConfig>),
     /// Runs a `pre_start` command in its own container before the task's container starts. Results
@@ -237,6 +239,8 @@ pub enum Outcome {
     Exited(Exit),
     /// The health check or hook exited.
     Probed(CheckOutput),
+    /// Whether the container listens.
+    Listening(bool),
     /// Host ports that could not be published.
     Balanced(Vec<Conflict>),
 }

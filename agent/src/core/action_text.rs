@@ -40,6 +40,7 @@ impl fmt::Display for Action {
             Action::Watch(task) | Action::WatchProxy(task) | Action::WatchDashboard(task) => {
                 write!(f, "watch {task}")
             }
+            Action::FindListener(pid, _) => write!(f, "scan the ports of process {pid}"),
             Action::Drain(_, _, ms) => write!(f, "drain within {ms} ms"),
             Action::Signal(task, signal) => write!(f, "signal {task} {signal}"),
             Action::Kill(task) => write!(f, "kill {task}"),

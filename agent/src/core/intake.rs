@@ -147,6 +147,7 @@ impl AgentCore {
         for (id, task) in &new.tasks {
             if let Some(local) = self.tasks.get_mut(id) {
                 local.report.sent = task.status.clone();
+                local.health.listening.set_reported(false);
                 self.touched.reports.insert(*id);
             }
         }
@@ -292,6 +293,7 @@ impl AgentCore {
             }
             Owner::VolumeId(name) => self.report_volume_id(name, result.ok()),
             Owner::Watch(task) => self.update_task(task, |local| local.exited(id, result, now)),
+            Owner::Scan(task) => self.update_task(task, |local| local.scanned(&result, now)),
             Owner::Probe(task) => self.update_task(task, |local| local.probed(id, result, now)),
             Owner::Network(name, spec) => {
                 let assigned_spec = self

@@ -114,6 +114,7 @@ enum Owner {
     Lane(TaskId),
     Watch(TaskId),
     Probe(TaskId),
+    Scan(TaskId),
     /// With the spec that the network will have.
     Network(NetworkName, Option<NetworkSpec>),
     Volume(VolumeName),

@@ -85,6 +85,9 @@ impl AgentCore {
         if let Some(action) = local.next_probe(now) {
             local.health.probe = Some((self.begin(Owner::Probe(id), action, outputs), now));
         }
+        if let Some(action) = local.next_scan(self.assigned.as_ref(), now) {
+            self.begin(Owner::Scan(id), action, outputs);
+        }
         self.timers.set(&Key::Task(id), local.lane.wake);
         self.note_endpoint_status(&local);
         self.note_endpoint_wait(&local);
@@ -291,6 +294,9 @@ impl AgentCore {
             };
             if let Some(status) = local.report(problem.as_ref(), self.synced, now) {
                 report.statuses.push((id, status));
+            }
+            if local.health.listening.set_reported(true) {
+                report.ended.listening.push(id);
             }
         }
         if !report.is_empty() {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cluster::view::{Assignments, ServiceView, StackView, TaskEndpoint, TaskView};
+use cluster::view::{Assignments, ServiceEndpoints, ServiceView, StackView, TaskView};
 use cluster::{DesiredState, RunState, ServiceKey, StackName, StopOptions, Task, Timestamp};
 
 use super::AgentCore;
+use crate::routes::listeners::ExpectedPort;
 
 impl AgentCore {
     /// Returns the current status of a task.
@@ -38,27 +39,27 @@ impl AgentCore {
             .collect()
     }
 
-    /// Returns the routed ports of each service that has a ready replica here, with the process of one and the
-    /// milliseconds since its start.
-    pub(crate) fn routed_ports(&self, now: Timestamp) -> Vec<(ServiceKey, u16, u32, u64)> {
-        let process = |(id, task): (&cluster::TaskId, &TaskEndpoint)| {
-            let container = self.status(*id, now)?.container.filter(|_| task.ready)?;
-            Some((container.pid?, now.ms_since(container.started_at?)))
+    /// Returns the routed and published ports of one ready replica of each service on this node.
+    pub(crate) fn expected_ports(&self, now: Timestamp) -> Vec<ExpectedPort> {
+        let of_service = |(key, service): (&ServiceKey, &ServiceEndpoints)| {
+            let mut ready = service.tasks.iter().filter(|(_, task)| task.ready);
+            let local =
+                ready.find_map(|(id, _)| self.tasks.get(id).filter(|local| local.is_alive()))?;
+            let ports = &local.task.as_ref()?.spec.published_targets() | &service.routed;
+            let status = self.status_of(local, now)?;
+            let container = status.container?;
+            let pid = container.pid?;
+            let age_ms = now.ms_since(container.started_at?);
+            Some(Vec::from_iter(ports.into_iter().map(|port| ExpectedPort {
+                service: key.clone(),
+                port,
+                pid,
+                age_ms,
+                exposed: status.exposed.clone(),
+            })))
         };
-        let mut ports = Vec::new();
-        for (key, service) in self.assigned.iter().flat_map(|assigned| &assigned.services) {
-            if !service.routed.is_empty()
-                && let Some((pid, age_ms)) = service.tasks.iter().find_map(process)
-            {
-                ports.extend(
-                    service
-                        .routed
-                        .iter()
-                        .map(|port| (key.clone(), *port, pid, age_ms)),
-                );
-            }
-        }
-        ports
+        let services = self.assigned.iter().flat_map(|assigned| &assigned.services);
+        services.filter_map(of_service).flatten().collect()
     }
 
     /// Returns the tasks of this node with their current status, and its networks and volumes. The views contain nothing

@@ -47,11 +47,14 @@ impl NodeService {
 
     pub(super) async fn proxy_status(&self, request: &ProxyRequest) -> Answer<ProxyReply> {
         let mut status = self.proxies.status(cluster::Version(request.version)).await;
-        let routed = self.look(AgentCore::routed_ports).await.unwrap_or_default();
+        let expected = self
+            .look(AgentCore::expected_ports)
+            .await
+            .unwrap_or_default();
         status.closed_ports = tokio::task::block_in_place(|| {
             self.proxies
                 .listeners
-                .check(routed, overlay_net::listening_ports)
+                .check(expected, overlay_net::listening_ports)
         });
         let status_json = api::convert::to_json(&status);
         Ok(Response::new(ProxyReply { status_json }))

@@ -6,7 +6,7 @@
 //!              secrets: from the disk, or else from a manager
 //! ```
 
-mod listeners;
+pub(crate) mod listeners;
 mod secrets;
 mod table;
 

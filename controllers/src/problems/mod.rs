@@ -80,7 +80,7 @@ impl Problems {
     }
 
     async fn check(&self, accepts_recent: bool) -> Result<(), Status> {
-        let plan = |state: &State| (state.ready_proxies(), core::check_pause_ms(state));
+        let plan = |state: &State| (state.nodes_with_listeners(), core::check_pause_ms(state));
         let (proxies, max_age_ms) = self.context.state.read(plan).await?;
         let checked_at = self.checked.borrow().nodes_checked_at;
         let is_recent =
@@ -93,11 +93,11 @@ impl Problems {
                 false => node_client.node_problems().await.ok(),
             }
         };
-        let ask_proxies = proxy_client.proxy_statuses(proxies.keys().copied(), Version::default());
+        let ask_proxies = proxy_client.proxy_statuses(proxies.iter().copied(), Version::default());
         let (nodes, statuses) = tokio::join!(check_nodes, ask_proxies);
         self.checked.send_modify(|checked| {
             // A proxy that misses one request keeps its last report, so that its problems do not seem to end.
-            checked.proxies.retain(|node, _| proxies.contains_key(node));
+            checked.proxies.retain(|node, _| proxies.contains(node));
             checked.proxies.extend(statuses);
             if let Some(nodes) = nodes {
                 checked.nodes = nodes.into_iter().map(Problem::from).collect();

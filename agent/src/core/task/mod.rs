@@ -10,6 +10,7 @@ mod container;
 pub(super) mod exit;
 pub(super) mod health;
 mod lan;
+mod listening;
 mod outcome;
 mod pre_start;
 mod prepare;

@@ -97,6 +97,7 @@ pub(crate) struct HealthChecks {
     pub(crate) is_adopted: bool,
     /// Whether the container is being restarted because it is unhealthy.
     pub(crate) is_restarting: bool,
+    pub(crate) listening: super::listening::Listening,
 }
 
 impl HealthChecks {
