@@ -179,18 +179,12 @@ pub async fn last_words_without(
     view: &StackView,
     secrets: &[String],
 ) -> Option<String> {
-    let tasks = view
-        .services
-        .values()
-        .flat_map(|service| service.tasks.values());
-    let mut failed = tasks.filter(|view| {
-        let exit = view
-            .task
-            .container()
-            .and_then(|container| container.exit.as_ref());
-        view.current && !view.task.is_ready() && exit.is_some_and(|exit| exit.code != 0)
+    let health = cluster::health::StackHealth::of(view);
+    let failed = view.services.values().find_map(|service| {
+        let mut current = service.tasks.values().filter(|view| view.current);
+        current.find(|view| health.replica(service, view).has_crashed())
     });
-    let failed = &failed.next()?.task;
+    let failed = &failed?.task;
     let query = Query {
         tail: Some(1),
         ..Query::default()

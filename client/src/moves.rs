@@ -1,6 +1,7 @@
 //! Follows tasks that move to other nodes, for `orc node drain` and `orc rebalance`.
 
 use api::control::PlanMovesRequest;
+use cluster::health::{Condition, StackHealth};
 use cluster::view::{Move, ServiceView, StackView, TaskView};
 use cluster::{DesiredState, Health, Task, Timestamp};
 
@@ -65,19 +66,19 @@ pub fn progress(stack: Option<&StackView>, old: &Task, cause: Cause, now: Timest
         .tasks
         .get(&old.id)
         .filter(|view| view.task.holds_slot());
+    let health = stack.map(StackHealth::of).unwrap_or_default();
+    let condition = |view| health.replica(service, view).present();
     match (here, successor(service, old)) {
         (None, None) => removed(),
         (Some(here), None) => without_successor(here, cause),
-        (None, Some(next))
-            if next.task.is_ready_or_completed() || next.task.desired != DesiredState::Run =>
-        {
+        (None, Some(next)) if condition(next).works() || next.task.desired != DesiredState::Run => {
             Progress::Done(format!("moved to {}", next.node), details(&next.task))
         }
         (_, Some(next)) => {
             let text = describe(next, now);
             let text = format!("{} on {}: {}", text.status, next.node, text.detail);
             let text = text.trim_end_matches([':', ' ']).to_owned();
-            if has_failed(next) {
+            if has_failed(next, condition(next)) {
                 Progress::Failed(text)
             } else {
                 Progress::Moving(text)
@@ -121,16 +122,9 @@ fn without_successor(here: &TaskView, cause: Cause) -> Progress {
     }
 }
 
-fn has_failed(view: &TaskView) -> bool {
-    let task = &view.task;
-    let is_broken = task.container().is_some_and(|container| {
-        matches!(container.health, Health::Unhealthy { .. })
-            || container.exit.is_some() && !task.is_ready_or_completed()
-    });
-    let is_permanent = task
-        .problem()
-        .is_some_and(|problem| problem.retry_at.is_none());
-    is_broken || is_permanent || view.waits.as_ref().is_some_and(|wait| wait.permanent)
+fn has_failed(view: &TaskView, condition: Condition) -> bool {
+    condition.is_failing() && condition != Condition::Blocked
+        || view.waits.as_ref().is_some_and(|wait| wait.permanent)
 }
 
 /// Returns how long a successor took to become ready, and whether its slot was without a container meanwhile.

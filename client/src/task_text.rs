@@ -95,6 +95,14 @@ fn state_of(view: &TaskView, now: Timestamp) -> (&'static str, String) {
     }
 }
 
+pub(crate) fn restarts_so_far(container: &cluster::ContainerStatus) -> String {
+    match container.restarts {
+        0 => String::new(),
+        1 => " (1 restart so far)".to_owned(),
+        count => format!(" ({count} restarts so far)"),
+    }
+}
+
 fn detail_of(view: &TaskView) -> String {
     if let Some(problem) = view.task.problem() {
         return problem.message.clone();

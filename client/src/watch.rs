@@ -7,6 +7,7 @@ use api::control::WatchEvent;
 use api::convert::WatchUpdate;
 use api::node::RunningPulls;
 use cluster::StackName;
+use cluster::health::Observer;
 use cluster::view::{ServiceView, StackView};
 use tonic::Streaming;
 
@@ -30,6 +31,7 @@ pub struct StackWatch {
     /// The stack with these containers, while there are any.
     merged: Option<StackView>,
     name: String,
+    pub(crate) observer: Observer,
     pulls: Pulls,
     pull_stream: Option<Streaming<RunningPulls>>,
     /// The replicas that the view shows as services of their own, with their services and slots.
@@ -41,7 +43,8 @@ pub struct StackWatch {
 impl StackWatch {
     /// Starts to follow a stack, which need not exist yet, and waits for its current state.
     pub async fn open(client: &mut Client, stack: &str) -> Outcome<Self> {
-        Ok(Self {
+        let mut watch = Self {
+            observer: Observer::default(),
             stack: StackStream::open(client, stack).await?,
             client: client.clone(),
             leader_loss: LeaderLoss::default(),
@@ -52,7 +55,9 @@ impl StackWatch {
             pull_stream: None,
             replicas: BTreeMap::new(),
             urls: BTreeMap::new(),
-        })
+        };
+        watch.update_view();
+        Ok(watch)
     }
 
     /// Like [`StackWatch::open`], but the view is that of [`Client::project`].
@@ -105,6 +110,9 @@ impl StackWatch {
             for (name, (service, slot)) in &self.replicas {
                 show_replica(view, name, service, *slot);
             }
+        }
+        if let Some(view) = self.merged.as_ref().or(self.stack.view()) {
+            self.observer.update(view, api::now());
         }
     }
 

@@ -372,7 +372,10 @@ fn show(
     }
     for name in before.iter().flat_map(|view| view.services.keys()) {
         let service = view.and_then(|view| view.services.get(name));
-        steps.push((format!("0 {name}"), wait::removal_step(name, service)));
+        steps.push((
+            format!("0 {name}"),
+            super::wait_steps::removal_step(name, service),
+        ));
     }
     for name in before.iter().flat_map(|view| view.networks.keys()) {
         let exists = view.is_some_and(|view| view.networks.contains_key(name));

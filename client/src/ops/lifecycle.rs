@@ -341,7 +341,7 @@ impl Target {
                     )));
                 }
                 left |= service.is_some();
-                renderer.update(name, wait::removal_step(name, service));
+                renderer.update(name, super::wait_steps::removal_step(name, service));
             }
             if !left {
                 renderer.finish();

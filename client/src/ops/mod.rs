@@ -15,6 +15,7 @@ pub mod transfer;
 pub mod up;
 pub mod volume;
 pub mod wait;
+mod wait_steps;
 
 use cluster::StopOptions;
 

@@ -121,10 +121,12 @@ pub fn running_services(view: Option<&StackView>) -> Vec<String> {
     let started = services.filter(|(_, service)| {
         service.run == RunState::Started && !service.removing && service.spec.one_off.is_none()
     });
+    let health = view
+        .map(cluster::health::StackHealth::of)
+        .unwrap_or_default();
     // A service without tasks may be waiting for a node.
     let unfinished = started.filter(|(_, service)| {
-        service.tasks.is_empty() && service.replicas > 0
-            || !service.tasks.values().all(|view| view.task.has_completed())
+        service.tasks.is_empty() && service.replicas > 0 || !health.has_completed(service)
     });
     unfinished.map(|(name, _)| name.clone()).collect()
 }

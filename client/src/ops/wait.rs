@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::now;
-use cluster::view::{ServiceView, StackView, TaskView};
-use cluster::{ContainerStatus, TaskId, Timestamp};
+use cluster::health::StackHealth;
+use cluster::view::{ServiceView, StackView};
+use cluster::{TaskId, Timestamp};
 
+use super::wait_steps::{removal_step, show_networks_and_volumes};
 use crate::convergence::{self, Convergence, Goal};
 use crate::failure::{Failure, Outcome};
 use crate::limits::STALL_MS;
-use crate::nodes::node_name;
 use crate::progress::{Renderer, Status, Step, Widths};
 use crate::pulls::Pulls;
 use crate::report::Report;
@@ -46,7 +47,7 @@ impl WaitCondition {
 
     /// Returns whether to keep waiting.
     pub fn convergence(&self, view: Option<&StackView>) -> Convergence {
-        self.convergence_at(view, now())
+        self.convergence_at(view, &view.map(StackHealth::of).unwrap_or_default(), now())
     }
 
     /// Returns whether only a node that is down or has no room is left to wait for.
@@ -54,7 +55,12 @@ impl WaitCondition {
         view.is_some_and(|view| cluster::convergence::is_stalled(view, &self.names, self.goal))
     }
 
-    fn convergence_at(&self, view: Option<&StackView>, now: Timestamp) -> Convergence {
+    fn convergence_at(
+        &self,
+        view: Option<&StackView>,
+        health: &StackHealth<'_>,
+        now: Timestamp,
+    ) -> Convergence {
         let Some(view) = view else {
             // The stack was removed, perhaps by another command.
             return if self.goal == Goal::Stopped {
@@ -74,7 +80,7 @@ impl WaitCondition {
         }) {
             return Convergence::Pending { look_again: None };
         }
-        convergence::convergence(view, &self.names, self.goal, now)
+        convergence::convergence_with(health, view, &self.names, self.goal, now)
     }
 
     /// Updates the line of each service. Returns whether to keep waiting, as of the same moment.
@@ -89,8 +95,10 @@ impl WaitCondition {
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
     ) -> Convergence {
+        let health = watch.view().map(|view| watch.observer.health(view));
         self.show_at(
             watch.view(),
+            &health.unwrap_or_default(),
             (watch.pulls(), &watch.urls),
             renderer,
             done,
@@ -103,12 +111,13 @@ impl WaitCondition {
     fn show_at(
         &self,
         view: Option<&StackView>,
+        health: &StackHealth<'_>,
         (pulls, urls): (&Pulls, &BTreeMap<String, String>),
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
         now: Timestamp,
     ) -> Convergence {
-        let mut convergence = self.convergence_at(view, now);
+        let mut convergence = self.convergence_at(view, health, now);
         let Some(view) = view else { return convergence };
         renderer.reserve(self.widths(view));
         if self.goal != Goal::Stopped {
@@ -124,7 +133,7 @@ impl WaitCondition {
             let Some(service) = view.services.get(name).filter(|_| !done.contains(name)) else {
                 continue;
             };
-            let mut step = convergence::progress(service, self.goal, now).step(name);
+            let mut step = convergence::progress_with(health, service, self.goal, now).step(name);
             if step.status == Status::Working {
                 pulls.explain(service, &mut step);
                 suggest_init(service, &mut step, &mut convergence, now);
@@ -165,9 +174,11 @@ impl WaitCondition {
 
     /// Returns the services that have not reached the goal, with their progress unless they were removed.
     pub fn unfinished(&self, view: Option<&StackView>) -> Vec<(&String, Option<Step>)> {
+        let health = view.map(StackHealth::of).unwrap_or_default();
         let steps = self.names.iter().map(|name| {
             let service = view.and_then(|view| view.services.get(name));
-            let progress = service.map(|service| convergence::progress(service, self.goal, now()));
+            let progress = service
+                .map(|service| convergence::progress_with(&health, service, self.goal, now()));
             (name, progress.map(|progress| progress.step(name)))
         });
         steps
@@ -227,7 +238,7 @@ fn suggest_init(
     let mut old = service
         .tasks
         .values()
-        .filter(|view| is_alive(view) && !view.task.is_wanted());
+        .filter(|view| view.task.is_alive() && !view.task.is_wanted());
     let signal = old.find_map(|view| view.task.container()?.signal);
     let Some(signal) = signal.filter(|_| service.spec.compose.init != Some(true)) else {
         return;
@@ -241,28 +252,6 @@ fn suggest_init(
     }
 }
 
-fn is_alive(view: &TaskView) -> bool {
-    view.task.container().is_some_and(ContainerStatus::is_alive)
-}
-
-/// Returns the progress of a service that is being removed.
-pub(super) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {
-    let Some(service) = service else {
-        return Step::done(name, "removed", String::new());
-    };
-    let text = match service.tasks.values().filter(|view| is_alive(view)).count() {
-        0 => "removing".to_owned(),
-        1 => "stopping".to_owned(),
-        count => format!("{count} stopping"),
-    };
-    let wait = service.tasks.values().find_map(|view| view.waits.as_ref());
-    let note = wait.map_or_else(String::new, |wait| wait.reason.clone());
-    Step {
-        status: Status::Working,
-        ..Step::done(name, &text, note)
-    }
-}
-
 /// Returns values that change whenever a container is replaced or started again.
 fn starts(service: &ServiceView) -> BTreeSet<(TaskId, u64)> {
     service
@@ -270,25 +259,6 @@ fn starts(service: &ServiceView) -> BTreeSet<(TaskId, u64)> {
         .values()
         .map(|view| (view.task.id, view.task.generation))
         .collect()
-}
-
-fn show_networks_and_volumes(view: &StackView, renderer: &mut dyn Renderer) {
-    for (name, network) in view
-        .networks
-        .iter()
-        .filter(|(_, network)| !network.removing)
-    {
-        renderer.update(
-            &format!("0 {name}"),
-            Step::done("network", &name.0, network.subnets_text()),
-        );
-    }
-    for (name, volume) in view.volumes.iter().filter(|(_, volume)| !volume.removing) {
-        renderer.update(
-            &format!("1 {name}"),
-            Step::done("volume", &name.0, node_name(view, volume.node)),
-        );
-    }
 }
 
 /// Waits until the stack has reached the goal. Fails with a reason for each service that cannot reach it, or not in time.

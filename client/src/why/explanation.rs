@@ -54,6 +54,7 @@ impl Explanation {
         let Some(blocker) = self.blocker() else {
             return match last {
                 "completed" => "has completed",
+                "next" => "is waiting for its next run",
                 _ => "is running",
             };
         };
@@ -99,15 +100,20 @@ impl Explanation {
         self.stages.splice(1..1, stages);
     }
 
-    /// Marks a replica that is in a crash loop, although its container is running at the moment.
+    /// Marks a replica that keeps crashing or becoming unhealthy, although it works at the moment.
     pub fn add_crash_loop(&mut self, problems: &[Problem]) {
         let Some(task) = self.log.filter(|_| self.state() != StageState::Failed) else {
             return;
         };
-        let crash_loop = problems
+        let mut of_task = problems
             .iter()
-            .find(|problem| problem.kind == Kind::CrashLoop && problem.tasks.contains(&task));
-        if let Some(problem) = crash_loop {
+            .filter(|problem| problem.tasks.contains(&task));
+        let repeated = of_task.find_map(|problem| match problem.kind {
+            Kind::CrashLoop => Some(("crashes", problem)),
+            Kind::ServiceUnhealthy => Some(("health", problem)),
+            _ => None,
+        });
+        if let Some((name, problem)) = repeated {
             let position = self
                 .stages
                 .iter()
@@ -115,7 +121,7 @@ impl Explanation {
                 .count();
             self.stages.insert(
                 position,
-                super::stage("crashes", StageState::Failed, &problem.message),
+                super::stage(name, StageState::Failed, &problem.message),
             );
         }
     }
@@ -132,13 +138,14 @@ impl Explanation {
 
     /// Adds the user's choices to a replica that waits for a lost node.
     pub fn add_ways(&mut self, ways: &[String]) {
-        let lacks_volume = self.blocker().is_some_and(|stage| {
-            stage.text.contains(cluster::MISSING_VOLUME_ADVICE) && !ways.is_empty()
-        });
-        if lacks_volume {
-            for stage in &mut self.stages {
-                stage.text = stage.text.replace(cluster::MISSING_VOLUME_ADVICE, "");
-            }
+        let blocker = self
+            .stages
+            .iter_mut()
+            .find(|stage| stage.state != StageState::Ok);
+        if let Some(blocker) = blocker.filter(|_| !ways.is_empty())
+            && let Some(text) = cluster::health::without_volume_advice(&blocker.text)
+        {
+            blocker.text = text;
             let stages = ways
                 .iter()
                 .map(|way| super::stage("next", StageState::Waiting, way));

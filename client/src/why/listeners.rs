@@ -59,11 +59,9 @@ impl Unreachable {
 
 /// Returns the TCP ports in the container that published ones lead to.
 fn targets(task: &Task) -> Vec<u32> {
-    let compose = &task.spec.compose;
-    let ports = compose.ports.iter().filter(|port| {
-        compose.network_mode.as_deref() != Some("host")
-            && port.protocol.as_deref().is_none_or(|own| own == "tcp")
-    });
-    let all = std::collections::BTreeSet::from_iter(ports.map(|port| port.target));
-    all.into_iter().collect()
+    task.spec
+        .published_targets()
+        .into_iter()
+        .map(u32::from)
+        .collect()
 }

@@ -1,13 +1,15 @@
 //! Explains the state of a service: the stages from the request to a running container, for each replica.
 //! Pure: from the state of a stack, the running image pulls and the time.
 
+mod container;
 mod explanation;
 mod listeners;
 
 use std::collections::BTreeSet;
 
+use cluster::health::{Judge, StackHealth, Verdict, Workload};
 use cluster::view::{ServiceView, StackView, TaskView, Wait};
-use cluster::{ContainerState, ContainerStatus, Exit, Health, Phase, RunState, Task, Timestamp};
+use cluster::{Exit, Health, Phase, RunState, Timestamp};
 use compose_spec::Condition;
 
 pub use explanation::{Explanation, Stage, StageState};
@@ -21,6 +23,7 @@ use crate::task_text::{span, waiting_for_owner};
 
 /// Explains each replica of a service. The services that it waits for come first.
 pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -> Vec<Explanation> {
+    let health = StackHealth::of(view);
     let mut by_service = Vec::new();
     let mut seen = BTreeSet::new();
     let mut next = vec![service.to_owned()];
@@ -34,6 +37,7 @@ pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -
         };
         let found = Explainer {
             view,
+            health: &health,
             name: &name,
             service,
             pulls,
@@ -47,7 +51,7 @@ pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -
             let depends = &service.spec.compose.depends_on;
             let unmet = depends
                 .iter()
-                .filter(|(name, needed)| is_unmet(view, name, needed.condition));
+                .filter(|(name, needed)| is_unmet(view, &health, name, needed.condition));
             next.extend(unmet.map(|(name, _)| name.clone()));
         }
         by_service.push(found);
@@ -56,7 +60,7 @@ pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -
 }
 
 /// Returns whether a dependency has not reached the required state yet.
-fn is_unmet(view: &StackView, name: &str, condition: Condition) -> bool {
+fn is_unmet(view: &StackView, health: &StackHealth<'_>, name: &str, condition: Condition) -> bool {
     let Some(service) = view.services.get(name) else {
         return false;
     };
@@ -67,7 +71,7 @@ fn is_unmet(view: &StackView, name: &str, condition: Condition) -> bool {
             .container()
             .is_some_and(|c| c.health == Health::Healthy),
         Condition::CompletedSuccessfully => {
-            view.task.final_exit().is_some_and(|exit| exit.code == 0)
+            Judge::Completed.of(health.replica(service, view).present()) == Verdict::Pass
         }
     };
     service.tasks.is_empty() || !service.tasks.values().filter(|task| task.current).all(met)
@@ -83,6 +87,7 @@ fn stage(name: &'static str, state: StageState, text: impl Into<String>) -> Stag
 
 struct Explainer<'a> {
     view: &'a StackView,
+    health: &'a StackHealth<'a>,
     name: &'a str,
     service: &'a ServiceView,
     pulls: &'a Pulls,
@@ -118,6 +123,14 @@ impl Explainer<'_> {
         let mut found: Vec<Explanation> = pending.collect();
         found.extend(tasks.into_iter().map(|task| {
             let mut stages = vec![self.requested(self.service.run_of(task.task.slot))];
+            if stages[0].state == StageState::Ok {
+                stages[0].text += match self.health.replica(self.service, task).workload() {
+                    Some(Workload::Server) => " (a server)",
+                    Some(Workload::Periodic) => " (a periodic command)",
+                    Some(Workload::Once) => " (a one-time command)",
+                    None => " (a server or a one-time command)",
+                };
+            }
             let status = &task.task.status;
             let of_data = task
                 .task
@@ -262,116 +275,9 @@ impl Explainer<'_> {
             .collect();
         stages.push(stage("image", StageState::Ok, format!("{image} ({id})")));
         if view.waits.is_none() {
-            self.add_container(task, container, stages);
+            let replica = self.health.replica(self.service, view);
+            stages.extend(container::stages(&replica, container, self.now));
         }
-    }
-
-    /// Adds what the container has done since its start.
-    fn add_container(&self, task: &Task, container: &ContainerStatus, stages: &mut Vec<Stage>) {
-        let ago = |at: Timestamp| span(self.now, at);
-        let exit = container
-            .exit
-            .as_ref()
-            .filter(|_| container.state != ContainerState::Created);
-        stages.push(
-            // The error of an earlier run, such as one that a power cut has ended, says nothing about this one.
-            if let Some(error) = exit
-                .and_then(|exit| exit.error.as_ref())
-                .filter(|_| !container.is_alive())
-            {
-                stage("started", Failed, error.clone())
-            } else if let Some(at) = container.started_at {
-                let text = format!("started {} ago{}", ago(at), restarts(container));
-                stage("started", StageState::Ok, text)
-            } else if task.gate == cluster::Gate::Open && !task.spec.compose.pre_start.is_empty() {
-                stage("started", Waiting, "running its `pre_start` commands")
-            } else {
-                stage("started", Waiting, "not started yet")
-            },
-        );
-        if let Some(exit) = exit {
-            let text = format!("{}, {} ago", exit_text(exit), ago(exit.at));
-            let completed = exit.code == 0 && container.state == ContainerState::Exited;
-            stages.push(match (container.is_alive(), completed) {
-                (true, _) => stage("exited", StageState::Ok, format!("before that, {text}")),
-                (false, true) => stage("completed", StageState::Ok, text),
-                (false, false) => stage("exited", Failed, text),
-            });
-        }
-        stages.extend(health(container));
-        stages.extend(match container.state {
-            ContainerState::Restarting { at } => {
-                let delay = span(at, self.now);
-                let text = format!("restarting in {delay}{}", restarts(container));
-                Some(stage("next", Waiting, text))
-            }
-            ContainerState::Exited if exit.is_some_and(|exit| exit.code != 0) => {
-                let policy = restart_policy(task);
-                let text = format!("not restarted ({policy}); run `orc up -d` to retry");
-                Some(stage("next", Failed, text))
-            }
-            ContainerState::Paused => Some(stage(
-                "paused",
-                Waiting,
-                "paused; resume with `orc unpause`",
-            )),
-            ContainerState::Stopping => Some(stage("stopping", Waiting, "being stopped")),
-            _ => None,
-        });
-    }
-}
-
-fn health(container: &ContainerStatus) -> Option<Stage> {
-    if !container.is_alive() {
-        return None;
-    }
-    match &container.health {
-        Health::None => None,
-        Health::Starting => {
-            // Failures do not count while a container starts, but they may show why it never will.
-            let text = match container.checks.last() {
-                Some(check) if check.code != 0 => {
-                    let output = check.output.trim();
-                    format!("no health check has succeeded yet; last output: {output}")
-                }
-                _ => "waiting for the first health check".to_owned(),
-            };
-            Some(stage("health", Waiting, text))
-        }
-        Health::Healthy => Some(stage(
-            "health",
-            StageState::Ok,
-            "the last health check succeeded",
-        )),
-        Health::Unhealthy {
-            failing_streak,
-            output,
-        } => {
-            let output = output.trim();
-            let text = match failing_streak {
-                1 => format!("1 health check failed; last output: {output}"),
-                count => format!("{count} health checks failed in a row; last output: {output}"),
-            };
-            Some(stage("health", Failed, text))
-        }
-    }
-}
-
-fn restart_policy(task: &Task) -> String {
-    let compose = &task.spec.compose;
-    let deploy = compose.deploy.as_ref();
-    if deploy.is_some_and(|deploy| deploy.restart_policy.is_some()) {
-        return "see `deploy.restart_policy`".to_owned();
-    }
-    let policy = compose.restart.as_deref().unwrap_or("no");
-    format!("restart policy `{policy}`")
-}
-
-fn restarts(container: &ContainerStatus) -> String {
-    match container.restarts {
-        0 => String::new(),
-        1 => " (1 restart so far)".to_owned(),
-        count => format!(" ({count} restarts so far)"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests of explanations.
 
-use cluster::{Exit, Problem, StackName, StopOptions, Version};
+use cluster::{ContainerState, ContainerStatus, Exit, Problem, StackName, StopOptions, Version};
 
 use super::*;
 use crate::task_text::tests::{service, task};
@@ -188,7 +188,7 @@ fn dependencies_come_before_the_service_that_waits_for_them() {
         [
             "db-2 requested: 2 replicas requested",
             "db-2 ?placed: no node fits, for 10s",
-            "web-1 requested: should be running",
+            "web-1 requested: should be running (a server or a one-time command)",
             "web-1 placed: on this machine, 1m ago",
             "web-1 ?dependencies: waiting for `db` to become healthy, for 10s",
         ]

@@ -13,7 +13,7 @@ use axum::routing::get;
 use client::Site;
 use client::engine::dirs::Dirs;
 use cluster::view::{GroupView, TaskView};
-use cluster::{NodeState, RunState, SourceView, State};
+use cluster::{NodeState, SourceView, State};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
 use prometheus_client::registry::Registry;
 
@@ -217,23 +217,18 @@ impl Page {
             .filter(|(_, service)| service.spec.one_off.is_none())
         {
             let labels = [("stack", key.stack.0.as_str()), ("service", &key.service)];
-            let ready = state.tasks_of(&key).filter(|task| {
-                task.is_ready_or_completed()
-                    && state.is_up(task.node)
-                    && *service.run_of(task.slot) == RunState::Started
-            });
-            let ready = std::collections::BTreeSet::from_iter(ready.map(|task| task.slot));
+            let replicas = state.replicas(&key, service);
             self.add(
                 "service_replicas_wanted",
                 "Replicas that should run",
                 &labels,
-                service.started_slots().count() as f64,
+                replicas.wanted as f64,
             );
             self.add(
                 "service_replicas_ready",
                 "Replicas that are ready, or have completed",
                 &labels,
-                ready.len() as f64,
+                replicas.working() as f64,
             );
         }
         for node in state.nodes.values() {

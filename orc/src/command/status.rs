@@ -1,11 +1,9 @@
 //! `orc status`: says whether everything on a machine or cluster is all right.
 
-use std::collections::BTreeSet;
-
 use anstyle::AnsiColor;
 use client::cluster::problems::{Kind, Problem, Severity};
 use client::cluster::view::{ClusterView, StackView};
-use client::cluster::{NodeState, RunState, Timestamp};
+use client::cluster::{NodeState, Timestamp};
 use client::failure::{Failure, Outcome};
 use client::task_text::span;
 use serde_json::{Value, json};
@@ -102,20 +100,15 @@ impl<'a> StackSummary<'a> {
                 .iter()
                 .any(|problem| matches!(problem.kind, Kind::QuorumLost | Kind::NoLeader)),
         };
+        let health = client::cluster::health::StackHealth::of(stack);
         for service in stack
             .services
             .values()
             .filter(|service| service.spec.one_off.is_none() && !service.removing)
         {
-            let is_started = |slot: &u32| *service.run_of(*slot) == RunState::Started;
-            let ready = service.tasks.values().filter(|view| {
-                view.task.has_completed() || view.task.is_ready() && !view.is_node_down
-            });
-            let ready_slots =
-                BTreeSet::from_iter(ready.map(|view| view.task.slot).filter(is_started));
-            let wanted = (1..=service.replicas).filter(is_started).count();
-            summary.ready += ready_slots.len().min(wanted);
-            summary.wanted += wanted;
+            let replicas = health.replicas(service);
+            summary.ready += replicas.working();
+            summary.wanted += replicas.wanted;
         }
         summary
     }

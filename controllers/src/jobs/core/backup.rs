@@ -2,8 +2,9 @@
 
 use crate::jobs::limits::RECENT_CRASH_MS;
 use cluster::compose_spec::{Backup, Consistency};
+use cluster::health::{Condition, Replica};
 use cluster::jobs::{Cause, Mark, Save, Snapshot, Step};
-use cluster::{ClusterVersion, DesiredState, Health, Task, Timestamp};
+use cluster::{ClusterVersion, Timestamp};
 
 use super::Stage;
 use super::run::{Flow, Runner, check_node, ready_replica};
@@ -33,7 +34,7 @@ impl Runner<'_> {
                 is_before_update: runner.run.cause == Cause::Update,
                 ..Snapshot::default()
             };
-            if is_failing(container, runner.input.now) {
+            if is_failing(&state.replica(container), runner.input.now) {
                 labels.mark(Mark::Failing);
             }
             // A changed `x-backup` replaces no container, so only the service has the current rule.
@@ -54,7 +55,7 @@ impl Runner<'_> {
                     .map(|mount| mount.target.clone()),
                 dump_scope: (state.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
                     .then_some(dump_scope),
-                is_health_unknown: !is_proven(container, runner.input.now),
+                is_health_unknown: !is_proven(&state.replica(container), runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
                     && saved_to == state.repository_location(service).as_ref(),
@@ -85,29 +86,21 @@ impl Runner<'_> {
 }
 
 /// Returns whether a container has worked for long enough that a failing service counts as recovered.
-fn is_proven(task: &Task, now: Timestamp) -> bool {
-    let started_at = task.container().and_then(|container| container.started_at);
-    task.has_completed()
-        || task.is_ready()
-            && started_at.is_some_and(|at| now.ms_since(at) >= cluster::limits::WATCH_MS)
+fn is_proven(replica: &Replica<'_>, now: Timestamp) -> bool {
+    let started_at = replica
+        .task
+        .container()
+        .and_then(|container| container.started_at);
+    let has_run_long = started_at.is_some_and(|at| now.ms_since(at) >= cluster::limits::WATCH_MS);
+    replica.condition(now).works() && (has_run_long || !replica.task.is_alive())
 }
 
-/// Returns whether a container that should run is unhealthy, has crashed for good, or has just crashed again.
-fn is_failing(task: &Task, now: Timestamp) -> bool {
-    let Some(container) = task
-        .container()
-        .filter(|_| task.desired == DesiredState::Run)
-    else {
-        return false;
-    };
-    let has_crashed = container
-        .exit
-        .as_ref()
-        .is_some_and(|exit| exit.code != 0 && !exit.was_caused_by_host());
-    let has_just_restarted = container.restarts > 0
-        && container
-            .started_at
-            .is_some_and(|at| now.ms_since(at) < RECENT_CRASH_MS);
-    matches!(container.health, Health::Unhealthy { .. })
-        || has_crashed && (!task.is_alive() || has_just_restarted)
+/// Returns whether the program is failing or has just failed, which may be due to its data.
+fn is_failing(replica: &Replica<'_>, now: Timestamp) -> bool {
+    match replica.condition(now) {
+        Condition::Stopped | Condition::Interrupted | Condition::Blocked => false,
+        condition => {
+            condition.is_failing() || replica.fault_free_at(RECENT_CRASH_MS, now).is_some()
+        }
+    }
 }

@@ -1,7 +1,8 @@
 //! The runs of `x-jobs`: in a replica, or in a container of their own.
 
+use cluster::health::Condition;
 use cluster::jobs::{Step, Verdict};
-use cluster::{DesiredState, Gate, Phase, Task};
+use cluster::{DesiredState, Gate, Phase};
 
 use super::RunError;
 use super::Stage;
@@ -38,14 +39,15 @@ impl Runner<'_> {
             return self.await_start("no node fits it");
         };
         let task = self.state.tasks.get(&id);
-        if task.is_some_and(Task::has_completed) {
-            return Ok(String::new());
-        }
-        if let Some(exit) = task.and_then(Task::final_exit) {
-            return Err(Halt::from(match &exit.error {
-                Some(reason) => reason.clone(),
-                None if exit.oom => "it ran out of memory".to_owned(),
-                None => format!("it exited with code {}", exit.code),
+        if let Some(task) = task
+            && let Some(exit) = task.final_exit()
+        {
+            let replica = self.state.replica(task);
+            return Err(Halt::from(match replica.exit_note() {
+                _ if replica.present() == Condition::Completed => return Ok(String::new()),
+                "" if exit.oom => "it ran out of memory".to_owned(),
+                "" => format!("it {}", replica.describe_fault()),
+                note => note.to_owned(),
             }));
         }
         check_node(self.state, node)?;

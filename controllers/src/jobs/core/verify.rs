@@ -226,7 +226,7 @@ impl Runner<'_> {
             .tasks
             .values()
             .filter(|task| task.service.stack == copy && task.status.phase == Phase::Started);
-        let task = started.min_by_key(|task| task.is_ready_or_completed())?;
+        let task = started.min_by_key(|task| self.state.replica(task).present().works())?;
         Some((task.id, task.node))
     }
 }

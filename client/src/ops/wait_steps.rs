@@ -1,0 +1,48 @@
+//! The lines of progress for networks, volumes, and services that are being removed.
+
+use cluster::view::{ServiceView, StackView};
+
+use crate::nodes::node_name;
+use crate::progress::{Renderer, Status, Step};
+
+/// Returns the progress of a service that is being removed.
+pub(super) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {
+    let Some(service) = service else {
+        return Step::done(name, "removed", String::new());
+    };
+    let text = match service
+        .tasks
+        .values()
+        .filter(|view| view.task.is_alive())
+        .count()
+    {
+        0 => "removing".to_owned(),
+        1 => "stopping".to_owned(),
+        count => format!("{count} stopping"),
+    };
+    let wait = service.tasks.values().find_map(|view| view.waits.as_ref());
+    let note = wait.map_or_else(String::new, |wait| wait.reason.clone());
+    Step {
+        status: Status::Working,
+        ..Step::done(name, &text, note)
+    }
+}
+
+pub(super) fn show_networks_and_volumes(view: &StackView, renderer: &mut dyn Renderer) {
+    for (name, network) in view
+        .networks
+        .iter()
+        .filter(|(_, network)| !network.removing)
+    {
+        renderer.update(
+            &format!("0 {name}"),
+            Step::done("network", &name.0, network.subnets_text()),
+        );
+    }
+    for (name, volume) in view.volumes.iter().filter(|(_, volume)| !volume.removing) {
+        renderer.update(
+            &format!("1 {name}"),
+            Step::done("volume", &name.0, node_name(view, volume.node)),
+        );
+    }
+}
