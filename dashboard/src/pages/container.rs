@@ -29,10 +29,15 @@ impl View<'_> {
             );
         };
         let task = &view.task;
+        let tone = Tone::of_task(
+            &cluster::health::StackHealth::of(stack),
+            &stack.services[service],
+            view,
+        );
         let labels = task.spec.compose.labels.iter();
         let events = self.model.events.of(&task.service, task.slot).into_iter();
         html! {
-            section #container { (self.summary(view)) }
+            section #container { (self.summary(view, tone)) }
             (listing("mounts", &["Mount", "Type", "Source", "Access"], mounts(&task.spec)))
             (listing("networks", &["Network", "IPv4 address", "IPv6 address", "Aliases"], networks(task)))
             (listing("labels", &["Label", "Value"], labels.map(|(name, value)| vec![name.clone(), value.clone()]).collect()))
@@ -46,7 +51,7 @@ impl View<'_> {
         }
     }
 
-    fn summary(&self, view: &TaskView) -> Markup {
+    fn summary(&self, view: &TaskView, tone: Tone) -> Markup {
         let (task, text) = (&view.task, task_text::describe(view, self.now));
         let (key, compose) = (&task.service, &task.spec.compose);
         let node = self.model.nodes.get(&task.node).map(Node::name);
@@ -71,7 +76,7 @@ impl View<'_> {
         html! {
             div.card {
                 header {
-                    h3 { (view.container_name) } (badge(Tone::of_task(view), &text.status))
+                    h3 { (view.container_name) } (badge(tone, &text.status))
                     div.actions { a.button href=(self.link(&key.stack, Tab::Logs, &key.service)) { "Logs" } }
                 }
                 p.note { (prose(&text.detail)) }

@@ -2,6 +2,7 @@
 
 use client::pulls::Pulls;
 use client::why::{Explanation, Stage, StageState, explain};
+use cluster::health::{Condition, StackHealth};
 use cluster::problems::Problem;
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{RunState, ServiceKey, SyncState, Timestamp};
@@ -49,29 +50,21 @@ impl Tone {
         }
     }
 
-    pub(super) fn of_task(view: &TaskView) -> Self {
-        let task = &view.task;
-        let has_failed = |container: &cluster::ContainerStatus| match container.is_alive() {
-            true => matches!(container.health, cluster::Health::Unhealthy { .. }),
-            false => container.exit.as_ref().is_some_and(|exit| exit.code != 0),
-        };
-        if task.desired != cluster::DesiredState::Run {
-            if task.is_alive() {
-                Self::Busy
-            } else {
-                Self::Idle
+    pub(super) fn of_task(
+        health: &StackHealth<'_>,
+        service: &ServiceView,
+        view: &TaskView,
+    ) -> Self {
+        match health.replica(service, view).present() {
+            Condition::Stopped | Condition::Completed if !view.task.is_alive() => Self::Idle,
+            Condition::Stopped => Self::Busy,
+            condition
+                if condition.is_failing() || view.is_node_down || view.task.problem().is_some() =>
+            {
+                Self::Bad
             }
-        } else if task.has_completed() {
-            Self::Idle
-        } else if view.is_node_down
-            || task.problem().is_some()
-            || task.container().is_some_and(has_failed)
-        {
-            Self::Bad
-        } else if task.is_ready() && view.current {
-            Self::Good
-        } else {
-            Self::Busy
+            condition if condition.works() && view.current => Self::Good,
+            _ => Self::Busy,
         }
     }
 }
@@ -101,11 +94,11 @@ impl Health {
                 .values()
                 .filter(|view| is_started(&view.task.slot))
         };
-        let wanted = (1..=service.replicas).filter(is_started).count();
-        let ready = tasks()
-            .filter(|view| view.task.is_ready_or_completed() && !view.is_node_down)
-            .count()
-            .min(wanted);
+        let replicas = StackHealth::of(stack).replicas(service);
+        let wanted = replicas.wanted;
+        let ready = replicas.working();
+        let mut conditions = replicas.all.iter().map(|replica| replica.present());
+        let has_completed = conditions.all(|condition| condition == Condition::Completed);
         let is_updating = tasks().any(|view| !view.current && view.task.slot <= service.replicas);
         let mut troubles = Vec::new();
         let key = ServiceKey::new(&stack.name, name);
@@ -136,7 +129,7 @@ impl Health {
             }
             _ if ready < wanted => (Tone::Busy, "starting"),
             _ if has_error => (Tone::Bad, "degraded"),
-            _ if tasks().all(|view| view.task.has_completed()) => (Tone::Idle, "completed"),
+            _ if has_completed => (Tone::Idle, "completed"),
             _ => (Tone::Good, "running"),
         };
         Self {
@@ -179,3 +172,7 @@ impl Health {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "health_tests.rs"]
+mod tests;

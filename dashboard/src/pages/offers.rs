@@ -2,6 +2,7 @@
 
 use cluster::access::Role;
 use cluster::compose_spec::manifest::ManualCommand;
+use cluster::health::StackHealth;
 use cluster::jobs::JobView;
 use cluster::view::{ServiceView, StackView};
 use cluster::{ContainerState, RunState, StackName};
@@ -36,15 +37,21 @@ impl Action<'_> {
     }
 }
 
-fn can_start(service: &ServiceView) -> bool {
+fn can_start(stack: &StackView, service: &ServiceView) -> bool {
     let tasks = || service.tasks.values().map(|view| &view.task);
     let is_paused = tasks()
         .filter_map(|task| task.container())
         .any(|own| own.state == ContainerState::Paused);
     !is_paused
-        && tasks().any(|task| {
-            matches!(service.run_of(task.slot), RunState::Stopped(_))
-                || task.final_exit().is_some() && !task.has_completed()
+        && service.tasks.values().any(|view| {
+            let has_failed = || {
+                StackHealth::of(stack)
+                    .replica(service, view)
+                    .present()
+                    .is_failing()
+            };
+            matches!(service.run_of(view.task.slot), RunState::Stopped(_))
+                || view.task.has_finished() && has_failed()
         })
 }
 
@@ -100,7 +107,7 @@ impl View<'_> {
                 .filter(|own| own.spec.one_off.is_none() && !own.removing)
         };
         html! {
-            @if services().any(can_start) { (button("start-stack", "Start", "Starts all stopped containers in the stack, dependencies first.")) }
+            @if services().any(|service| can_start(stack, service)) { (button("start-stack", "Start", "Starts all stopped containers in the stack, dependencies first.")) }
             @if services().any(can_stop) && self.allows(stack, ManualCommand::Stop) {
                 (button("stop-stack", "Stop", "Stops all services in the stack until you start them again. Containers and data are kept."))
             }
@@ -130,7 +137,7 @@ impl View<'_> {
         let can_scale = !spec.is_global() && (!is_single || service.replicas != 1);
         html! {
             @if !service.removing {
-                @if can_start(service) { (button("start", "Start", "Starts the service's stopped containers, after their dependencies.", None)) }
+                @if can_start(stack, service) { (button("start", "Start", "Starts the service's stopped containers, after their dependencies.", None)) }
                 @if can_stop(service) && service.tasks.values().any(|view| view.task.container().is_some()) {
                     (button("restart", "Restart", "Restarts all of the service's containers at the same time.", None))
                 }

@@ -108,10 +108,12 @@ impl View<'_> {
         service: &ServiceView,
         health: &Health,
     ) -> Markup {
+        let stack_health = cluster::health::StackHealth::of(stack);
+        let tone = |view: &TaskView| Tone::of_task(&stack_health, service, view);
         let mut tasks = Vec::from_iter(service.tasks.values());
         tasks.sort_by_key(|view| {
             (
-                Tone::of_task(view) != Tone::Bad && service.tasks.len() > FIRST_REPLICAS,
+                tone(view) != Tone::Bad && service.tasks.len() > FIRST_REPLICAS,
                 view.task.slot,
                 view.task.created_at,
             )
@@ -146,7 +148,7 @@ impl View<'_> {
                 @if !shown.is_empty() {
                     table {
                         thead { tr { th { "Replica" } th.state { "State" } th.wide { "Node" } th.wide { "Restarts" } th.usage { "CPU" } th.usage.memory { "Memory" } td.actions {} } }
-                        tbody { @for view in shown { (self.replica(name, view)) } }
+                        tbody { @for view in shown { (self.replica(name, view, tone(view))) } }
                     }
                 }
                 (rest)
@@ -154,7 +156,7 @@ impl View<'_> {
         }
     }
 
-    fn replica(&self, service: &str, view: &TaskView) -> Markup {
+    fn replica(&self, service: &str, view: &TaskView, tone: Tone) -> Markup {
         let (task, text) = (&view.task, task_text::describe(view, self.now));
         let series = self
             .model
@@ -172,7 +174,7 @@ impl View<'_> {
         html! {
             tr {
                 th { a href={ (self.link(stack, Tab::Container, service)) "&slot=" (task.slot) } { (name) } }
-                td { span.dot.(Tone::of_task(view).class()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
+                td { span.dot.(tone.class()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
                 td.wide { (self.model.nodes.get(&task.node).map_or("", cluster::Node::name)) }
                 td.wide { (task.container().map_or(0, |container| container.restarts)) }
                 (self.usage_cells(&Plotted { series, whole: None }))
