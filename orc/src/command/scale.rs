@@ -1,11 +1,15 @@
 //! `orc scale`: sets the number of replicas of services.
 
+use std::collections::BTreeSet;
+
 use super::up::{self, parse_scale};
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::cluster::StackName;
 use client::cluster::access::Role;
+use client::cluster::health::StackHealth;
+use client::cluster::view::StackView;
+use client::cluster::{RunState, StackName};
 use client::failure::Outcome;
 use client::ops::lifecycle::scale;
 use client::ops::scope::Scope;
@@ -56,19 +60,50 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         && client
             .keeps_rollback(&stack.name, &affected, output)
             .await?;
+    // `up --no-deps` would remove `depends_on`. That is only needed if new replicas would otherwise wait.
+    let needs_no_up = args.no_deps
+        && view
+            .as_ref()
+            .is_some_and(|view| dependencies_work(view, &names));
     // Only the file knows services that were never started, and only `up` can print a plan.
-    if (!follows_file || keeps_rollback)
+    if (!follows_file || keeps_rollback || needs_no_up)
         && !global.dry_run
         && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
     {
         return Ok(());
     }
+    let completed = view.as_ref().map(|view| completed_services(view, &names));
     let others = view.map(|view| scope.sizes_of_dependencies(&view, &names));
     let sizes = [args.services.clone(), others.unwrap_or_default()].concat();
     up::run(
-        &up::Args::of_scale(names, sizes, args.no_deps, keeps_rollback),
+        &up::Args::of_scale(
+            names,
+            sizes,
+            completed.unwrap_or_default(),
+            args.no_deps,
+            keeps_rollback,
+        ),
         global,
         output,
     )
     .await
+}
+
+/// Returns whether the services have dependencies, and all of these work.
+fn dependencies_work(view: &StackView, names: &[String]) -> bool {
+    let health = StackHealth::of(view);
+    let services = names.iter().filter_map(|name| view.services.get(name));
+    let needed = services.flat_map(|service| service.spec.compose.depends_on.keys());
+    let mut needed = needed.filter_map(|name| view.services.get(name)).peekable();
+    needed.peek().is_some()
+        && needed.all(|service| health.replicas(service).working() == service.replicas as usize)
+}
+
+/// Returns the other services that have completed, such as migrations. More replicas are no reason to run them again.
+fn completed_services(view: &StackView, scaled: &[String]) -> BTreeSet<String> {
+    let health = StackHealth::of(view);
+    let completed = view.services.iter().filter(|(name, service)| {
+        !scaled.contains(name) && service.run == RunState::Started && health.has_completed(service)
+    });
+    completed.map(|(name, _)| name.clone()).collect()
 }

@@ -54,6 +54,9 @@ pub(crate) struct Args {
     /// Do not start dependencies
     #[arg(long)]
     pub(super) no_deps: bool,
+    /// Services whose exited containers do not start again
+    #[arg(skip)]
+    pub(super) not_started: BTreeSet<String>,
     /// Create containers without starting them
     #[arg(long)]
     pub(super) no_start: bool,
@@ -173,6 +176,7 @@ impl Args {
     pub(crate) fn of_scale(
         services: Vec<String>,
         scale: Vec<(String, u32)>,
+        not_started: BTreeSet<String>,
         no_deps: bool,
         no_recreate: bool,
     ) -> Self {
@@ -180,6 +184,7 @@ impl Args {
             detach: true,
             no_recreate,
             scale,
+            not_started,
             no_deps,
             services,
             ..Self::default()

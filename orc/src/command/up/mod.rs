@@ -34,6 +34,7 @@ pub(super) const INTERRUPTED: u8 = 130;
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let mut options = args.options(global.dry_run);
     let (mut request, loaded) = load(args, &options, global, output).await?;
+    request.put.not_started.clone_from(&args.not_started);
     if request.put.partial && request.put.services.is_empty() {
         // Providers run all of the named services.
         return Ok(());
