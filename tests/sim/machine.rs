@@ -13,6 +13,7 @@ use images::ImageConfig;
 use overlay_net::EndpointSpec;
 use runtime::{ContainerConfig, Exit, Found, FoundState, JoinedRuns, Started};
 
+use crate::catalog::App;
 use crate::rng::Rng;
 
 /// The time in milliseconds until a server passes its health check.
@@ -22,6 +23,8 @@ const SLOW_READY_MS: u64 = 20_000;
 const SIGKILL: i32 = 9;
 /// The exit code that stands for the end of a lease.
 const LEASE_CODE: i32 = 99;
+/// The exit code that stands for a killed shim or a power failure.
+pub(crate) const HOST_CODE: i32 = 98;
 
 /// A change of a container that is visible from outside.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +48,25 @@ pub(crate) struct Container {
     pub(crate) state: FoundState,
     /// The number of the start on this machine. An exit belongs to one start.
     run: u64,
-    /// The true time from which it passes its health check.
-    ready_at: Timestamp,
+    /// The true time of its last start.
+    started_at: Timestamp,
+}
+
+impl Container {
+    pub(crate) fn app(&self) -> Option<App> {
+        App::of_image(&self.config.image)
+    }
+
+    /// Returns whether it accepts connections and passes its health check.
+    pub(crate) fn serves(&self, now: Timestamp) -> bool {
+        let age_ms = now.ms_since(self.started_at);
+        matches!(self.state, FoundState::Running(_))
+            && match self.app() {
+                Some(app) => app.serves(age_ms),
+                None if self.config.image.contains("slow") => age_ms >= SLOW_READY_MS,
+                None => age_ms >= SERVER_READY_MS,
+            }
+    }
 }
 
 /// A volume on the disk.
@@ -244,6 +264,10 @@ impl Machine {
             Action::Check(task, _) if self.containers.contains_key(task) => Ok(Outcome::Done),
             Action::Check(task, _) => Err(no_such_container(*task)),
             Action::Start(task) => self.start(*task, now, rng),
+            Action::FindListener(pid, _) => {
+                let listens = |found: &Container| found.run == u64::from(*pid) && found.serves(now);
+                Ok(Outcome::Listening(self.containers.values().any(listens)))
+            }
             Action::Drain(..) => Ok(Outcome::Done),
             Action::ConnectLans(_) | Action::DisconnectLans(_) => Ok(Outcome::Done),
             Action::Watch(task) | Action::WatchProxy(task) | Action::WatchDashboard(task) => {
@@ -260,8 +284,11 @@ impl Machine {
                 let after_ms = rng.range(0, 300);
                 self.has_interrupted_migration |= self.is_running(*task)
                     && self.containers[task].config.image.contains("migration");
-                // One container in ten ignores the signal, and exits only after SIGKILL.
-                if *signal == SIGKILL || rng.percent(90) {
+                let app = self.containers.get(task).and_then(Container::app);
+                if let Some(after_ms) = app.and_then(App::stop_ms) {
+                    self.plan_exit(*task, after_ms, 0);
+                } else if *signal == SIGKILL || rng.percent(90) {
+                    // One container in ten ignores the signal, and exits only after SIGKILL.
                     self.plan_exit(*task, after_ms, 128 + signal);
                 }
                 Ok(Outcome::Done)
@@ -298,7 +325,7 @@ impl Machine {
             config: config.clone(),
             state: FoundState::Created,
             run: 0,
-            ready_at: Timestamp(0),
+            started_at: Timestamp(0),
         };
         // An existing container keeps its state and gets the new configuration.
         self.containers.entry(task).or_insert_with(new).config = config.clone();
@@ -317,12 +344,7 @@ impl Machine {
         }
         self.runs += 1;
         let image = container.config.image.clone();
-        let ready_ms = if image.contains("slow") {
-            SLOW_READY_MS
-        } else {
-            SERVER_READY_MS
-        };
-        (container.run, container.ready_at) = (self.runs, now.plus_ms(ready_ms));
+        (container.run, container.started_at) = (self.runs, now);
         let pid = u32::try_from(self.runs).unwrap_or(u32::MAX);
         let started = Started {
             pid,
@@ -333,6 +355,8 @@ impl Machine {
         self.seen.push(Seen::Started(task));
         if now < self.crashes_until {
             self.plan_exit(task, 10, 1);
+        } else if let Some((after_ms, code)) = App::of_image(&image).and_then(App::exit) {
+            self.plan_exit(task, after_ms, code);
         } else if image.contains("job") {
             self.plan_exit(task, rng.range(20, 400), 0);
         } else if image.contains("migration") {
@@ -347,7 +371,7 @@ impl Machine {
     fn probe(&mut self, task: TaskId, now: Timestamp) -> Result<Outcome, Failure> {
         match self.containers.get(&task).map(|container| &container.state) {
             Some(FoundState::Running(_)) => {
-                let ready = now >= self.containers[&task].ready_at;
+                let ready = self.containers[&task].serves(now);
                 if ready {
                     self.seen.push(Seen::Healthy(task));
                 }
@@ -388,10 +412,18 @@ impl Machine {
             return None;
         };
         let exit = Exit {
-            code: planned.code,
+            code: if planned.code == HOST_CODE {
+                128 + SIGKILL
+            } else {
+                planned.code
+            },
             signal: (planned.code > 128).then_some(planned.code - 128),
             oom: false,
-            error: (planned.code == LEASE_CODE).then(|| runtime::LEASE_ENDED.to_owned()),
+            error: match planned.code {
+                LEASE_CODE => Some(runtime::LEASE_ENDED.to_owned()),
+                HOST_CODE => Some(runtime::INTERRUPTED.to_owned()),
+                _ => None,
+            },
             started_at_ms: started.started_at_ms,
             finished_at_ms: now.0.saturating_add_signed(self.clock_error_ms),
         };
@@ -409,7 +441,7 @@ impl Machine {
                     task,
                     run,
                     after_ms: 0,
-                    code: 255,
+                    code: HOST_CODE,
                 },
                 now,
             );

@@ -8,6 +8,7 @@
 
 mod agents;
 mod backups;
+mod catalog;
 mod check;
 mod data;
 mod faults;
@@ -59,7 +60,11 @@ fn number(name: &str) -> Option<u64> {
 
 /// Runs one in `step` of the seeds that the environment selects, on all processors.
 fn run_seeds<T: Send>(step: usize, run: fn(u64) -> Result<T, String>) -> Vec<T> {
-    let all = 0..number("ORC_SIM_SEEDS").unwrap_or(DEFAULT_SEEDS);
+    run_at_least(0, step, run)
+}
+
+fn run_at_least<T: Send>(least: u64, step: usize, run: fn(u64) -> Result<T, String>) -> Vec<T> {
+    let all = 0..number("ORC_SIM_SEEDS").unwrap_or(DEFAULT_SEEDS).max(least);
     let seeds = number("ORC_SIM_SEED")
         .map_or(all, |seed| seed..seed + 1)
         .step_by(step);

@@ -69,6 +69,12 @@ pub(crate) enum Sabotage {
     SharedSeries,
     /// A node answers the order to put the previous data back without doing it.
     IgnoredReverts,
+    /// The exits that a host causes look like crashes.
+    HiddenHostFaults,
+    /// Releases are monitored for a day.
+    EndlessWatches,
+    /// Nobody checks what the rollback of a user's request could restore.
+    UncheckedRollbacks,
 }
 
 pub(crate) fn corrupt_request(kind: &mut ChangeKind, state: &State, sabotage: Option<Sabotage>) {

@@ -59,6 +59,8 @@ pub(crate) struct Checks {
     moved: BTreeSet<TaskId>,
     version: cluster::Version,
     timers_due_at: cluster::Timestamp,
+    /// The leader, its state and its timers at the last check of those.
+    timer_inputs: Option<(usize, cluster::Version, Option<cluster::Timestamp>, bool)>,
     availability: update::Availability,
 }
 

@@ -18,7 +18,15 @@ impl World {
         let Some(core) = manager.core.as_ref().filter(|core| core.is_settled()) else {
             return Ok(());
         };
-        if self.now < self.checks.timers_due_at {
+        let inputs = (
+            host,
+            core.state().index,
+            core.next_check(),
+            manager.wake.is_some(),
+        );
+        if self.now < self.checks.timers_due_at
+            || self.checks.timer_inputs.replace(inputs) == Some(inputs)
+        {
             return Ok(());
         }
         self.checks.timers_due_at = self.now.plus_ms(INTERVAL_MS);
