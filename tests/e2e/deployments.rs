@@ -14,7 +14,7 @@ pub(crate) fn migration(number: usize, statement: &str) -> String {
     )
 }
 
-fn results(machine: &Machine, stack: &str) -> String {
+pub(crate) fn results(machine: &Machine, stack: &str) -> String {
     let format = "{{.Result}}{{if .Watched}}?{{end}}";
     let history = machine.orc(&["-p", stack, "history", "--format", format]);
     Vec::from_iter(history.ok().lines().rev()).join(", ")
@@ -42,6 +42,7 @@ fn a_release_that_crashes_late_is_rolled_back_after_the_command_has_returned() {
         results(&machine, "shop") == "succeeded, rolled back, succeeded?"
     });
     machine.run("history").says("`web` crashed 3 times");
+    machine.run("status").exits(0).says("release_rolled_back");
 
     // The file still describes the release that crashes.
     for command in [

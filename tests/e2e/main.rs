@@ -64,6 +64,7 @@ mod remote;
 mod replacement;
 mod resources;
 mod restart;
+mod rollbacks;
 mod rootless;
 mod routers;
 mod routes;
