@@ -1,12 +1,14 @@
 //! `orc up --wait --rollback`: the engine supervises the rollout like that of a commit, also after this command has exited.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster::{History, Rollout, RolloutPolicy};
 use compose_spec::manifest::DEFAULT_TIMEOUT;
 
+use crate::convergence::Convergence;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait::{self, WaitCondition};
+use crate::progress::{Renderer, Status, Step};
 use crate::report::Report;
 use crate::watch::StackWatch;
 
@@ -16,6 +18,39 @@ pub(super) fn policy(seconds: Option<u64>) -> RolloutPolicy {
         seconds.map_or(DEFAULT_TIMEOUT.to_std(), Duration::from_secs),
         true,
     )
+}
+
+/// How long all services may look ready before the progress says what else the rollout waits for.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The line of progress for waits that no service shows, such as that for an open port.
+#[derive(Default)]
+struct Remainder {
+    reached_at: Option<Instant>,
+    /// The revision that the line is about, once it is shown.
+    revision: Option<u64>,
+}
+
+impl Remainder {
+    fn show(&mut self, history: &History, is_reached: bool, renderer: &mut dyn Renderer) {
+        self.reached_at = is_reached.then(|| self.reached_at.unwrap_or_else(Instant::now));
+        if history.is_rolling_out() && self.reached_at.is_some_and(|at| at.elapsed() >= SILENCE) {
+            self.revision = self
+                .revision
+                .or(history.newest().map(|newest| newest.number));
+        }
+        let Some(revision) = self.revision.and_then(|number| history.revision(number)) else {
+            return;
+        };
+        let (word, reason) = crate::history::result_parts(&revision.rollout);
+        let (status, note) = match revision.rollout {
+            Rollout::Running(_) => (Status::Working, reason),
+            Rollout::Succeeded => (Status::Done, ""),
+            _ => (Status::Failed, ""),
+        };
+        let step = Step::done(&format!("r{}", revision.number), word, note.to_owned());
+        renderer.update("3 revision", Step { status, ..step });
+    }
 }
 
 impl super::Up {
@@ -42,15 +77,19 @@ impl super::Up {
         }
         let mut renderer = output.progress();
         watch.follow_pulls().await?;
+        let mut remainder = Remainder::default();
         while let Some(guard) = history.guard() {
-            condition.show(watch, renderer.as_mut());
+            let is_reached = condition.show(watch, renderer.as_mut()) == Convergence::Reached;
+            remainder.show(&history, is_reached, renderer.as_mut());
             let patience = guard.stalls_at().map(|at| at.ms_since(api::now()));
             if let (Some(0), Some(pause)) = (patience, &guard.pause) {
                 renderer.finish();
                 return Err(Failure::new(format!("the rollout is {}", pause.reason))
                     .hint("it resumes automatically once that is resolved; `orc history` shows its result"));
             }
-            let patience = patience.map_or(Duration::MAX, Duration::from_millis);
+            let patience = patience
+                .map_or(Duration::MAX, Duration::from_millis)
+                .min(SILENCE);
             let changed = tokio::time::timeout(patience, wait::changed(watch, renderer.as_mut()));
             changed.await.unwrap_or(Ok(()))?;
             history = client.history(&stack).await?.unwrap_or_default();
@@ -59,6 +98,7 @@ impl super::Up {
         let mut last = StackWatch::open(client, &stack).await?;
         last.urls.clone_from(&watch.urls);
         condition.show(&last, renderer.as_mut());
+        remainder.show(&history, true, renderer.as_mut());
         renderer.finish();
         result(&history, &cluster::StackName(stack), own)?;
         if history
