@@ -1,4 +1,4 @@
-//! Waits for conditions. No other part of the scenarios sleeps.
+//! Waits for conditions.
 
 use std::time::{Duration, Instant};
 
