@@ -110,7 +110,7 @@ impl Replica<'_> {
         };
         match (container.state, &container.health) {
             (ContainerState::Created | ContainerState::Exited, _) => Condition::Pending,
-            (ContainerState::Restarting { at }, _) => self.before_restart(container, cause, at),
+            (ContainerState::Restarting { .. }, _) => self.before_restart(cause),
             (ContainerState::Paused, _) => Condition::Paused,
             (ContainerState::Running, _) if self.must_complete() => Condition::Running,
             (_, Health::Unhealthy { .. }) => Condition::Unhealthy,
@@ -121,16 +121,19 @@ impl Replica<'_> {
         }
     }
 
-    fn before_restart(
-        &self,
-        container: &ContainerStatus,
-        cause: Option<Cause>,
-        at: Timestamp,
-    ) -> Condition {
-        let delay_ms = container
-            .exit
-            .as_ref()
-            .map_or(0, |exit| at.ms_since(exit.at));
+    /// Returns whether the container waits so long for its restart that this is an outage.
+    pub(crate) fn has_slow_restart(&self) -> bool {
+        self.task
+            .container()
+            .is_some_and(|container| match (container.state, &container.exit) {
+                (ContainerState::Restarting { at }, Some(exit)) => {
+                    at.ms_since(exit.at) > SLOW_RESTART_MS
+                }
+                _ => false,
+            })
+    }
+
+    fn before_restart(&self, cause: Option<Cause>) -> Condition {
         match cause {
             Some(Cause::Completed) => Condition::Resting,
             // Otherwise a reboot would hold up all deployments until the next run.
@@ -138,7 +141,7 @@ impl Replica<'_> {
                 Condition::Resting
             }
             Some(Cause::StartFailed) => Condition::CannotStart,
-            Some(Cause::Crashed) if delay_ms > SLOW_RESTART_MS => Condition::Delayed,
+            Some(Cause::Crashed) if self.has_slow_restart() => Condition::Delayed,
             Some(Cause::Crashed) => Condition::Restarting,
             _ => Condition::Recovering,
         }

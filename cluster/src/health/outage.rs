@@ -34,6 +34,8 @@ pub struct Outage {
     pub ends_at: Option<Timestamp>,
     since: Timestamp,
     is_database: bool,
+    /// Whether orc has stopped an old container for the new one.
+    is_replacement: bool,
 }
 
 /// The unavailable services of a stack, by name.
@@ -66,6 +68,7 @@ impl Outage {
             ends_at: None,
             since: now,
             is_database: false,
+            is_replacement: false,
         };
         Some(Self {
             is_database: replicas.spec.database_mount().is_some(),
@@ -79,9 +82,11 @@ impl Outage {
 
     /// Many files declare no dependencies. So what orc or a host does to a service may also explain other faults.
     fn affects_undeclared(&self, replica: &Replica<'_>) -> bool {
+        // Without `depends_on`, only a restart policy lets a new container wait for another service.
+        let waits_by_restarting = self.is_replacement && !replica.task.has_finished();
         self.kind == OutageKind::Host
             || self.kind == OutageKind::Starting
-                && (self.is_database || self.began_after_start_of(replica))
+                && (self.is_database || waits_by_restarting || self.began_after_start_of(replica))
     }
 }
 
@@ -150,6 +155,7 @@ impl Replica<'_> {
             ends_at,
             since,
             is_database: false,
+            is_replacement: task.replaces.is_some(),
         })
     }
 }

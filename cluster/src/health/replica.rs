@@ -170,16 +170,16 @@ impl<'a> Replica<'a> {
         let run_ms = runs
             .filter_map(|pair| Some(pair[0].since.ms_since(pair[1].until?)))
             .max()?;
-        let least_ms = match newest.excuse {
-            Some(_) if self.evidence_from.is_some() => return None,
-            Some(_) => 0,
-            None => CRASH_LOOP_RECOVERY_MS,
+        let proof_ms = run_ms.saturating_mul(2);
+        let proof_ms = match newest.excuse {
+            None => proof_ms.max(CRASH_LOOP_RECOVERY_MS),
+            // The outage may go on, so the problem must not vanish between two crashes.
+            Some(Excuse::Lasting) if self.evidence_from.is_none() => {
+                proof_ms.min(CRASH_LOOP_RECOVERY_MS)
+            }
+            Some(_) => return None,
         };
-        Some(
-            newest
-                .until?
-                .end_after(run_ms.saturating_mul(2).max(least_ms), now),
-        )
+        Some(newest.until?.end_after(proof_ms, now))
     }
 
     /// Returns when the last fault will have been over for `ms` milliseconds, unless it already has.

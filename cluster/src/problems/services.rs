@@ -203,6 +203,19 @@ impl Survey {
                     ..of_exit(Kind::CrashLoop, predicate)
                 }
             }
+            // Nothing shows whether such short runs are intended.
+            (Condition::Resting, _)
+                if replica.has_slow_restart()
+                    && replica.workload() == Some(health::Workload::Server) =>
+            {
+                let advice = "set `x-workload: periodic` if that is intended";
+                Fault::new(
+                    Kind::ServiceStarting,
+                    since,
+                    "keeps exiting with code 0",
+                    advice,
+                )
+            }
             (Condition::Unhealthy, _) => of_health("is unhealthy"),
             (Condition::Flapping, _) => of_health("keeps becoming unhealthy"),
             (Condition::Paused, _) => {

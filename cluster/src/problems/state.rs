@@ -100,6 +100,7 @@ fn is_clearly_healthy(service: &Service, replicas: &Replicas<'_>, now: Timestamp
         && replicas.all.iter().all(|replica| {
             let task = replica.task;
             replica.condition(now).works()
+                && !replica.has_slow_restart()
                 && task.problem().is_none()
                 && task.status.log_warning().is_none()
                 && service.is_current(task)

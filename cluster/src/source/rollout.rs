@@ -124,6 +124,10 @@ impl State {
                     ..Status::new(SyncState::Updating, reason)
                 }
             }
+            // The watch starts them again, and then judges them.
+            progress if self.has_facts() && self.victims(name, now).next().is_some() => {
+                Status::new(SyncState::Updating, progress.reason())
+            }
             progress => Status {
                 look_again: progress.look_again(),
                 ..Status::new(SyncState::Unhealthy, progress.reason())

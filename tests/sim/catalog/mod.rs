@@ -156,7 +156,10 @@ impl World {
         let viewed = StackHealth::of(&view).replicas(&view.services["app"]);
         let mut problems = self.problems();
         problems.retain(|problem| match works {
-            true => problem.kind != cluster::problems::Kind::ReleaseRolledBack,
+            true => {
+                problem.kind != cluster::problems::Kind::ReleaseRolledBack
+                    && !problem.message.ends_with("keeps exiting with code 0")
+            }
             false => problem.is_error(),
         });
         let answers = [

@@ -177,3 +177,45 @@ fn a_server_that_exits_while_its_database_starts_is_retried_but_a_possible_migra
         assert_eq!((shop.starts.len(), shop.results()[0]), (starts, result));
     }
 }
+
+#[test]
+fn the_crashes_of_a_client_beside_a_replaced_service_are_neither_evidence_nor_a_lasting_problem() {
+    for (changes_client, failing_ms) in [(false, 0), (true, 9_000)] {
+        let mut shop = settled(json!({"image": "web"}));
+        for release in 0..5 {
+            let web = format!("web:{}", if changes_client { release } else { 0 });
+            shop.deploy(
+                json!({"queue": {"image": format!("queue:{release}")}, "web": {"image": web}}),
+            );
+            shop.failing.extend((release > 0).then_some("web"));
+            shop.run_for(failing_ms);
+            shop.failing.clear();
+            shop.run_for(2_000);
+            assert_eq!(problems(&shop), []);
+            shop.run_for(100_000);
+        }
+        assert_eq!(shop.results(), ["succeeded"; 6]);
+    }
+}
+
+#[test]
+fn a_worker_whose_short_runs_delay_its_restarts_is_kept_with_a_warning() {
+    for (delay_ms, expected) in [(100, &[][..]), (60_000, &[Kind::ServiceStarting])] {
+        let mut shop = settled(json!({"image": "one", "restart": "always"}));
+        let at = shop.bench.now;
+        shop.bench.report("web", 1, |status| {
+            let container = status.container.as_mut().unwrap();
+            container.state = ContainerState::Restarting {
+                at: at.plus_ms(delay_ms),
+            };
+            container.exit = Some(Exit {
+                code: 0,
+                oom: false,
+                error: None,
+                unhealthy: false,
+                at,
+            });
+        });
+        assert_eq!(problems(&shop), expected);
+    }
+}
