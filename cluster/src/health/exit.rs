@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Replica, Workload};
+use super::{Condition, Replica, Workload};
 use crate::limits::{DEFAULT_STOP_MS, QUICK_RUN_MS};
 use crate::{Exit, SentSignal, Timestamp};
 
@@ -69,6 +69,15 @@ impl Replica<'_> {
                 .map(|exit| self.cause_of(exit, container.started_at));
             !self.task.is_ready() && cause.is_some_and(Cause::is_crash)
         })
+    }
+
+    /// Returns whether the container is on its way back after a reboot or a killed shim.
+    pub(crate) fn is_returning_from_host_failure(&self) -> bool {
+        matches!(self.present(), Condition::Recovering | Condition::Starting)
+            && self
+                .downtimes()
+                .last()
+                .is_some_and(|last| last.cause == Cause::Host)
     }
 
     /// Many programs answer their stop signal with code 0, although their work is not done.

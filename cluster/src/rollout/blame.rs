@@ -7,10 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::released;
 use crate::health::{Condition, OutageKind, Outages, Replica};
 use crate::limits::WATCH_MS;
-use crate::{
-    ContainerState, Health, RolloutProgress, RunState, Service, ServiceKey, StackName, State, Task,
-    Timestamp,
-};
+use crate::{RolloutProgress, RunState, Service, ServiceKey, StackName, State, Task, Timestamp};
 
 /// A wait that does not count against a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,24 +224,12 @@ impl State {
                 "`{name}` waits for its data on node {node}, which is down"
             ));
         }
+        let is_recovering = |task: &Task| match self.has_facts() {
+            true => self.replica(task).is_returning_from_host_failure(),
+            false => released::is_recovering(task),
+        };
         tasks()
             .any(is_recovering)
             .then(|| format!("`{name}` is starting again after its host stopped it"))
     }
-}
-
-/// Returns whether a container is on its way back after a reboot.
-fn is_recovering(task: &Task) -> bool {
-    task.container().is_some_and(|container| {
-        let is_starting = match container.state {
-            ContainerState::Restarting { .. } => task.problem().is_none(),
-            ContainerState::Running => container.health == Health::Starting,
-            _ => false,
-        };
-        is_starting
-            && container
-                .exit
-                .as_ref()
-                .is_some_and(|exit| exit.was_caused_by_host())
-    })
 }

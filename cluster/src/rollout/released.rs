@@ -152,3 +152,19 @@ pub(super) fn suspicion(watch: &Watch, task: &Task) -> Option<String> {
         _ => None,
     }
 }
+
+/// Returns whether a container is on its way back after a reboot.
+pub(super) fn is_recovering(task: &Task) -> bool {
+    task.container().is_some_and(|container| {
+        let is_starting = match container.state {
+            ContainerState::Restarting { .. } => task.problem().is_none(),
+            ContainerState::Running => container.health == Health::Starting,
+            _ => false,
+        };
+        is_starting
+            && container
+                .exit
+                .as_ref()
+                .is_some_and(|exit| exit.was_caused_by_host())
+    })
+}
