@@ -216,7 +216,14 @@ fn f17_messages_go_astray(world: &mut World) {
 
 /// A node is cut off for up to a minute, which is longer than its lease.
 fn f18_node_is_cut_off(world: &mut World) {
-    let host = world.choose_host();
+    // Few of the nodes have a lease, so chance alone would rarely end one.
+    let holder = world
+        .agents
+        .iter()
+        .rposition(|agent| !agent.machine.lease.0.is_empty());
+    let host = holder
+        .filter(|_| world.rng.percent(50))
+        .unwrap_or_else(|| world.choose_host());
     world.agents[host].offline_until = world.now.plus_ms(world.rng.range(500, 60_000));
 }
 
