@@ -97,8 +97,7 @@ impl WaitCondition {
     ) -> Convergence {
         let health = watch.view().map(|view| watch.observer.health(view));
         self.show_at(
-            watch.view(),
-            &health.unwrap_or_default(),
+            (watch.view(), &health.unwrap_or_default()),
             (watch.pulls(), &watch.urls),
             renderer,
             done,
@@ -110,8 +109,7 @@ impl WaitCondition {
     /// on the screen.
     fn show_at(
         &self,
-        view: Option<&StackView>,
-        health: &StackHealth<'_>,
+        (view, health): (Option<&StackView>, &StackHealth<'_>),
         (pulls, urls): (&Pulls, &BTreeMap<String, String>),
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,

@@ -88,6 +88,19 @@ impl<'a> Replicas<'a> {
     }
 }
 
+fn crash_loop(replica: &Replica<'_>, exit: &crate::Exit) -> Fault {
+    let crashes = replica.crashes();
+    let bound = if crashes.len() == DOWNTIMES {
+        "at least "
+    } else {
+        ""
+    };
+    let count = replica.crash_count();
+    let predicate = format!("keeps failing: {exit}, {bound}{count} times in a row");
+    let since = crashes.last().map_or(exit.at, |first| first.since);
+    Fault::new(Kind::CrashLoop, since, predicate, replica.exit_note())
+}
+
 impl Survey {
     /// Checks a service. One-off containers and backup tests report to the command or job that started them.
     pub fn check_service(
@@ -186,23 +199,7 @@ impl Survey {
                 Kind::ServiceExited,
                 format!("is down until its restart delay ends: {}", exit()?),
             ),
-            (Condition::CrashLoop | Condition::Unstable, _) => {
-                let crashes = replica.crashes();
-                let bound = if crashes.len() == DOWNTIMES {
-                    "at least "
-                } else {
-                    ""
-                };
-                let predicate = format!(
-                    "keeps failing: {}, {bound}{} times in a row",
-                    exit()?,
-                    replica.crash_count()
-                );
-                Fault {
-                    since: crashes.last().map_or(since, |first| first.since),
-                    ..of_exit(Kind::CrashLoop, predicate)
-                }
-            }
+            (Condition::CrashLoop | Condition::Unstable, _) => crash_loop(replica, exit()?),
             // Nothing shows whether such short runs are intended.
             (Condition::Resting, _)
                 if replica.has_slow_restart()

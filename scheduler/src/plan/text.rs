@@ -75,15 +75,7 @@ fn line(state: &State, change: &ChangeKind) -> String {
         ChangeKind::RestartElsewhere { task: id, .. } => format!("restart {} elsewhere", task(id)),
         ChangeKind::FinishRollout { stack, revision } => format!("finish r{revision} of {stack}"),
         ChangeKind::FailRollout { stack, .. } => format!("fail the rollout of {stack}"),
-        ChangeKind::Supervise { stack, step, .. } => match step {
-            cluster::Supervision::EndWatch => format!("end the watch of {stack}"),
-            cluster::Supervision::Pause(_) => format!("pause the rollout of {stack}"),
-            cluster::Supervision::Retry(_) => {
-                format!("restart the interrupted services of {stack}")
-            }
-            cluster::Supervision::AwaitReports => format!("await the reports about {stack}"),
-            cluster::Supervision::Resume => format!("resume the rollout of {stack}"),
-        },
+        ChangeKind::Supervise { stack, step, .. } => format!("{} {stack}", supervision_text(step)),
         ChangeKind::OpenGate { task: id, .. } => format!("open {}", task(id)),
         ChangeKind::SetDesired {
             task: id, desired, ..
@@ -161,4 +153,14 @@ fn creation(state: &State, change: &ChangeKind) -> String {
         ""
     };
     format!("create {object}{held}{order}")
+}
+
+fn supervision_text(step: &cluster::Supervision) -> &'static str {
+    match step {
+        cluster::Supervision::EndWatch => "end the watch of",
+        cluster::Supervision::Pause(_) => "pause the rollout of",
+        cluster::Supervision::Resume => "resume the rollout of",
+        cluster::Supervision::Retry(_) => "restart the interrupted services of",
+        cluster::Supervision::AwaitReports => "await the reports about",
+    }
 }

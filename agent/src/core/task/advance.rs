@@ -204,7 +204,7 @@ impl LocalTask {
     }
 
     pub(crate) fn save(&self, record: Record) -> Todo {
-        Step::SaveRecord(record.clone()).with(Action::SaveRecord(self.id, Some(record)))
+        Step::SaveRecord(Box::new(record.clone())).with(Action::SaveRecord(self.id, Some(record)))
     }
 
     pub(crate) fn wake_at(&mut self, at: Timestamp) {

@@ -99,7 +99,7 @@ pub(crate) enum Step {
     Create,
     Check,
     Refresh,
-    SaveRecord(Record),
+    SaveRecord(Box<Record>),
     Start,
     PreStartImage,
     PreStart,

@@ -66,7 +66,7 @@ impl LocalTask {
             }
             (Step::Refresh, _) => self.preparation.stale_config = None,
             (Step::SaveRecord(record), _) => {
-                self.starts.record = record;
+                self.starts.record = *record;
                 (self.starts.is_saved, self.starts.is_next_recorded) = (true, true);
             }
             (Step::Start, Outcome::Started(started)) => self.started(&started, now),

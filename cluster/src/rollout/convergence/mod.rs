@@ -147,11 +147,8 @@ pub fn progress_with(
         .values()
         .filter(|view| goal != Goal::Running || !view.task.is_successor())
         .count();
-    let counted = service
-        .tasks
-        .values()
-        .filter(|view| is_relevant(view, goal));
-    let counted: Vec<&TaskView> = counted.collect();
+    let tasks = service.tasks.values();
+    let counted = Vec::from_iter(tasks.filter(|view| is_relevant(view, goal)));
     let look =
         |view: &&TaskView| task::view_progress(view, health.replica(service, view), goal, now);
     let looks: Vec<TaskProgress> = counted.iter().map(look).collect();

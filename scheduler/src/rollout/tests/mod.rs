@@ -173,15 +173,6 @@ impl Shop {
             .filter(|_| task.desired == cluster::DesiredState::Run)
         {
             let is_due = now >= container.started_at?.plus_ms(ms);
-            let exit = |code| {
-                Some(Exit {
-                    code,
-                    oom: false,
-                    error: None,
-                    unhealthy: false,
-                    at: now,
-                })
-            };
             match (kind, container.state) {
                 (_, ContainerState::Restarting { at }) if now >= at => {
                     (container.state, container.started_at) = (ContainerState::Running, Some(now));
@@ -191,15 +182,15 @@ impl Shop {
                     container.state = ContainerState::Restarting {
                         at: now.plus_ms(100),
                     };
-                    container.exit = exit(1);
+                    container.exit = exit(1, now);
                 }
                 ("job", ContainerState::Running) if is_due => {
-                    (container.state, container.exit) = (ContainerState::Exited, exit(0));
+                    (container.state, container.exit) = (ContainerState::Exited, exit(0, now));
                 }
                 ("tick", ContainerState::Running) if is_due => {
                     let at = now.plus_ms(10_000);
                     container.state = ContainerState::Restarting { at };
-                    container.exit = exit(0);
+                    container.exit = exit(0, now);
                 }
                 ("slow", _) if is_due => container.health = Health::Healthy,
                 ("slow", _) => {
@@ -258,6 +249,16 @@ impl Shop {
     fn node_of(&self, service: &str) -> u64 {
         self.bench.task(service, 1).node.0
     }
+}
+
+fn exit(code: i32, at: Timestamp) -> Option<Exit> {
+    Some(Exit {
+        code,
+        oom: false,
+        error: None,
+        unhealthy: false,
+        at,
+    })
 }
 
 fn request(services: Value) -> ApplyStack {
