@@ -1,13 +1,17 @@
-//! Measures the disk of the data directory.
+//! Measures the disks of the data directory and of writable mounts.
 
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
-use api::node::DiskUsageReply;
+use api::node::{DataDisk, DiskUsageReply};
 use host_ops::file::disk_usage;
+use host_ops::mounts::mount_point;
+use runtime::MountSource;
+use rustix::fs::StatVfsMountFlags;
 use tonic::Status;
 
 use crate::NodeService;
-use crate::limits::{FULL_DISK, ROOMY_DISK, TIGHT_DISK};
+use crate::limits::{DISK_RESPONSE, FULL_DISK, ROOMY_DISK, TIGHT_DISK};
 
 /// The size of a file system, and the part of it that is free. All are 0 if it cannot be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,8 +83,62 @@ impl Space {
     }
 }
 
+impl NodeService {
+    /// Measures the file systems with writable mounts by mount point, except that of the data directory. Returns `None`
+    /// if one of them does not respond.
+    pub async fn data_disks(&self) -> Option<BTreeMap<String, Space>> {
+        /// A file server that is down must block only one thread.
+        static MEASURING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+        let containers = self.runtime.list().await.ok()?;
+        let mounts = containers.into_iter().flat_map(|found| found.config.mounts);
+        let paths = BTreeSet::from_iter(mounts.filter_map(|mount| match mount.source {
+            _ if mount.read_only => None,
+            MountSource::Bind { path, .. } | MountSource::Volume { path, .. } => Some(path),
+            _ => None,
+        }));
+        let data_dir = self.data_dir.clone();
+        let measurement = async {
+            let turn = MEASURING.lock().await;
+            let measure = move || (measure_disks(&paths, &data_dir), turn).0;
+            host_ops::task::spawn_blocking(measure).await.ok()
+        };
+        tokio::time::timeout(DISK_RESPONSE, measurement)
+            .await
+            .ok()?
+    }
+}
+
+fn measure_disks(paths: &BTreeSet<PathBuf>, data_dir: &Path) -> BTreeMap<String, Space> {
+    let can_fill = |path: &&PathBuf| {
+        (path.is_dir() || path.is_file())
+            && rustix::fs::statvfs(*path).is_ok_and(|disk| {
+                disk.f_blocks > 0 && !disk.f_flag.contains(StatVfsMountFlags::RDONLY)
+            })
+    };
+    let mut disks =
+        BTreeSet::from_iter(paths.iter().filter(can_fill).map(|path| mount_point(path)));
+    disks.remove(&mount_point(data_dir));
+    disks
+        .iter()
+        .map(|disk| (disk.display().to_string(), Space::of(disk)))
+        .collect()
+}
+
+/// Returns the reply for `orc df`.
+pub(crate) async fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
+    let disks = node.data_disks().await.into_iter().flatten();
+    let disks = disks.map(|(mount_point, space)| DataDisk {
+        mount_point,
+        free: space.free_bytes,
+        size: space.bytes,
+        is_full: space.is_full(false),
+    });
+    tokio::task::block_in_place(|| add_up(node, disks.collect()))
+}
+
 /// Adds up the parts of the data directory. Blocking.
-pub(crate) fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
+fn add_up(node: &NodeService, data_disks: Vec<DataDisk>) -> Result<DiskUsageReply, Status> {
     let (data, space) = (&node.data_dir, node.space());
     let size = |name: &str| disk_usage(&data.join(name));
     let caches = node.builder.usage()?.bytes;
@@ -96,6 +154,7 @@ pub(crate) fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
         )
     }));
     Ok(DiskUsageReply {
+        data_disks,
         images: size("images").saturating_sub(in_images),
         volumes: volumes.iter().map(|(_, bytes)| bytes).sum(),
         each_volume: volumes.into_iter().collect(),

@@ -206,6 +206,10 @@ pub(crate) const ROOMY_DISK: (u64, u64) = (7, 3 << 30);
 pub(crate) const DISK_CHECK: Duration = Duration::from_secs(2);
 /// The same on a single machine, which should be able to rest.
 pub(crate) const SINGLE_DISK_CHECK: Duration = Duration::from_secs(60);
+/// The shortest time between two checks of the disks behind mounts, which read the configuration of every container.
+pub(crate) const DATA_DISK_CHECK: Duration = Duration::from_secs(20);
+/// How long orc waits for the file system behind a mount if it only gathers information.
+pub(crate) const DISK_RESPONSE: Duration = Duration::from_secs(3);
 /// The time between two attempts to make room. Younger images stay, because a command may be about to use them.
 pub(crate) const MAKE_ROOM_MS: u64 = 10 * 60 * 1_000;
 /// How long a registry may take to confirm that it still has an image.

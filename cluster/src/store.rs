@@ -1,6 +1,6 @@
 //! The disk of a node: the images that it has, and the images that the leader wants there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,9 @@ pub struct Store {
     pub is_full: bool,
     /// The images that the leader has asked for, and the copies from other nodes. Each key is an id or a name.
     pub images: BTreeMap<String, Presence>,
+    /// The mount points of the other nearly full file systems that containers write to.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub full_data_disks: BTreeSet<String>,
 }
 
 /// Whether a node has an image.
@@ -88,6 +91,14 @@ impl State {
     #[must_use]
     pub fn is_low_on_disk(&self, node: NodeId) -> bool {
         self.stores.get(&node).is_some_and(|store| store.is_full)
+    }
+
+    /// Returns whether the disk of a node's data directory or of a writable mount is nearly full.
+    #[must_use]
+    pub fn has_full_disk(&self, node: NodeId) -> bool {
+        self.stores
+            .get(&node)
+            .is_some_and(|store| store.is_full || !store.full_data_disks.is_empty())
     }
 
     /// Returns a node's report about an image, or `None` if it has not answered.

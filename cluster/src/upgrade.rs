@@ -86,6 +86,9 @@ impl ClusterVersion {
     pub(crate) const ONE_WRITER_PER_REPLICA: Self = Self(0, 5);
     /// Stores [`crate::health::Facts`], and judges rollouts by them.
     pub(crate) const HEALTH_FACTS: Self = Self(0, 5);
+    /// Checks the data behind mounts and the content of backups.
+    #[doc(hidden)]
+    pub const DATA_CHECKS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 

@@ -1,6 +1,8 @@
 //! Lists mounts from proc_pid_mountinfo(5). This never blocks, even if a file server is down.
 
 use std::io::{self, BufRead};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 pub use procfs::process::{MountInfo, MountOptFields};
 
@@ -8,6 +10,22 @@ pub use procfs::process::{MountInfo, MountOptFields};
 pub fn list() -> io::Result<impl Iterator<Item = MountInfo>> {
     let lines = io::Cursor::new(std::fs::read("/proc/self/mountinfo")?).split(b'\n');
     Ok(lines.filter_map(|line| parse(&String::from_utf8_lossy(&line.ok()?))))
+}
+
+/// Returns the top directory of the file system that contains a path, or that would contain it if it were created.
+/// Unlike [`list`], this blocks while a file server is down.
+#[must_use]
+pub fn mount_point(path: &Path) -> PathBuf {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let existing = path
+        .ancestors()
+        .find_map(|path| path.canonicalize().ok())
+        .unwrap_or_default();
+    let own_device = device(&existing);
+    let on_device = existing
+        .ancestors()
+        .take_while(|path| device(path) == own_device);
+    on_device.last().unwrap_or(&existing).to_owned()
 }
 
 /// Parses one line. Decodes the mount point, which `procfs` leaves as the kernel has escaped it.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use cluster::{ImageOrders, Need, Presence, Store};
 use images::ImageStore;
@@ -42,7 +43,7 @@ impl Keeper {
             .for_each(|kept| node.images.keep(kept));
         let store = Store {
             is_full: node.space().is_full(false),
-            images: BTreeMap::new(),
+            ..Store::default()
         };
         Self(Arc::new(Shared {
             node,
@@ -186,6 +187,7 @@ impl Shared {
     }
 
     async fn watch_disk(&self) {
+        let mut next_data_check = Instant::now();
         loop {
             // The kernel has no event for free space.
             tokio::time::sleep(self.disk_period()).await;
@@ -195,7 +197,23 @@ impl Shared {
                 let is_full = space.is_full(store.is_full);
                 std::mem::replace(&mut store.is_full, is_full) != is_full
             });
+            if Instant::now() >= next_data_check {
+                self.check_data_disks().await;
+                next_data_check = Instant::now() + crate::limits::DATA_DISK_CHECK;
+            }
         }
+    }
+
+    async fn check_data_disks(&self) {
+        let Some(mut disks) = self.node.data_disks().await else {
+            return;
+        };
+        self.store.send_if_modified(|store| {
+            disks.retain(|disk, space| space.is_full(store.full_data_disks.contains(disk)));
+            let before = std::mem::replace(&mut store.full_data_disks, disks.into_keys().collect());
+            // The report is repeated, because the leader drops this part until all nodes are upgraded.
+            !before.is_empty() || !store.full_data_disks.is_empty()
+        });
     }
 }
 

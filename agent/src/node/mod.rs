@@ -342,7 +342,7 @@ impl Node for NodeService {
     }
 
     async fn disk_usage(&self, _: Request<Done>) -> Answer<DiskUsageReply> {
-        tokio::task::block_in_place(|| crate::disk::usage(self)).map(Response::new)
+        crate::disk::usage(self).await.map(Response::new)
     }
 
     async fn check_ports(&self, request: Request<CheckPortsRequest>) -> Answer<CheckPortsReply> {

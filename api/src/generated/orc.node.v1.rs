@@ -1000,6 +1000,20 @@ pub struct DiskUsageReply {
     pub is_full: bool,
     #[prost(map = "string, uint64", tag = "9")]
     pub each_volume: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    #[prost(message, repeated, tag = "10")]
+    pub data_disks: ::prost::alloc::vec::Vec<DataDisk>,
+}
+/// Another file system that containers can write to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataDisk {
+    #[prost(string, tag = "1")]
+    pub mount_point: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub free: u64,
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    #[prost(bool, tag = "4")]
+    pub is_full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSendRequest {

@@ -273,7 +273,16 @@ impl TaskStatus {
 }
 
 impl Store {
-    /// Cuts a report to its limits.
+    /// Cuts a report to its limits, and to the fields that all managers can read.
+    pub fn shorten_for(&mut self, version: crate::ClusterVersion) {
+        self.shorten();
+        let is_known = version >= crate::ClusterVersion::DATA_CHECKS;
+        let disks = std::mem::take(&mut self.full_data_disks).into_iter();
+        let disks = disks.filter(|path| is_known && path.len() <= limits::REPORTED_TEXT);
+        self.full_data_disks = disks.take(limits::REPORTED_VOLUMES).collect();
+    }
+
+    /// Cuts the report about images to its limits.
     pub fn shorten(&mut self) {
         let images = std::mem::take(&mut self.images).into_iter();
         let images = images.filter(|(image, _)| image.len() <= limits::REPORTED_TEXT);

@@ -205,22 +205,27 @@ impl Survey {
         let full = state
             .nodes
             .values()
-            .filter(|node| state.is_low_on_disk(node.id) && state.is_up(node.id));
+            .filter(|node| state.has_full_disk(node.id) && state.is_up(node.id));
         for node in full {
-            let name = node.name();
+            let (name, store) = (node.name(), &state.stores[&node.id]);
             let (effect, flag) = match state.cluster {
                 Some(_) => (", and gets no new tasks", format!(" --node {name}")),
                 None => ("", String::new()),
             };
-            let problem = node_problem(
-                Kind::DiskLow,
-                node,
-                self.now,
-                format!("{name} has a nearly full disk{effect}"),
-            );
-            self.add(problem.hint(format!(
-                "see `orc df`, and run `orc image prune --all --cache{flag}`"
-            )));
+            let (message, hint) = match store.is_full {
+                true => (
+                    format!("{name} has a nearly full disk{effect}"),
+                    format!("see `orc df`, and run `orc image prune --all --cache{flag}`"),
+                ),
+                false => (
+                    format!(
+                        "{name} has a nearly full disk at `{}`, which containers write to",
+                        Vec::from_iter(store.full_data_disks.iter().cloned()).join("` and `")
+                    ),
+                    "see `orc df`, and enlarge the disk".to_owned(),
+                ),
+            };
+            self.add(node_problem(Kind::DiskLow, node, self.now, message).hint(hint));
         }
     }
 }

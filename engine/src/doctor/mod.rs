@@ -9,6 +9,7 @@ mod programs;
 mod storage;
 mod system;
 
+pub(crate) use self::storage::data_disks;
 use client::Site;
 use client::engine::backend;
 use client::engine::dirs::Dirs;

@@ -222,6 +222,21 @@ pub(super) fn disk_space(data: &Path) -> Check {
     judge_space(space, writable_bytes)
 }
 
+/// Warns about nearly full disks behind the writable mounts of containers.
+pub(crate) async fn data_disks(agent: &agent::NodeService) -> Option<Check> {
+    let disks = agent.data_disks().await?.into_iter();
+    let full = Vec::from_iter(
+        disks
+            .filter(|(_, space)| space.is_full(false))
+            .map(|(disk, space)| format!("`{disk}` has {} free", size_text(space.free_bytes))),
+    );
+    let message = format!(
+        "containers write to a nearly full disk: {}",
+        full.join(", ")
+    );
+    (!full.is_empty()).then(|| Check::warning("data-disks", &message, "enlarge the disk"))
+}
+
 fn judge_space(space: Space, writable_bytes: u64) -> Check {
     const NAME: &str = "disk-space";
     if space.bytes == 0 {

@@ -239,7 +239,11 @@ impl Membership for MembershipService {
         let scope = api::convert::from_json(&request.get_ref().scope_json, "the scope")?;
         let dirs = client::engine::dirs::Dirs::new(Some(&self.data))
             .map_err(|failure| Status::internal(failure.in_one_line()))?;
-        let checks_json = api::convert::to_json(&crate::doctor::check_here(&dirs, scope).await);
+        let mut checks = crate::doctor::check_here(&dirs, scope).await;
+        if scope == crate::doctor::Scope::All {
+            checks.extend(crate::doctor::data_disks(&self.agent).await);
+        }
+        let checks_json = api::convert::to_json(&checks);
         Ok(Response::new(DiagnoseReply { checks_json }))
     }
 

@@ -166,7 +166,7 @@ impl ManagerCore {
         if let Some(mut store) =
             store.filter(|_| self.state.cluster_version >= ClusterVersion::LOST_NODES)
         {
-            store.shorten();
+            store.shorten_for(self.state.cluster_version);
             let stored = self.state.stores.get(&node);
             let is_same = stored.map_or(cluster::is_default(&store), |stored| *stored == store);
             let may_change = self.reports.pending.contains_key(&node);

@@ -1,9 +1,9 @@
 //! `orc df`: shows what fills the disk of each node.
 
-use client::api::node::DiskUsageReply;
+use client::api::node::DataDisk;
 use client::failure::Outcome;
 use client::nodes::Nodes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::images::bytes;
 use crate::global::Global;
@@ -56,12 +56,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     containers,
                     logs,
                     caches,
-                    free(&usage),
+                    free(usage.free, usage.size, usage.is_full),
                 ]);
+                let disks = usage.data_disks.iter();
+                let disks = Vec::from_iter(disks.map(|disk| add_data_disk(&mut table, name, disk)));
                 objects.push(json!({
                     "Node": name, "ImageBytes": usage.images, "VolumeBytes": usage.volumes,
                     "ContainerBytes": usage.containers, "LogBytes": usage.logs, "CacheBytes": usage.caches,
                     "FreeBytes": usage.free, "SizeBytes": usage.size, "NearlyFull": usage.is_full,
+                    "DataDisks": disks,
                 }));
             }
             Err(failure) if name.is_empty() => return Err(failure),
@@ -76,7 +79,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     output.missing(&failures)
 }
 
-fn free(usage: &DiskUsageReply) -> String {
-    let warning = if usage.is_full { ", nearly full" } else { "" };
-    format!("{} of {}{warning}", bytes(usage.free), bytes(usage.size))
+fn free(free_bytes: u64, size: u64, is_full: bool) -> String {
+    let warning = if is_full { ", nearly full" } else { "" };
+    format!("{} of {}{warning}", bytes(free_bytes), bytes(size))
+}
+
+/// Adds a row for a disk behind a mount, and returns its JSON object.
+fn add_data_disk(table: &mut Table, node: &str, disk: &DataDisk) -> Value {
+    let space = free(disk.free, disk.size, disk.is_full);
+    let text = format!("{space} at {}", disk.mount_point);
+    table.row([node, "", "", "", "", "", &text].map(str::to_owned));
+    json!({
+        "MountPoint": disk.mount_point, "FreeBytes": disk.free, "SizeBytes": disk.size,
+        "NearlyFull": disk.is_full,
+    })
 }

@@ -251,3 +251,22 @@ services:
     machine.kill(machine.pids_of("sleep 900")[0], "KILL");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_full_disk_behind_a_mount_is_reported_only_if_a_container_can_write_to_it() {
+    let machine = Machine::new("data-disk-full");
+    machine
+        .shell("for disk in rows media; do mkdir $disk; mount -t tmpfs -o size=1m none $disk; done")
+        .ok();
+    machine.compose("services: {db: {image: orc/demo, command: demo sleep, volumes: ['./rows:/rows', './media:/media:ro']}}");
+    machine.run("up -d").ok();
+    machine.shell("head -c 1M /dev/zero >media/film").ok();
+    machine.run("df").says("1.0 MiB at").never_says("/media");
+    machine.run("doctor").never_says("data-disks");
+    machine.shell("head -c 1M /dev/zero >rows/table").ok();
+    machine.run("df").says("nearly full at").says("/rows");
+    machine.run("doctor").exits(0).says("data-disks");
+    machine.run("down -t 0").ok();
+    machine.shell("umount rows media").ok();
+    machine.leaves_nothing();
+}
