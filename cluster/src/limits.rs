@@ -154,6 +154,8 @@ pub(crate) const CRASH_LOOP_MS: u64 = NODE_LOSS_MS;
 pub(crate) const SLOW_START_MS: u64 = 5 * 60_000;
 /// Milliseconds for which a failed restore or rollback is listed if it has changed no data. Nothing else would clear it.
 pub(crate) const HARMLESS_FAILURE_MS: u64 = 24 * 3_600_000;
+/// Milliseconds for which a commit's warnings about data are listed as a problem.
+pub(crate) const COMMIT_WARNING_MS: u64 = 24 * 3_600_000;
 /// Milliseconds that a new node has to connect before it is reported as down.
 pub(crate) const FIRST_CONTACT_MS: u64 = 60_000;
 /// Milliseconds for which an unreachable repository is only a warning.

@@ -84,7 +84,7 @@ impl Controllers {
         Self {
             jobs: jobs::Jobs::new(context.clone(), manager.whole_state(), dirs.data.clone()),
             load: load::Load::default(),
-            notifications: notify::Notifications::new(context.clone(), problems.lists()),
+            notifications: notify::Notifications::new(context.clone(), &problems),
             problems,
             git,
             context,

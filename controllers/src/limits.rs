@@ -34,5 +34,7 @@ pub(crate) const TEXT_CHARS: usize = 1_000;
 pub(crate) const WAITING_MESSAGES: usize = 100;
 /// How long a receiver may take to answer.
 pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(10);
-/// The delay before each further attempt to deliver a message.
+/// How long a message is retried.
+pub(crate) const REDELIVERY_MS: u64 = 24 * 3_600_000;
+/// The delay before each further attempt to deliver a message. The last one repeats.
 pub(crate) const REDELIVERY_DELAYS_MS: [u64; 3] = [2_000, 10_000, 60_000];

@@ -31,8 +31,11 @@ impl api::control::monitor_server::Monitor for Controllers {
                 .notifications
                 .deliveries
                 .borrow()
-                .clone()
-                .into_iter()
+                .iter()
+                .map(|(name, result)| match result {
+                    Ok(()) => (name.clone(), "delivered".to_owned()),
+                    Err(reason) => (name.clone(), format!("failed: {reason}")),
+                })
                 .collect(),
         }))
     }

@@ -42,10 +42,14 @@ pub enum Kind {
     CertificateExpired,
     JobFailed,
     BackupMissing,
+    VolumeDiverged,
     RestoreDrill,
     SourceUnreachable,
     SyncFailed,
+    SyncSuspended,
+    CommitWarning,
     PreviewSkipped,
+    ReceiverFailing,
     /// A problem that the leader of an earlier release reported as plain text.
     Other,
 }
@@ -84,6 +88,10 @@ impl Kind {
             | Self::BackupMissing
             | Self::RestoreDrill
             | Self::PreviewSkipped
+            | Self::VolumeDiverged
+            | Self::SyncSuspended
+            | Self::CommitWarning
+            | Self::ReceiverFailing
             | Self::Other => Severity::Warning,
             _ => Severity::Error,
         }
@@ -116,6 +124,11 @@ impl Kind {
             Self::BackupMissing => ("backup_missing", "backup_resumed", 0, "Service {} is no longer missing backups"),
             Self::SourceUnreachable => ("source_unreachable", "source_reachable", 30, "Source {} can be fetched again"),
             Self::PreviewSkipped => ("preview_skipped", "previews_complete", 0, "No branch is waiting for a preview of {}"),
+            Self::VolumeDiverged => ("volume_diverged", "volume_resolved", 60, "Each volume of {} has one copy again"),
+            Self::SyncSuspended => ("sync_suspended", "sync_resumed", 0, "{} follows its source again"),
+            Self::CommitWarning => ("commit_warning", "commit_warning_ended", 0, "{} has no new warnings"),
+            // The message would only add to the receiver's queue.
+            Self::ReceiverFailing => return None,
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.

@@ -2,6 +2,7 @@
 //!
 //! The rules take views rather than the state, so that a client can apply them itself if no leader can answer.
 
+mod data;
 mod jobs;
 mod kind;
 mod nodes;

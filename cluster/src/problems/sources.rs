@@ -5,6 +5,39 @@ use crate::limits::SOURCE_OUTAGE_MS;
 use crate::{SourceView, SyncState, Timestamp};
 
 impl Survey {
+    /// Checks for commits that wait for the end of a suspension, or that have put data at risk.
+    pub(super) fn check_followed_stacks(&mut self, state: &crate::State) {
+        for (name, source) in state
+            .sources
+            .iter()
+            .filter(|(_, source)| source.preview.is_none())
+        {
+            for (stack, followed) in source.stacks.iter().filter(|(_, stack)| stack.is_owned) {
+                self.check_commit_warnings(state, stack);
+                let applied = followed.applied.as_ref();
+                let has_newer_commit =
+                    applied.is_some_and(|applied| applied.inputs != followed.definition.inputs);
+                if has_newer_commit
+                    && source
+                        .suspension_of(followed)
+                        .is_some_and(|suspension| suspension.until.is_none())
+                {
+                    let suspended = match source.suspension {
+                        Some(_) => name.clone(),
+                        None => format!("{name}/{stack}"),
+                    };
+                    let message =
+                        format!("stack {stack} is suspended, so its newest commit is not deployed");
+                    let subject = Subject::Stack {
+                        name: stack.clone(),
+                    };
+                    let problem = Problem::new(Kind::SyncSuspended, subject, self.now, message);
+                    self.add(problem.hint(format!("run `orc git resume {suspended}`")));
+                }
+            }
+        }
+    }
+
     /// Checks that a source can be fetched, and that its stacks run its newest commit.
     pub fn check_source(&mut self, source: &SourceView) {
         let name = &source.name;

@@ -19,6 +19,8 @@ pub struct Observations {
     pub proxies: BTreeMap<NodeId, ProxyStatus>,
     /// The last fetch of each Git source.
     pub sources: BTreeMap<String, SourceCheck>,
+    /// The result of the last notification for each receiver.
+    pub deliveries: BTreeMap<String, Result<(), String>>,
 }
 
 impl Survey {
@@ -47,6 +49,9 @@ impl Survey {
             self.check_ports(&key, &service.spec, &observed.proxies);
         }
         self.check_late_rollbacks(state);
+        self.check_receivers(state, observed);
+        self.check_volume_copies(state);
+        self.check_followed_stacks(state);
         for (key, job) in &state.jobs {
             self.check_job(key, job);
         }
@@ -66,6 +71,28 @@ impl Survey {
             if problem.subject.is_of_preview(state) {
                 problem.severity = super::Severity::Warning;
             }
+        }
+    }
+
+    fn check_receivers(&mut self, state: &State, observed: &Observations) {
+        let failing = Vec::from_iter(
+            observed
+                .deliveries
+                .iter()
+                .filter(|(name, result)| {
+                    result.is_err()
+                        && state
+                            .files
+                            .contains_key(&crate::FileKind::Receiver.key(name))
+                })
+                .map(|(name, _)| name.as_str()),
+        );
+        if !failing.is_empty() {
+            let message = format!("notifications do not reach {}", failing.join(" and "));
+            let problem = Problem::new(Kind::ReceiverFailing, Subject::Cluster, self.now, message);
+            self.add(
+                problem.hint("see `orc notify ls`; `orc notify add URL` sends a test message"),
+            );
         }
     }
 

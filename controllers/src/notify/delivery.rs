@@ -25,7 +25,12 @@ pub(super) async fn post(state: &StateHandle, delivery: &Delivery) -> Result<(),
         status if status.is_success() => Ok(()),
         status => Err(DeliveryError {
             reason: format!("it responded with {status}"),
-            can_retry: status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
+            // Some reverse proxies answer with 404 while the receiver behind them is down.
+            can_retry: status.is_server_error()
+                || matches!(
+                    status,
+                    StatusCode::TOO_MANY_REQUESTS | StatusCode::NOT_FOUND
+                ),
         }),
     }
 }

@@ -16,25 +16,24 @@ use self::core::{Delivery, DeliveryError, Message, NotifyController};
 use crate::Context;
 use crate::drive::{Executor, Trigger, drive, trigger};
 use crate::limits::WAITING_MESSAGES;
-use crate::problems::ProblemList;
+use crate::problems::{ProblemList, Problems};
+
+/// The result of the last delivery, by the receiver's name.
+pub(crate) type Deliveries = watch::Sender<BTreeMap<String, Result<(), String>>>;
 
 #[derive(Clone)]
 pub(crate) struct Notifications {
     context: Context,
     problems: watch::Receiver<Option<Arc<ProblemList>>>,
-    /// The result of the last delivery, by the receiver's name.
-    pub(crate) deliveries: watch::Sender<BTreeMap<String, String>>,
+    pub(crate) deliveries: Deliveries,
 }
 
 impl Notifications {
-    pub(crate) fn new(
-        context: Context,
-        problems: watch::Receiver<Option<Arc<ProblemList>>>,
-    ) -> Self {
+    pub(crate) fn new(context: Context, problems: &Problems) -> Self {
         Self {
             context,
-            problems,
-            deliveries: watch::Sender::default(),
+            problems: problems.lists(),
+            deliveries: problems.deliveries.clone(),
         }
     }
 
@@ -78,15 +77,15 @@ impl Executor<NotifyController> for Notifications {
     async fn perform(&self, delivery: Delivery) -> Result<Result<(), DeliveryError>, Status> {
         let result = delivery::post(&self.context.state, &delivery).await;
         let name = delivery.receiver.name;
-        let text = match &result {
-            Ok(()) => "delivered".to_owned(),
+        let outcome = match &result {
+            Ok(()) => Ok(()),
             Err(error) => {
                 tracing::warn!("a notification for {name} has failed: {}", error.reason);
-                format!("failed: {}", error.reason)
+                Err(error.reason.clone())
             }
         };
         self.deliveries.send_modify(|results| {
-            results.insert(name, text);
+            results.insert(name, outcome);
         });
         Ok(result)
     }

@@ -24,6 +24,7 @@ pub(crate) struct Problems {
     context: Context,
     git: gitops::Follower,
     checked: watch::Sender<Checked>,
+    pub(crate) deliveries: crate::notify::Deliveries,
     /// `None` while another manager leads.
     list: watch::Sender<Option<Arc<ProblemList>>>,
 }
@@ -42,6 +43,7 @@ impl Problems {
             context,
             git,
             checked: watch::Sender::default(),
+            deliveries: watch::Sender::default(),
             list: watch::Sender::default(),
         }
     }
@@ -116,6 +118,7 @@ impl Problems {
             .map(Group::view)
             .unwrap_or_default();
         observed.sources = self.git.checks();
+        observed.deliveries.clone_from(&self.deliveries.borrow());
         let checked = self.checked.borrow();
         observed.node_checks.clone_from(&checked.nodes);
         observed.proxies.clone_from(&checked.proxies);
@@ -131,6 +134,7 @@ impl Executor<ProblemController> for Problems {
     fn triggers(&self) -> Vec<Trigger> {
         let mut triggers = vec![
             trigger(self.checked.subscribe()),
+            trigger(self.deliveries.subscribe()),
             trigger(self.git.fetch_results()),
         ];
         triggers.extend(

@@ -7,6 +7,7 @@ mod databases;
 mod faults;
 mod finding;
 mod restores;
+mod risks;
 mod schedules;
 mod targets;
 mod volumes;
@@ -78,6 +79,14 @@ fn has(machine: &Machine, value: &str) {
             .get("127.0.0.1:8080", "/kv/a")
             .is_ok_and(|page| page.body.trim() == value)
     });
+}
+
+/// Returns the kinds of all problems, separated by spaces.
+pub(crate) fn problem_kinds(machine: &Machine) -> String {
+    let status = machine.run("status --format json").stdout;
+    let status: Value = serde_json::from_str(&status).expect("JSON");
+    let problems = status["Problems"].as_array().expect("a list").iter();
+    Vec::from_iter(problems.filter_map(|problem| problem["Kind"].as_str())).join(" ")
 }
 
 /// Returns a job from `orc job ls`.

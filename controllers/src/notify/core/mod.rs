@@ -17,7 +17,7 @@ use serde_json::Value;
 use self::commits::Commits;
 use self::incidents::Incidents;
 pub(super) use self::message::Message;
-use crate::limits::{REDELIVERY_DELAYS_MS, WAITING_MESSAGES};
+use crate::limits::{REDELIVERY_DELAYS_MS, REDELIVERY_MS, WAITING_MESSAGES};
 use crate::problems::ProblemList;
 use crate::{Agenda, Controller, Input};
 
@@ -49,7 +49,8 @@ pub(super) struct DeliveryError {
 
 #[derive(Default)]
 struct Queue {
-    bodies: VecDeque<Value>,
+    /// Each message with the uptime at which it expires.
+    bodies: VecDeque<(Value, u64)>,
     /// The failed attempts to deliver the first message.
     failures: usize,
     /// The uptime of its next attempt, once a decision has set that.
@@ -63,7 +64,11 @@ impl Queue {
         let Some(alert) = Kind::QuorumLost.alert().filter(|_| self.failures > 0) else {
             return;
         };
-        let position = |event: &str| self.bodies.iter().position(|body| body["event"] == event);
+        let position = |event: &str| {
+            self.bodies
+                .iter()
+                .position(|(body, _)| body["event"] == event)
+        };
         if let (Some(begin), Some(end)) = (position(alert.begin), position(alert.end))
             && begin < end
         {
@@ -124,15 +129,20 @@ impl Controller for NotifyController {
         );
         for receiver in receivers {
             let queue = self.queues.entry(receiver.clone()).or_default();
-            queue.bodies.extend(bodies.iter().cloned());
+            let expiry = input.uptime_ms + REDELIVERY_MS;
+            queue
+                .bodies
+                .extend(bodies.iter().map(|body| (body.clone(), expiry)));
             if queue.bodies.len() > WAITING_MESSAGES {
                 queue.bodies.truncate(WAITING_MESSAGES);
                 self.overflowed.push(receiver.name.clone());
             }
             if !agenda.running().contains(&receiver) {
                 queue.drop_outdated_quorum_messages();
+                queue.bodies.retain(|(_, expiry)| input.uptime_ms < *expiry);
             }
-            let Some(body) = queue.bodies.front() else {
+            let Some((body, _)) = queue.bodies.front() else {
+                *queue = Queue::default();
                 continue;
             };
             let delay_ms = match queue.failures {
@@ -158,9 +168,8 @@ impl Controller for NotifyController {
             return;
         };
         queue.due = None;
-        if result.is_err_and(|error| error.can_retry) && queue.failures < REDELIVERY_DELAYS_MS.len()
-        {
-            queue.failures += 1;
+        if result.is_err_and(|error| error.can_retry) {
+            queue.failures = (queue.failures + 1).min(REDELIVERY_DELAYS_MS.len());
         } else {
             queue.failures = 0;
             queue.bodies.pop_front();

@@ -364,19 +364,51 @@ fn certificates_routes_and_sources_are_listed_and_reported() {
 }
 
 #[test]
-fn a_message_gets_four_attempts_and_keeps_its_place_in_the_queue() {
-    for (refusals, expected) in [
-        (3, vec!["node_lost n1", "node_back n1"]),
-        (4, vec!["node_back n1"]),
-    ] {
+fn a_message_is_retried_for_a_day_and_keeps_its_place_in_the_queue() {
+    for (hours, expected) in [(23, vec!["node_lost n1", "node_back n1"]), (25, vec![])] {
         let mut bench = Bench::new();
-        bench.refusals = refusals;
+        bench.refusals = usize::MAX;
         bench.node().state = NodeState::Down { since: bench.now };
         bench.pass(1);
         bench.node().state = NodeState::Ready;
-        assert_eq!(bench.pass(70), NOTHING);
-        assert_eq!(bench.pass(10), expected);
+        assert_eq!(bench.pass(300), NOTHING);
+        bench.now = bench.now.plus_ms(hours * 3_600_000);
+        bench.refusals = 0;
+        assert_eq!(bench.pass(70), expected);
     }
+}
+
+#[test]
+fn a_receiver_is_a_problem_while_its_deliveries_fail() {
+    let mut bench = Bench::new();
+    for (name, result, expected) in [
+        (
+            "chat",
+            Err(String::new()),
+            vec!["warning receiver_failing cluster"],
+        ),
+        ("chat", Ok(()), vec![]),
+        ("removed", Err(String::new()), vec![]),
+    ] {
+        bench.observed.deliveries.insert(name.to_owned(), result);
+        assert_eq!(bench.pass(1), NOTHING);
+        assert_eq!(bench.listed(), expected);
+    }
+}
+
+#[test]
+fn a_full_disk_behind_a_mount_is_reported_but_moves_no_tasks() {
+    let mut bench = Bench::new();
+    let store = cluster::Store {
+        full_data_disks: ["/mnt/data".to_owned()].into(),
+        ..Default::default()
+    };
+    bench.apply(ChangeKind::PutStore(NodeId(1), store));
+    assert_eq!(bench.pass(1), ["disk_low n1"]);
+    assert!(bench.delivered[0].to_string().contains("/mnt/data"));
+    assert!(!bench.state.is_full(NodeId(1)));
+    bench.apply(ChangeKind::PutStore(NodeId(1), Default::default()));
+    assert_eq!(bench.pass(1), ["disk_ok n1"]);
 }
 
 #[test]

@@ -1,0 +1,119 @@
+//! The risks to data that cause no failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Kind, Problem, Subject, Survey};
+use crate::limits::COMMIT_WARNING_MS;
+use crate::{History, Revision, StackName, State};
+
+impl Survey {
+    /// Checks for volumes that their services have left behind on a node, as after a restore on another node.
+    pub(super) fn check_volume_copies(&mut self, state: &State) {
+        let mut stacks = BTreeMap::new();
+        for (name, volume) in &state.volumes {
+            let is_unused = |node: &&crate::NodeId| {
+                state.is_up(**node) && state.tasks_on(**node).all(|task| !task.may_mount(name))
+            };
+            let has_one_copy = |key: &crate::ServiceKey| {
+                state
+                    .service(key)
+                    .is_some_and(|service| !service.spec.is_global())
+            };
+            if let Some(node) = volume.further_nodes.iter().find(is_unused)
+                && volume.spec.has_one_home()
+                && volume.node.is_some()
+                && let users = state.users_of_volume(name)
+                && users.iter().all(has_one_copy)
+                && let Some(user) = users.first()
+            {
+                let node = state.name_of_node(*node).unwrap_or_default();
+                stacks.entry(user.stack.clone()).or_insert((name, node));
+            }
+        }
+        for (stack, (name, node)) in stacks {
+            let message = format!(
+                "{node} has another copy of volume `{name}`, which may contain writes that the copy in use lacks"
+            );
+            let problem = Problem::new(
+                Kind::VolumeDiverged,
+                Subject::Stack { name: stack },
+                self.now,
+                message,
+            );
+            self.add(problem.hint(format!(
+                "save it with `orc volume export {name} --node {node} -o FILE`; only then run `orc volume rm {name} --node {node}`"
+            )));
+        }
+    }
+
+    /// Lists the warnings about data that recent commits have caused, because nobody sees the output of their deployment.
+    pub(super) fn check_commit_warnings(&mut self, state: &State, stack: &StackName) {
+        let Some(history) = state
+            .histories
+            .get(stack)
+            .filter(|history| history.removed_at.is_none())
+        else {
+            return;
+        };
+        let revisions = &history.revisions;
+        let baseline = revisions
+            .iter()
+            .rposition(|revision| self.has_passed(revision.at.plus_ms(COMMIT_WARNING_MS)));
+        let recent = &revisions[baseline.map_or(0, |index| index + 1)..];
+        let Some((first, newest)) = recent.first().zip(recent.last()) else {
+            return;
+        };
+        let mut warnings = backup_warnings(stack, history, newest);
+        if let Some(index) = baseline {
+            warnings = &warnings - &backup_warnings(stack, history, &revisions[index]);
+        }
+        for (key, service) in state.services_of_revision(stack) {
+            let name = &key.service;
+            let had_backups = |revision: &Revision| {
+                let spec = revision
+                    .services
+                    .get(name)
+                    .and_then(|old| history.specs.get(&old.spec));
+                spec.is_some_and(|spec| spec.backup().is_some())
+            };
+            // A rollback that ends the backups is a `BackupMissing`.
+            if service.spec.backup().is_none()
+                && newest.note.origin != crate::RevisionOrigin::Rollback
+                && revisions[baseline.unwrap_or(0)..].iter().any(had_backups)
+            {
+                warnings.insert(format!(
+                    "`{name}` gets no further backups without `x-backup`"
+                ));
+            }
+            let new_tasks = state
+                .tasks_of(&key)
+                .filter(|task| task.created_at >= first.at);
+            let texts = new_tasks.filter_map(|task| task.status.data_warning());
+            warnings.extend(texts.map(|text| format!("`{name}`: {text}")));
+        }
+        if !warnings.is_empty() {
+            let message = format!("in stack {stack}, {}", Vec::from_iter(warnings).join("; "));
+            let subject = Subject::Stack {
+                name: stack.clone(),
+            };
+            let problem = Problem::new(Kind::CommitWarning, subject, newest.at, message);
+            self.add(problem.hint("if that is intended, this warning ends after a day"));
+        }
+    }
+}
+
+fn backup_warnings(stack: &StackName, history: &History, revision: &Revision) -> BTreeSet<String> {
+    let services = history.services(revision);
+    let spec = crate::StackSpec {
+        name: stack.clone(),
+        services: services
+            .map(|(name, spec, _)| (name.clone(), spec.clone()))
+            .collect(),
+        networks: BTreeMap::new(),
+        volumes: revision.volumes.clone(),
+    };
+    spec.services
+        .keys()
+        .flat_map(|name| spec.backup_warnings(name))
+        .collect()
+}
