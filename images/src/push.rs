@@ -177,6 +177,10 @@ impl ImageStore {
             });
         }
         self.blobs().adopt(file.path(), &blob.digest)?;
+        file.as_file()
+            .sync_all()
+            .and_then(|()| host_ops::file::sync_parent(&self.blobs().path(&blob.digest)))
+            .map_err(Error::io("cannot store a layer"))?;
         self.replace_blob(&layer.diff_id, &blob)?;
         Ok(Compressed::Stored(blob))
     }

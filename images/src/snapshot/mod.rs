@@ -78,15 +78,14 @@ impl Snapshots {
                 copy_owner_and_mode(root.as_ref(), top)?;
             }
             create_base(&base, &image_layers)?;
-            let layers = image
-                .layers
-                .iter()
-                .chain(mounted.iter().flat_map(|image| &image.layers));
-            let text = layers
-                .filter_map(|path| layer_name(path))
-                .collect::<Vec<_>>()
-                .join("\n");
-            // Written last: without this file, the next call creates the snapshot again.
+        }
+        let layers = image
+            .layers
+            .iter()
+            .chain(mounted.iter().flat_map(|image| &image.layers));
+        let text = Vec::from_iter(layers.filter_map(|path| layer_name(path))).join("\n");
+        // Written last: without this file, the next call creates the snapshot again. A power cut can leave it empty.
+        if !fs::read(&marker).is_ok_and(|old| old == text.as_bytes()) {
             write_new(&marker, &text)?;
         }
         let mut lower = vec![base];

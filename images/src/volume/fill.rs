@@ -46,13 +46,26 @@ pub fn copy_up(root: &Path, target: &str, volume: &Path) -> Result<()> {
     } else if !is_unused(volume)? {
         return Ok(());
     }
-    File::create(&filling).map_err(Error::file("cannot create", &filling))?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let data = rustix::fs::open(volume, flags, Mode::empty())
         .map_err(Error::file("cannot open", volume))?;
-    copy_dir(&image, &data, 0)
-        .map_err(Error::file("cannot copy the image's content to", volume))?;
-    fs::remove_file(&filling).map_err(Error::file("cannot remove", &filling))
+    let fill = || {
+        // Most images have no content for their volumes, and need not wait for the disk.
+        let is_dot =
+            |entry: rustix::fs::DirEntry| matches!(entry.file_name().to_bytes(), b"." | b"..");
+        let is_empty = rustix::fs::Dir::read_from(&image)?.all(|entry| entry.is_ok_and(is_dot));
+        if is_empty && !filling.exists() {
+            return copy_dir(&image, &data, 0);
+        }
+        File::create(&filling)?;
+        lock.sync_all()?;
+        copy_dir(&image, &data, 0)?;
+        rustix::fs::syncfs(&data)?;
+        // If the marker returned after a power cut, the next start would delete the container's files.
+        fs::remove_file(&filling)?;
+        lock.sync_all()
+    };
+    fill().map_err(Error::file("cannot copy the image's content to", volume))
 }
 
 pub(super) fn is_unused(dir: &Path) -> Result<bool> {

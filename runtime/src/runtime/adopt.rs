@@ -112,7 +112,11 @@ fn inspect(inner: &Inner, id: &str) -> Result<Adopted> {
     };
     let shim: Option<ProcessId> =
         container_dirs::read_json(&directories.shim()).unwrap_or_default();
-    let started: Option<Started> = container_dirs::read_json(&directories.started())?;
+    let started: Option<Started> = match container_dirs::read_json(&directories.started()) {
+        // It is not synced, so a power cut can leave it empty.
+        Err(Error::Damaged { .. }) => None,
+        other => other?,
+    };
     // Checks the shim first. If it exits later, its pidfd reports that; if it exited before, its record exists.
     match (shim.and_then(ProcessId::open), started) {
         (Some(handle), Some(started)) => {
@@ -135,7 +139,7 @@ fn inspect(inner: &Inner, id: &str) -> Result<Adopted> {
     if let Some(exit) = container_dirs::read_json(&directories.exit())? {
         return Ok(Adopted::Stopped(FoundState::Exited(exit)));
     }
-    if started.is_some() {
+    if directories.started().exists() {
         return outcome(inner, id).map(|exit| Adopted::Stopped(FoundState::Exited(exit)));
     }
     clean_up(&directories, &inner.cgroup(id)?)?;

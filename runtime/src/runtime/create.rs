@@ -36,6 +36,17 @@ pub(super) struct Stored {
     pub(super) gpus: Vec<String>,
 }
 
+impl Stored {
+    /// Writes the file if it has changed. A replacement is synced, because a container with a damaged file is removed.
+    pub(super) fn write(&self, directories: &ContainerDirs) -> Result<()> {
+        let old = fs::read(directories.config()).ok();
+        if old.is_some() && old == serde_json::to_vec(self).ok() {
+            return Ok(());
+        }
+        container_dirs::write_json(&directories.config(), self, old.is_some())
+    }
+}
+
 /// Returns the stored container. Returns `None` if it does not exist, or if its creation was interrupted.
 pub(super) fn stored(directories: &ContainerDirs) -> Result<Option<Stored>> {
     match container_dirs::read_json(&directories.config()) {
@@ -158,16 +169,13 @@ fn create_files(
         ));
     }
     // Written last, because this file means that the container exists.
-    container_dirs::write_json(
-        &directories.config(),
-        &Stored {
-            config: config.clone(),
-            root,
-            images,
-            gpus,
-        },
-        false,
-    )
+    Stored {
+        config: config.clone(),
+        root,
+        images,
+        gpus,
+    }
+    .write(directories)
 }
 
 /// Prepares an image mount: creates a writable layer for it in `directory`.

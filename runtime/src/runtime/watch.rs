@@ -132,7 +132,8 @@ pub(super) fn outcome(inner: &Inner, id: &str) -> Result<Exit> {
     }
     let cgroup = inner.cgroup(id)?;
     clean_up(&directories, &cgroup)?;
-    let started: Option<Started> = container_dirs::read_json(&directories.started())?;
+    let started: Option<Started> =
+        container_dirs::read_json(&directories.started()).unwrap_or_default();
     let exit = killed_exit(
         crate::INTERRUPTED.to_owned(),
         started.map_or(0, |started| started.started_at_ms),

@@ -109,3 +109,19 @@ fn f29_a_port_taken_during_a_reboot_is_reported() {
     machine.answers("127.0.0.1:8080");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_container_keeps_its_files_if_a_power_cut_empties_its_unsynced_records() {
+    let mut machine = Machine::new("torn-records");
+    machine.compose("services: {db: {image: orc/demo, command: demo sleep, restart: always}}");
+    machine.run("up -d").ok();
+    machine.run("exec -T db demo write /row kept").ok();
+    machine.reboot();
+    let in_data = |script: &str| machine.shell(&format!("cd \"$ORC_DATA_DIR\" && {script}"));
+    in_data("truncate -s 0 containers/*/started.json snapshots/*/layers").ok();
+    crate::support::eventually("the container runs again", || {
+        machine.run("exec -T db demo cat /row").stdout.trim() == "kept"
+    });
+    in_data("test -s snapshots/*/layers && ! grep 'cannot adopt' engine.log").ok();
+    machine.leaves_nothing();
+}

@@ -200,7 +200,8 @@ async fn export(
         _ = tokio::signal::ctrl_c() => return Err(Failure::Exit(130)),
     }
     new.as_file().sync_all().doing(doing)?;
-    new.persist(path).map(drop).doing(doing)
+    new.persist(path).doing(doing)?;
+    host_ops::file::sync_parent(path).doing(doing)
 }
 
 /// Removes the copies that one node has.
