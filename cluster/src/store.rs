@@ -93,12 +93,12 @@ impl State {
         self.stores.get(&node).is_some_and(|store| store.is_full)
     }
 
-    /// Returns whether the disk of a node's data directory or of a writable mount is nearly full.
-    #[must_use]
-    pub fn has_full_disk(&self, node: NodeId) -> bool {
-        self.stores
-            .get(&node)
-            .is_some_and(|store| store.is_full || !store.full_data_disks.is_empty())
+    /// Returns the mount points of a node's other nearly full disks.
+    pub fn full_data_disks(&self, node: NodeId) -> impl Iterator<Item = &str> {
+        let stores = self.stores.get(&node).into_iter();
+        stores
+            .flat_map(|store| &store.full_data_disks)
+            .map(String::as_str)
     }
 
     /// Returns a node's report about an image, or `None` if it has not answered.

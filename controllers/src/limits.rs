@@ -30,7 +30,7 @@ pub(crate) const RECOVERY_CHECK_MS: u64 = 1_000;
 pub(crate) const MAINTENANCE_MS: u64 = 5 * 60_000;
 /// The characters of a message's text.
 pub(crate) const TEXT_CHARS: usize = 1_000;
-/// The messages that wait for one receiver. Further ones are dropped.
+/// The messages that wait for one receiver. Old ones make room for new ones.
 pub(crate) const WAITING_MESSAGES: usize = 100;
 /// How long a receiver may take to answer.
 pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(10);

@@ -302,6 +302,7 @@ pub(super) fn recorded(audience: &Audience, bytes: &Bytes) -> Filtered {
 
 pub(super) fn disk_usage(audience: &Audience, bytes: &Bytes) -> Filtered {
     audience.edit_if_limited(bytes, |reply: &mut node::DiskUsageReply| {
+        reply.data_disks.clear();
         reply
             .each_volume
             .retain(|name, _| audience.visible.volumes.contains(name));

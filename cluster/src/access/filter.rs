@@ -254,6 +254,15 @@ impl View for Vec<Problem> {
                 caller.scrub(text);
             }
             problem.tasks.retain(|task| visible.tasks.contains(task));
+            // These details name the host paths of other stacks, and the hosts of receivers.
+            if caller.limited().is_some()
+                && matches!(
+                    problem.kind,
+                    crate::problems::Kind::DataDiskLow | crate::problems::Kind::ReceiverFailing
+                )
+            {
+                problem.detail.clear();
+            }
             match &mut problem.subject {
                 Subject::Cluster | Subject::Node { .. } | Subject::Port { .. } => true,
                 Subject::Stack { name } => caller.sees(name),

@@ -7,6 +7,21 @@ use crate::limits::COMMIT_WARNING_MS;
 use crate::{History, Revision, StackName, State};
 
 impl Survey {
+    /// Checks the disks behind writable mounts. Every user sees a node's problems, so only the detail has the paths.
+    pub(super) fn check_data_disks(&mut self, state: &State) {
+        for node in state.nodes.values().filter(|node| state.is_up(node.id)) {
+            let disks = Vec::from_iter(state.full_data_disks(node.id));
+            if !disks.is_empty() {
+                let name = node.name().to_owned();
+                let message = format!("containers on {name} write to a nearly full disk");
+                let mut problem =
+                    Problem::new(Kind::DataDiskLow, Subject::Node { name }, self.now, message);
+                problem.detail = disks.join(", ");
+                self.add(problem.hint("see `orc df`, and enlarge the disk"));
+            }
+        }
+    }
+
     /// Checks for volumes that their services have left behind on a node, as after a restore on another node.
     pub(super) fn check_volume_copies(&mut self, state: &State) {
         let mut stacks = BTreeMap::new();

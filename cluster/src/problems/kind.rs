@@ -19,6 +19,7 @@ pub enum Kind {
     NodeUnreachable,
     ClockWrong,
     DiskLow,
+    DataDiskLow,
     NodeCertificateExpiring,
     NodeOutdated,
     PortUnavailable,
@@ -76,6 +77,7 @@ impl Kind {
             | Self::NodeSilent
             | Self::ClockWrong
             | Self::DiskLow
+            | Self::DataDiskLow
             | Self::NodeOutdated
             | Self::ImageMissing
             | Self::ServiceStarting
@@ -110,6 +112,7 @@ impl Kind {
             Self::NodeUnreachable => ("node_unreachable", "node_reachable", 8, "All nodes that are up reach each other again"),
             Self::ClockWrong => ("clock_wrong", "clock_right", 8, "The clocks of all nodes agree again"),
             Self::DiskLow => ("disk_low", "disk_ok", 0, "The disk of {} has free space again"),
+            Self::DataDiskLow => ("data_disk_low", "data_disk_ok", 0, "The data disks of {} have free space again"),
             Self::NodeCertificateExpiring => ("node_certificate_expiring", "node_certificate_renewed", 15, "Node {} has a new certificate"),
             Self::PortUnavailable => ("port_unavailable", "port_available", 15, "The port conflict on {} has ended"),
             Self::RollbackFailed => ("rollback_failed", "rollback_resolved", 0, "{} is no longer stopped by a failed rollback"),

@@ -205,27 +205,22 @@ impl Survey {
         let full = state
             .nodes
             .values()
-            .filter(|node| state.has_full_disk(node.id) && state.is_up(node.id));
+            .filter(|node| state.is_low_on_disk(node.id) && state.is_up(node.id));
         for node in full {
-            let (name, store) = (node.name(), &state.stores[&node.id]);
+            let name = node.name();
             let (effect, flag) = match state.cluster {
                 Some(_) => (", and gets no new tasks", format!(" --node {name}")),
                 None => ("", String::new()),
             };
-            let (message, hint) = match store.is_full {
-                true => (
-                    format!("{name} has a nearly full disk{effect}"),
-                    format!("see `orc df`, and run `orc image prune --all --cache{flag}`"),
-                ),
-                false => (
-                    format!(
-                        "{name} has a nearly full disk at `{}`, which containers write to",
-                        Vec::from_iter(store.full_data_disks.iter().cloned()).join("` and `")
-                    ),
-                    "see `orc df`, and enlarge the disk".to_owned(),
-                ),
-            };
-            self.add(node_problem(Kind::DiskLow, node, self.now, message).hint(hint));
+            let problem = node_problem(
+                Kind::DiskLow,
+                node,
+                self.now,
+                format!("{name} has a nearly full disk{effect}"),
+            );
+            self.add(problem.hint(format!(
+                "see `orc df`, and run `orc image prune --all --cache{flag}`"
+            )));
         }
     }
 }

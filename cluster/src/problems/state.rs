@@ -40,6 +40,7 @@ impl Survey {
             self.add(problem.clone());
         }
         self.check_disks(state);
+        self.check_data_disks(state);
         for (key, service) in state.services() {
             let replicas = state.replicas(&key, service);
             // A view copies all tasks, which is too slow for the healthy majority of a large cluster.
@@ -88,8 +89,10 @@ impl Survey {
                 .map(|(name, _)| name.as_str()),
         );
         if !failing.is_empty() {
-            let message = format!("notifications do not reach {}", failing.join(" and "));
-            let problem = Problem::new(Kind::ReceiverFailing, Subject::Cluster, self.now, message);
+            let message = "notifications do not reach a receiver".to_owned();
+            let mut problem =
+                Problem::new(Kind::ReceiverFailing, Subject::Cluster, self.now, message);
+            problem.detail = failing.join(", ");
             self.add(
                 problem.hint("see `orc notify ls`; `orc notify add URL` sends a test message"),
             );

@@ -49,6 +49,9 @@ impl Problems {
     }
 
     pub(crate) async fn run(&self) {
+        // A failure from before this manager led may only mean that it was cut off.
+        self.deliveries
+            .send_modify(|results| results.retain(|_, result| result.is_ok()));
         drive(
             &self.context.state,
             ProblemController::default(),

@@ -224,17 +224,18 @@ pub(super) fn disk_space(data: &Path) -> Check {
 
 /// Warns about nearly full disks behind the writable mounts of containers.
 pub(crate) async fn data_disks(agent: &agent::NodeService) -> Option<Check> {
-    let disks = agent.data_disks().await?.into_iter();
-    let full = Vec::from_iter(
-        disks
-            .filter(|(_, space)| space.is_full(false))
-            .map(|(disk, space)| format!("`{disk}` has {} free", size_text(space.free_bytes))),
-    );
+    let disks = agent.data_disks().await?;
+    let full = disks.values().find(|space| space.is_full(false))?;
     let message = format!(
-        "containers write to a nearly full disk: {}",
-        full.join(", ")
+        "containers write to a nearly full disk: {} of {} free",
+        size_text(full.free_bytes),
+        size_text(full.bytes)
     );
-    (!full.is_empty()).then(|| Check::warning("data-disks", &message, "enlarge the disk"))
+    Some(Check::warning(
+        "data-disks",
+        &message,
+        "find the disk with `orc df`, and enlarge it",
+    ))
 }
 
 fn judge_space(space: Space, writable_bytes: u64) -> Check {

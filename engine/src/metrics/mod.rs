@@ -246,7 +246,7 @@ impl Page {
                 "node_disk_low",
                 "Whether the node's disk is nearly full",
                 &labels[..1],
-                state.has_full_disk(node.id).into(),
+                state.is_low_on_disk(node.id).into(),
             );
             self.add(
                 "node_tasks",

@@ -282,7 +282,13 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
         }
         Subject::Node { name } => match state.nodes.values().find(|node| node.name() == name) {
             // The list may be older than the state, and leaves out the disks of nodes that were down.
-            Some(node) if problem.kind == Kind::DiskLow && state.has_full_disk(node.id) => {
+            Some(node) if problem.kind == Kind::DiskLow && state.is_low_on_disk(node.id) => {
+                Resolution::Pending
+            }
+            Some(node)
+                if problem.kind == Kind::DataDiskLow
+                    && state.full_data_disks(node.id).next().is_some() =>
+            {
                 Resolution::Pending
             }
             Some(node) if node.state == NodeState::Ready => Resolution::Recovered,

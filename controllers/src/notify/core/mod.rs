@@ -134,7 +134,10 @@ impl Controller for NotifyController {
                 .bodies
                 .extend(bodies.iter().map(|body| (body.clone(), expiry)));
             if queue.bodies.len() > WAITING_MESSAGES {
-                queue.bodies.truncate(WAITING_MESSAGES);
+                // The first message may be on its way.
+                queue
+                    .bodies
+                    .drain(1..=queue.bodies.len() - WAITING_MESSAGES);
                 self.overflowed.push(receiver.name.clone());
             }
             if !agenda.running().contains(&receiver) {

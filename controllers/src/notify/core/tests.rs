@@ -404,11 +404,10 @@ fn a_full_disk_behind_a_mount_is_reported_but_moves_no_tasks() {
         ..Default::default()
     };
     bench.apply(ChangeKind::PutStore(NodeId(1), store));
-    assert_eq!(bench.pass(1), ["disk_low n1"]);
-    assert!(bench.delivered[0].to_string().contains("/mnt/data"));
+    assert_eq!(bench.pass(1), ["data_disk_low n1"]);
     assert!(!bench.state.is_full(NodeId(1)));
     bench.apply(ChangeKind::PutStore(NodeId(1), Default::default()));
-    assert_eq!(bench.pass(1), ["disk_ok n1"]);
+    assert_eq!(bench.pass(1), ["data_disk_ok n1"]);
 }
 
 #[test]
