@@ -88,6 +88,10 @@ impl Host {
         source: Option<&std::path::Path>,
     ) -> Result<PathBuf> {
         check::id(id)?;
+        if source.is_none() && !self.namespaces.exists(id) {
+            // After a move of the data directory, its links still lead into a namespace in the old run directory.
+            self.mark_ports_for_removal(id)?;
+        }
         self.namespaces.create(id, source)
     }
 

@@ -17,6 +17,7 @@ mod join;
 mod launch;
 mod lend;
 mod memory;
+mod moved;
 mod new_limits;
 mod oci_runtime;
 mod pre_start;

@@ -51,6 +51,10 @@ impl Namespaces {
         self.directory.join(id)
     }
 
+    pub(crate) fn exists(&self, id: &str) -> bool {
+        is_namespace(&self.path(id))
+    }
+
     /// Creates the namespace, unless it exists. With `source`, it is the one at that path, not a new one.
     pub(crate) fn create(&self, id: &str, source: Option<&Path>) -> Result<PathBuf> {
         let path = self.path(id);

@@ -25,7 +25,14 @@ enum Adopted {
 impl Runtime {
     pub(super) async fn adopt(&self) -> Result<()> {
         let inner = self.inner.clone();
-        let ids = blocking(move || existing_ids(&inner)).await?;
+        let ids = blocking(move || {
+            let ids = existing_ids(&inner)?;
+            for id in &ids {
+                super::moved::follow_data_directory(&inner, id)?;
+            }
+            Ok(ids)
+        })
+        .await?;
         let mut stopped = Vec::new();
         for id in ids {
             let (inner, name) = (self.inner.clone(), id.clone());

@@ -270,3 +270,38 @@ fn a_full_disk_behind_a_mount_is_reported_only_if_a_container_can_write_to_it() 
     machine.shell("umount rows media").ok();
     machine.leaves_nothing();
 }
+
+#[test]
+fn containers_follow_a_data_directory_that_was_copied_after_a_shutdown() {
+    let machine = Machine::new("moved-data");
+    machine.compose("{volumes: {data: }, name: shop, services: {db: {image: orc/demo, command: demo serve, restart: always, volumes: ['data:/data']}}}");
+    machine.run("up -d").ok();
+    machine.run("engine shutdown").ok();
+    let data = machine.data().display().to_string();
+    machine
+        .shell(&format!("cp -ax {data} {data}2 && mv {data} {data}.old"))
+        .ok();
+    let write_row = |flag: &str, row: &str| {
+        let orc = |line: &str| machine.run(format!("{flag} {line}").trim());
+        eventually("the service runs, and its name resolves", || {
+            orc("exec -T db demo get http://db/healthz").code == 0
+        });
+        orc(&format!("exec -T db demo write /data/row {row}")).ok();
+        assert_eq!(
+            machine
+                .shell(&format!("cat {data}2/volumes/shop_data/_data/row"))
+                .ok(),
+            row
+        );
+        orc("engine shutdown").ok();
+    };
+    write_row(&format!("--data-dir {data}2"), "with-flag");
+    machine.shell(&format!("ln -sT {data}2 {data}")).ok();
+    write_row("", "with-link");
+    machine
+        .shell(&format!(
+            "rm {data} && mv {data}2 {data} && {{ umount -R {data}.old/run/netns; rm -r {data}.old; }}"
+        ))
+        .ok();
+    machine.leaves_nothing();
+}
