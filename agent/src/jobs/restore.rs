@@ -50,6 +50,23 @@ fn move_below(
     fs::rename(files, directory)
 }
 
+/// Refuses to replace a directory with a mount point in it, which would move along with the replaced files.
+fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
+    let places = Vec::from_iter(
+        replacement
+            .places()
+            .filter_map(|place| place.canonicalize().ok()),
+    );
+    let mut mount_points = host_ops::mounts::list()?.map(|mount| mount.mount_point);
+    match mount_points.find(|point| places.iter().any(|place| point.starts_with(place))) {
+        None => Ok(()),
+        Some(point) => Err(failed(format!(
+            "cannot replace the data, because it contains a mounted file system; copy files out with `orc backup extract`, or restore them onto the outer disk after `umount {}`",
+            point.display()
+        ))),
+    }
+}
+
 impl Work {
     pub(super) async fn fetch(&self, order: Fetch) -> Done<()> {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
@@ -71,6 +88,7 @@ impl Work {
                 Location::Host(path) => new.add_path(Path::new(path), &name, &suffix),
             })?);
         }
+        check_no_disk_inside(&new)?;
         self.check_room(&new, &directories, order.bytes).await?;
         for (outer @ (saved, place), directory) in outermost.into_iter().zip(directories) {
             let name = backup::name_of_mount(&saved.target);
@@ -187,6 +205,7 @@ impl Work {
         let new = new.ok_or_else(|| {
             failed("the engine on its node restarted during the restore; try again")
         })?;
+        check_no_disk_inside(&new)?;
         let reversal = self.create_directory()?.join(format!("reversal-{service}"));
         block_in_place(|| host_ops::file::replace(&reversal, &to_json(&new.reversal())))?;
         self.move_files(new, &receipt).await
