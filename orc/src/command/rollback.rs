@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::cluster::view::StackView;
-use client::cluster::{ApplyStack, History, Revision, RevisionOrigin};
+use client::cluster::{ApplyStack, History, Revision, RevisionOrigin, Rollout};
 use serde_json::json;
 
 use super::backup::restore::RevisionData;
@@ -50,6 +50,7 @@ pub(crate) struct Args {
     /// Revision to restore, such as `r2` [default: the last different successful one]
     ///
     /// By default, orc restores the newest successful revision that differs from the running stack.
+    /// After the rollback of a failed release, `--with-data` keeps the restored revision.
     /// `orc history` lists the revisions.
     revision: Option<String>,
 }
@@ -81,7 +82,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     warn_of_ended_backups(&put, watch.view(), target, output);
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
-        output.data(up::plan_text(&reply));
+        if !args.with_data
+            || found
+                .newest()
+                .is_none_or(|newest| !found.has_same_content(newest, target))
+        {
+            output.data(up::plan_text(&reply));
+        }
         return Ok(());
     }
     let changed = changes
@@ -91,7 +98,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let request = StackRequest::restoring(put);
     request.check_ports(&mut client, output).await?;
     if let Some(data) = data {
-        global.confirm("Stop the stack, and restore this data?")?;
+        global.confirm(&format!(
+            "Stop the stack, and restore r{} with this data?",
+            target.number
+        ))?;
         // A refusal must come before the data is replaced.
         client.apply(&request.put, true).await?;
         let stopped = data
@@ -162,11 +172,26 @@ fn target_of<'a>(args: &Args, found: &'a History, stack: &str) -> Outcome<&'a Re
     if let Some(name) = &args.revision {
         return history::find(found, stack, name);
     }
-    found.rollback_target().ok_or_else(|| {
+    let restored = restored_after_failure(found).filter(|_| args.with_data);
+    restored.or(found.rollback_target()).ok_or_else(|| {
         Failure::new(format!(
             "stack `{stack}` has no other revision that succeeded"
         ))
         .hint("`orc history` lists all revisions; name one to restore it anyway")
+    })
+}
+
+/// Returns the revision to which the stack was rolled back after a failed release, if that was its last change. The
+/// data still has the failed release's changes then.
+fn restored_after_failure(history: &History) -> Option<&Revision> {
+    let [earlier @ .., failed, newest] = &history.revisions[..] else {
+        return None;
+    };
+    if newest.note.origin != RevisionOrigin::Rollback || failed.rollout == Rollout::Succeeded {
+        return None;
+    }
+    earlier.iter().rfind(|revision| {
+        revision.rollout == Rollout::Succeeded && history.has_same_content(revision, newest)
     })
 }
 

@@ -134,7 +134,7 @@ impl RevisionData {
     pub(crate) fn show(&self, output: &Output) {
         for (key, own) in &self.0 {
             let (name, id) = (&key.service, own.short_id());
-            output.note(&format!("`{name}` goes back to backup {id}, from {}. Later writes stay only in a copy of the replaced data.", ago(own.at)));
+            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in a copy of the replaced data.", own.revision, ago(own.at)));
         }
     }
 
