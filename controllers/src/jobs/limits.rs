@@ -4,6 +4,10 @@
 pub(crate) const START_WAIT_MS: u64 = 120_000;
 /// The wait for services to stop before a restore, or to become healthy on restored data.
 pub(crate) const SERVICES_WAIT_MS: u64 = 600_000;
+/// The wait for the image of a restored service.
+pub(crate) const IMAGE_WAIT_MS: u64 = 3_600_000;
+/// The longest delay before a node retries a start that has failed.
+pub(crate) const NODE_RETRY_MS: u64 = 60_000;
 /// The time for an order that only checks or tidies up.
 pub(crate) const SHORT_ORDER_MS: u64 = 25_000;
 /// How much later than the leader a node gives up, so that users get the leader's more precise message.
@@ -28,3 +32,5 @@ pub(crate) const STEADY_RUN_MS: u64 = 5_000;
 pub(crate) const LONGEST_STEADY_RUN_MS: u64 = 120_000;
 /// The wait for a registry to confirm that it has an image. Otherwise the image is saved with the site.
 pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
+/// The longest pause of a failing database whose files are saved in place of a dump.
+pub(crate) const FALLBACK_PAUSE_MS: u64 = 30_000;

@@ -6,7 +6,7 @@ use cluster::{ServiceKey, Task};
 
 use super::run::{Flow, Runner, ready_replica};
 use super::{Reply, Stage};
-use crate::jobs::limits::{FAILING_START_MS, SERVICES_WAIT_MS};
+use crate::jobs::limits::SERVICES_WAIT_MS;
 
 impl Runner<'_> {
     /// Loads the dump of `source` into `target` once that is ready. The node refuses to load it a second time.
@@ -22,6 +22,7 @@ impl Runner<'_> {
             service: source.service.clone(),
         };
         self.perform_when(stage.clone(), |runner| {
+            runner.await_images(std::slice::from_ref(target))?;
             let name = &target.service;
             let problem = runner
                 .state
@@ -35,7 +36,7 @@ impl Runner<'_> {
                 let stage = Stage::AwaitEmptyStart {
                     service: name.clone(),
                 };
-                return runner.wait_until(&stage, FAILING_START_MS, Err(obstacle));
+                return runner.wait_until(&stage, runner.failing_start_ms(), Err(obstacle));
             }
             runner.memory.waiting_for = Some(format!("waiting for `{name}` to start empty"));
             let task = runner.wait_until(

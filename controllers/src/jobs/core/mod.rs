@@ -4,6 +4,7 @@ mod backup;
 mod command;
 mod dump;
 mod effect;
+mod image;
 mod restore;
 mod revert;
 mod rollback;

@@ -12,8 +12,8 @@ use super::dump::load_command;
 use super::run::{Flow, Halt, Runner, ignore_failure};
 use super::{Effect, Reply};
 use crate::jobs::limits::{
-    DUMP_GROWTH, FAILING_START_MS, LONGEST_STEADY_RUN_MS, RECOVERED_BYTES_PER_MS, SERVICES_WAIT_MS,
-    START_WAIT_MS, STEADY_RUN_MS,
+    DUMP_GROWTH, LONGEST_STEADY_RUN_MS, RECOVERED_BYTES_PER_MS, SERVICES_WAIT_MS, START_WAIT_MS,
+    STEADY_RUN_MS,
 };
 
 impl Runner<'_> {
@@ -102,6 +102,7 @@ impl Runner<'_> {
             return Ok("; it starts when the services that it depends on are running");
         }
         related.push(key.clone());
+        self.await_images(&related)?;
         let blocker = self.lasting_wait(&related);
         let reason = blocker.as_deref().unwrap_or(progress.reason());
         let failure = format!("the service does not work on the restored data: {reason}");
@@ -117,7 +118,7 @@ impl Runner<'_> {
             }
             // It may be unhealthy while it replays its log, or crash because a service that it needs is starting, too.
             _ => {
-                let limit_ms = FAILING_START_MS + snapshot.bytes / RECOVERED_BYTES_PER_MS;
+                let limit_ms = self.failing_start_ms() + snapshot.bytes / RECOVERED_BYTES_PER_MS;
                 self.wait_until(
                     &Stage::AwaitRecovery,
                     limit_ms.min(SERVICES_WAIT_MS),

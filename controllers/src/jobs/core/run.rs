@@ -42,7 +42,7 @@ pub(super) struct RunMemory {
     /// The uptime at which the run has reached its time limit.
     deadline: u64,
     /// The same for each stage that has had to wait.
-    wait_deadlines: BTreeMap<Stage, u64>,
+    pub(super) wait_deadlines: BTreeMap<Stage, u64>,
     pub(super) issued: BTreeMap<Stage, Effect>,
     pub(super) answers: BTreeMap<Stage, Result<Reply, RunError>>,
     /// Set once only the cleanup is left.

@@ -44,6 +44,7 @@ pub enum Stage {
         only_dumps: bool,
     },
     AwaitHealth,
+    AwaitImage,
     AwaitEmptyStart {
         service: String,
     },
