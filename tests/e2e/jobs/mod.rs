@@ -8,6 +8,7 @@ mod faults;
 mod finding;
 mod restores;
 mod risks;
+mod safeguards;
 mod schedules;
 mod targets;
 mod volumes;

@@ -1,10 +1,10 @@
 //! The run that backs up a service.
 
-use crate::jobs::limits::RECENT_CRASH_MS;
+use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
 use cluster::jobs::{Cause, Mark, Save, Snapshot, Step};
-use cluster::{ClusterVersion, Timestamp};
+use cluster::{ClusterVersion, Task, Timestamp};
 
 use super::Stage;
 use super::run::{Flow, Runner, check_node, ready_replica};
@@ -20,7 +20,10 @@ impl Runner<'_> {
             check_node(state, home).map_err(|lost| lost.reason)?;
         }
         let (task, node) = self.choose(match rule.consistency {
-            Consistency::Dump { .. } => ready_replica(state, service),
+            Consistency::Dump { .. } => ready_replica(state, service).or_else(|reason| {
+                let task = state.task_with_data(service).ok();
+                task.filter(|task| self.must_skip_dump(task)).ok_or(reason)
+            }),
             _ => state.task_with_data(service),
         })?;
         let (repository, marker) = self.open_repository(service)?;
@@ -62,12 +65,22 @@ impl Runner<'_> {
                 repository,
                 marker,
                 labels,
-                consistency: rule.consistency,
+                consistency: match rule.consistency {
+                    Consistency::Dump { .. } if runner.must_skip_dump(container) => {
+                        Consistency::Freeze(FALLBACK_PAUSE_MS)
+                    }
+                    declared => declared,
+                },
                 keep: rule.keep,
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
         Ok(reply.summary())
+    }
+
+    /// Returns whether to save the files of a database that cannot produce a dump. The waiting update may be its fix.
+    fn must_skip_dump(&self, task: &Task) -> bool {
+        self.run.cause == Cause::Update && is_failing(&self.state.replica(task), self.input.now)
     }
 
     /// Returns the revision that has written the data. While an update waits for this backup, that is not the newest.
