@@ -82,11 +82,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     warn_of_ended_backups(&put, watch.view(), target, output);
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
-        if !args.with_data
-            || found
-                .newest()
-                .is_none_or(|newest| !found.has_same_content(newest, target))
-        {
+        // A plan of the containers alone would say that there is nothing to do.
+        if !args.with_data || !is_newest(&found, target) {
             output.data(up::plan_text(&reply));
         }
         return Ok(());
@@ -98,10 +95,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let request = StackRequest::restoring(put);
     request.check_ports(&mut client, output).await?;
     if let Some(data) = data {
-        global.confirm(&format!(
-            "Stop the stack, and restore r{} with this data?",
-            target.number
-        ))?;
+        let number = target.number;
+        let question = format!("Stop the stack, and restore r{number} with this data?");
+        global.confirm(&question)?;
         // A refusal must come before the data is replaced.
         client.apply(&request.put, true).await?;
         let stopped = data
@@ -120,10 +116,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     for name in skipped_migrations(&request.put, watch.view()) {
         changed.remove(name);
-        output.note(&format!(
-            "`{name}` does not run again, because it had completed in r{}; `orc scale {name}=1` runs it",
-            target.number
-        ));
+        output.note(&skipped_note(name, target.number));
     }
     if !args.detach && !changed.is_empty() {
         let condition = WaitCondition::new(changed, Goal::Healthy);
@@ -135,6 +128,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let newest = new.as_ref().and_then(|history| history.newest());
     let newest = newest.filter(|new| found.newest().is_none_or(|old| old.number != new.number));
     show_result(args, &stack, newest, target, output)
+}
+
+fn is_newest(history: &History, revision: &Revision) -> bool {
+    history
+        .newest()
+        .is_some_and(|newest| history.has_same_content(newest, revision))
+}
+
+fn skipped_note(name: &str, revision: u64) -> String {
+    format!(
+        "`{name}` does not run again, because it had completed in r{revision}; `orc scale {name}=1` runs it"
+    )
 }
 
 fn warn_of_ended_backups(
