@@ -97,7 +97,7 @@ impl World {
 
 #[test]
 fn no_due_time_runs_twice() {
-    let counts = crate::run_seeds(4, |seed| {
+    let counts = crate::run_at_least(12, 4, |seed| {
         let mut world = World::new(
             seed,
             Setup {
