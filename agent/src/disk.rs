@@ -84,7 +84,7 @@ impl Space {
 }
 
 impl NodeService {
-    /// Measures the file systems with writable mounts by mount point, except that of the data directory. Returns `None`
+    /// Measures the file systems with writable mounts by mount point, except the data directory's. Returns `None`
     /// if one of them does not respond.
     pub async fn data_disks(&self) -> Option<BTreeMap<String, Space>> {
         /// A file server that is down must block only one thread.
