@@ -2,6 +2,7 @@
 //! manager. Decisions and retries belong to the core, which gets every failure.
 
 mod api_socket;
+mod failures;
 mod routes;
 mod sockets;
 mod volumes;
@@ -34,6 +35,7 @@ use crate::run::Event;
 use crate::store::Store;
 
 pub use api_socket::TaskSocket;
+use failures::{image_failure, net_failure, of_net, of_runtime, runtime_failure};
 
 /// Everything that actions need.
 pub(crate) struct Tools {
@@ -346,54 +348,4 @@ async fn probe(
         timed_out,
         output: String::from_utf8_lossy(&output).into_owned(),
     })
-}
-
-fn of_runtime(result: runtime::Result<()>) -> ActionResult {
-    result
-        .map(|()| Outcome::Done)
-        .map_err(|error| runtime_failure(&error))
-}
-
-fn of_net(result: overlay_net::Result<()>) -> ActionResult {
-    result
-        .map(|()| Outcome::Done)
-        .map_err(|error| net_failure(&error))
-}
-
-fn runtime_failure(error: &runtime::Error) -> Failure {
-    let kind = match error {
-        runtime::Error::Command { code, .. } => FailureKind::Command(*code),
-        runtime::Error::NotFound { .. } | runtime::Error::NotRunning { .. } => FailureKind::Gone,
-        runtime::Error::NetnsGone { .. } => FailureKind::NetnsGone,
-        runtime::Error::Invalid { .. } => FailureKind::Permanent,
-        _ => FailureKind::Transient,
-    };
-    Failure {
-        message: chain(error),
-        kind,
-    }
-}
-
-fn image_failure(error: &images::Error) -> Failure {
-    use images::Error;
-    let kind = match error {
-        Error::Reference { .. } | Error::Hostile { .. } => FailureKind::Permanent,
-        _ if error.is_missing_image() => FailureKind::Gone,
-        _ => FailureKind::Transient,
-    };
-    Failure {
-        message: chain(error),
-        kind,
-    }
-}
-
-fn net_failure(error: &overlay_net::Error) -> Failure {
-    let kind = match error {
-        overlay_net::Error::Invalid(_) => FailureKind::Permanent,
-        _ => FailureKind::Transient,
-    };
-    Failure {
-        message: chain(error),
-        kind,
-    }
 }
