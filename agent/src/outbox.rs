@@ -27,6 +27,7 @@ struct Waiting {
     found: Vec<cluster::FoundVolume>,
     volume_ids: BTreeMap<VolumeName, String>,
     listening: BTreeSet<TaskId>,
+    shared: Vec<(TaskId, String, cluster::Directory)>,
     resync: bool,
     answers: bool,
     /// Further reports may join until then.
@@ -55,6 +56,7 @@ impl Outbox {
             waiting.volumes.extend(report.ended.volumes);
             waiting.volume_ids.extend(report.ended.volume_ids);
             waiting.listening.extend(report.ended.listening);
+            waiting.shared.extend(report.ended.shared);
         });
     }
 
@@ -100,6 +102,7 @@ impl Outbox {
                         found: waiting.found,
                         volume_ids: waiting.volume_ids.into_iter().collect(),
                         listening: waiting.listening.into_iter().collect(),
+                        shared: waiting.shared,
                     },
                     resync: waiting.resync,
                     ..Report::default()

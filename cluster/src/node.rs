@@ -146,6 +146,9 @@ pub struct RemovedResources {
     /// The tasks without a health check that have opened one of their published or routed ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listening: Vec<crate::TaskId>,
+    /// The directories that started tasks have found at `orc.shared` paths.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared: Vec<(crate::TaskId, String, crate::Directory)>,
 }
 
 impl NodeState {

@@ -236,6 +236,9 @@ pub struct Service {
     /// no replicas, and new tasks of a server skip their shared `pre_start` steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_migrated: bool,
+    /// What nodes need to check its mounts before a start.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub data_check: crate::DataCheck,
     /// The networks that `docker network connect` has added to single tasks, each with its aliases.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub connections: BTreeMap<crate::TaskId, BTreeMap<NetworkName, BTreeSet<String>>>,

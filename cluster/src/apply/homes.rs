@@ -137,6 +137,9 @@ impl Step<'_> {
     }
 
     pub(super) fn forget_place(&mut self, place: &Place) -> Result<(), Refusal> {
+        if self.give_up_lost_data(place) {
+            return Ok(());
+        }
         let mut is_known = false;
         if let Place::Volume(name) = place {
             self.refuse_moving(name)?;
@@ -173,7 +176,10 @@ impl Step<'_> {
             place.contains(&home.place) && (lost.is_empty() || lost.contains(&home.node))
         };
         match self.forget_homes(|_, home| is_meant(home)) || is_known {
-            true => Ok(()),
+            true => {
+                self.give_up_for_stopped(place);
+                Ok(())
+            }
             false => Err(conflict_with_hint(
                 format!("no service has data at `{place}`"),
                 "`orc volume ls --paths` lists all places",

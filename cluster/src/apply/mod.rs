@@ -12,6 +12,7 @@ mod certificates;
 mod claims;
 mod conflict;
 mod connect;
+mod data_check;
 mod decision;
 mod facts;
 mod followed;
@@ -150,11 +151,25 @@ impl Step<'_> {
                 service,
                 spec,
                 held,
-            } => self.create_one_off(service, *spec, held),
+            } => {
+                self.create_one_off(service.clone(), *spec, held)?;
+                self.set_consent(&service, Some(crate::Consent::Up));
+                Ok(())
+            }
             ChangeKind::ReleaseOneOff { service } => self.release_one_off(&service),
-            ChangeKind::SetRun { services, action } => self.set_run(&services, &action),
+            ChangeKind::SetRun { services, action } => {
+                self.set_run(&services, &action)?;
+                for key in &services {
+                    self.consent_to_run(key, &action);
+                }
+                Ok(())
+            }
             ChangeKind::SetReplicaRun { replicas, action } => {
-                self.set_replica_run(&replicas, &action)
+                self.set_replica_run(&replicas, &action)?;
+                for (key, _) in &replicas {
+                    self.consent_to_run(key, &action);
+                }
+                Ok(())
             }
             ChangeKind::Scale { replicas } => self.scale(&replicas),
             ChangeKind::Autoscale { service, from, to } => self.autoscale(&service, from, to),

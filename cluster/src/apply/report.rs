@@ -151,6 +151,9 @@ impl Step<'_> {
         for id in &ended.listening {
             self.confirm_listener(*id, node);
         }
+        for shared in ended.shared.iter().take(limits::REPORTED_VOLUMES) {
+            self.record_shared(node, shared);
+        }
         for network in &ended.networks {
             self.remove_network_from_node(node, network);
         }
@@ -200,6 +203,7 @@ impl Step<'_> {
             self.state.touched.capacity_freed = true;
             self.restart_dependents_once(&service);
         }
+        self.expire_consent(&service);
         self.end_one_off(&service);
         self.release_ports(id);
         downtime

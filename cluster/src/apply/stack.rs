@@ -54,6 +54,8 @@ impl Step<'_> {
             if request.selects(service) {
                 let key = ServiceKey::new(&name, service);
                 changed |= self.apply_service(&key, spec, &request);
+                let is_attended = request.note.origin == crate::RevisionOrigin::Up;
+                self.set_consent(&key, is_attended.then_some(crate::Consent::Up));
             }
         }
         for key in &interrupted {
@@ -289,6 +291,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         former: None,
         restarts_dependents: false,
         has_migrated: false,
+        data_check: Default::default(),
         connections: Default::default(),
         changed_at: Default::default(),
         version: Default::default(),

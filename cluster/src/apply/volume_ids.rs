@@ -2,7 +2,7 @@
 
 use crate::apply::Step;
 use crate::data::identity::{ANY_ID, ID_BYTES};
-use crate::{DesiredState, NodeId, VolumeName};
+use crate::{DesiredState, NodeId, Place, VolumeName};
 
 impl Step<'_> {
     /// Records a reported id, unless the state already expects a particular one.
@@ -68,7 +68,7 @@ impl Step<'_> {
                 .filter(|task| task.lacks_volume(name) && task.desired == DesiredState::Run);
             // They need not wait for their next attempt.
             for key in Vec::from_iter(waiting.map(|task| task.service.clone())) {
-                self.request_start(&key);
+                self.start_without(&key, &Place::Volume(name.clone()));
             }
         }
         !nodes.is_empty()

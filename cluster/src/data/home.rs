@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Bundle, NodeId, PathKind, ServiceKey, ServiceSpec, StackSpec, State, VolumeName};
 
 /// The location of mounted files on a node.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
     /// An absolute path of the host.

@@ -3,6 +3,7 @@
 //! A volume names its node itself. Other mounts have a [`Home`], which outlives their service and their stack.
 
 mod anonymous;
+mod check;
 mod home;
 pub(crate) mod identity;
 mod paths;
@@ -10,6 +11,7 @@ mod volume;
 mod writers;
 
 pub use anonymous::{SlotOwner, anonymous_name};
+pub use check::{Consent, DataCheck, Directory};
 pub use home::{Home, Place, hidden_homes};
 pub use identity::{ExpectedVolume, MISSING_VOLUME_ADVICE};
 pub use paths::PathKind;

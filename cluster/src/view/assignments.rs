@@ -228,6 +228,7 @@ impl State {
             tasks: BTreeMap::new(),
             slots: service.wanted_slots().next_back().unwrap_or(0),
             volume_renewals: service.volume_renewals,
+            data_check: self.checks_data(key).then(|| service.data_check.clone()),
             routed_grace_ms: periods.max().filter(|_| !routed.is_empty()),
             routed,
         }

@@ -134,6 +134,9 @@ pub struct ServiceEndpoints {
     /// The `stop_grace_period` of a service with such ports, for which the proxy awaits its responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routed_grace_ms: Option<u64>,
+    /// `None` if the managers record no consent for the service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_check: Option<crate::DataCheck>,
 }
 
 /// A host port that forwards to a service.

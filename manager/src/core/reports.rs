@@ -157,6 +157,9 @@ impl ManagerCore {
                     }
         });
         ended.listening.retain(|id| self.state.awaits_listener(*id));
+        if self.state.cluster_version < ClusterVersion::DATA_CHECKS {
+            ended.shared.clear();
+        }
         let description = description
             .map(|new| self.with_usable_key(node, new))
             .filter(|new| known.is_none_or(|known| known.description != *new));
