@@ -2,6 +2,7 @@
 //! manager. Decisions and retries belong to the core, which gets every failure.
 
 mod api_socket;
+mod data_disk;
 mod failures;
 mod routes;
 mod sockets;
@@ -35,6 +36,7 @@ use crate::run::Event;
 use crate::store::Store;
 
 pub use api_socket::TaskSocket;
+pub(crate) use data_disk::HostDisk;
 use failures::{image_failure, net_failure, of_net, of_runtime, runtime_failure};
 
 /// Everything that actions need.
@@ -65,6 +67,7 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn new(tools: Tools) -> Executor {
+        HostDisk(tools.volumes.clone()).limit_records();
         Executor {
             tools: Arc::new(tools),
             heavy: Arc::new(Semaphore::new(HEAVY_ACTIONS)),
@@ -88,7 +91,9 @@ impl Executor {
             Action::CreateContainer(_) | Action::Start(_) | Action::RemoveContainer(..) => {
                 Some(&self.heavy)
             }
-            Action::Check(..) | Action::RunCheck(..) | Action::Probe(..) => Some(&self.probes),
+            Action::Check(..) | Action::CheckData(_) | Action::RunCheck(..) | Action::Probe(..) => {
+                Some(&self.probes)
+            }
             _ => None,
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());
@@ -156,6 +161,8 @@ impl Tools {
             Action::EnsureVolume(name, labels) => self.ensure_volume(name, labels).await,
             Action::FindVolume { name, id } => self.find_volume(name, id).await,
             Action::IdentifyVolume { name } => self.identify_volume(name).await,
+            Action::CheckData(check) => self.check_data(*check).await,
+            Action::RecordData(request) => Ok(self.record_data(request).await),
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name).await,
             Action::CreateNetns(task, hostname, users) => {

@@ -306,3 +306,8 @@ pub(crate) const FORWARDING_FIELD_BYTES: usize = 32 << 10;
 pub(crate) const FORWARDING_RESPONSE_BYTES: usize = 8 << 10;
 /// The size of a file with certificates or a key for a collector.
 pub(crate) const FORWARDING_PEM_BYTES: usize = 4 << 20;
+
+/// The number of mounted host paths whose directories a node remembers across a restart.
+pub(crate) const MOUNT_RECORDS: usize = 10_000;
+/// The number of subdirectories up to which a mount without files counts as empty.
+pub(crate) const EMPTY_DIRECTORIES: usize = 256;

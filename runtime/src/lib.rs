@@ -58,7 +58,7 @@ pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
 pub use log::copy::LogCopy;
 pub use log::search::LogSearch;
-pub use runtime::{ContainerFiles, Frozen, Moving, Runtime, check_mounted_again, network_bytes};
+pub use runtime::{ContainerFiles, Frozen, Moving, Runtime, network_bytes};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;
 pub use status::{

@@ -68,8 +68,6 @@ pub const LEASE_GRACE_MS: u64 = 8_000;
 pub const LEASE_CHECK_MS: u64 = 500;
 /// Changed files of a container that are listed.
 pub const CHANGED_FILES: usize = 100_000;
-/// How long a restart waits to learn whether a mounted directory still exists.
-pub(crate) const MOUNT_ANSWER: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The largest injected file that [`crate::Found`] contains.
 pub(crate) const TEXT_BYTES: u64 = 16 << 10;

@@ -41,7 +41,6 @@ use crate::{LogCopy, LogSearch, log};
 use images::ImageStore;
 use inner::{Inner, blocking, detached};
 pub use inspect::{ContainerFiles, network_bytes};
-pub use ready::check_mounted_again;
 use watch::Entry;
 
 /// The containers of one engine. Cheap to clone. Open only one per data directory and process.

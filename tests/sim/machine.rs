@@ -227,7 +227,7 @@ impl Machine {
                 Outcome::Done
             }
             Action::SetBalance(_) => Outcome::Balanced(Vec::new()),
-            Action::ServeDns(_) => Outcome::Done,
+            Action::ServeDns(_) | Action::CheckData(_) | Action::RecordData(_) => Outcome::Done,
             Action::SaveRecord(task, record) => {
                 match record {
                     Some(record) => self.records.insert(*task, record.clone()),

@@ -143,6 +143,10 @@ pub enum Action {
     FindVolume { name: String, id: Option<String> },
     /// Reads the id of a volume. Results in [`Outcome::VolumeId`].
     IdentifyVolume { name: String },
+    /// Checks that mounts have not lost their data. May result in [`Outcome::Warning`].
+    CheckData(Box<super::CheckData>),
+    /// Remembers the directories of mounts for that check. Never fails, and may result in [`Outcome::Shared`].
+    RecordData(super::RecordData),
     /// Updates the tracked files of mounts. Results in [`Outcome::Saved`].
     CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
@@ -231,6 +235,10 @@ pub enum Outcome {
     VolumeId(Option<String>),
     /// The new paths of files that containers had written, and a commit has replaced.
     Saved(Vec<PathBuf>),
+    /// The action succeeded with a warning for the user.
+    Warning(String),
+    /// The directories at paths on shared storage.
+    Shared(Vec<(String, cluster::Directory)>),
     /// The container was created with the socket of orc.
     HasApiSocket,
     /// The container was started.

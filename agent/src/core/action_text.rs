@@ -20,6 +20,8 @@ impl fmt::Display for Action {
             Action::CopyBundle(name, _) => write!(f, "copy a bundle to volume {name}"),
             Action::FindVolume { name, .. } => write!(f, "find volume {name}"),
             Action::IdentifyVolume { name } => write!(f, "identify volume {name}"),
+            Action::CheckData(_) => f.write_str("check data"),
+            Action::RecordData(_) => f.write_str("record data"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
             Action::CreateNetns(task, ..) => write!(f, "create netns {task}"),

@@ -20,6 +20,8 @@ pub(crate) struct TaskContext<'a> {
     /// Whether a manager has sent the complete assignments. Only then are unassigned tasks removed.
     pub(super) synced: bool,
     pub(super) assigned: Option<&'a Assignments>,
+    /// The other tasks on this node.
+    pub(super) tasks: &'a BTreeMap<cluster::TaskId, LocalTask>,
     pub(super) networks: &'a BTreeMap<NetworkName, Shared<NetworkSpec>>,
     pub(super) volumes: &'a BTreeMap<VolumeName, Shared<PathBuf>>,
     /// A copy of a bundle that must be removed with the task.
@@ -54,6 +56,7 @@ impl AgentCore {
         TaskContext {
             synced: self.synced,
             assigned: self.assigned.as_ref(),
+            tasks: &self.tasks,
             networks: &self.networks,
             volumes: &self.volumes,
             unused_copy: is_removing.then(|| self.unused_copy(local)).flatten(),

@@ -15,6 +15,7 @@
 mod action;
 mod action_text;
 mod context;
+mod data_check;
 mod endpoints;
 mod intake;
 mod reconcile;
@@ -41,6 +42,7 @@ pub use action::{
     Action, ActionId, CheckOut, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome,
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
+pub use data_check::{CheckData, DataDisk, DataRecord, RecordData};
 pub use endpoints::routes::RoutePlan;
 pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
 

@@ -96,6 +96,7 @@ impl LocalTask {
                 Step::Start
                     | Step::StopPreStart
                     | Step::SaveRecord(_)
+                    | Step::RecordData
                     | Step::Signal
                     | Step::Kill
                     | Step::PreStop

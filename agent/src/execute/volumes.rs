@@ -30,7 +30,7 @@ impl Executor {
 }
 
 impl Tools {
-    async fn on_disk<T: Send + 'static>(
+    pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(Volumes) -> images::Result<T> + Send + 'static,
     ) -> Result<T, Failure> {

@@ -43,7 +43,7 @@ pub(crate) struct Run {
     steps: BTreeMap<String, watch::Receiver<WorkProgress>>,
     work: JoinSet<()>,
     /// The restored files that wait for their places, by service.
-    fetched: BTreeMap<String, Replacement>,
+    fetched: BTreeMap<String, (Replacement, Vec<cluster::jobs::Location>)>,
 }
 
 /// A step at work.

@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 
 use super::{Done, Work, data, failed};
 use crate::Space;
+use crate::execute::HostDisk;
 
 /// Held while files are moved. A cancelled step goes on until it has moved them all, and a repeated one must wait for that.
 static MOVING: Mutex<()> = Mutex::new(());
@@ -128,7 +129,9 @@ impl Work {
             .get_mut(&self.job)
             .filter(|run| run.id == self.run)
         {
-            run.fetched.insert(order.service, new);
+            let locations = order.destinations.into_iter().map(|(_, location)| location);
+            run.fetched
+                .insert(order.service, (new, locations.collect()));
         }
         Ok(())
     }
@@ -202,13 +205,18 @@ impl Work {
             .runs()
             .get_mut(&self.job)
             .and_then(|run| run.fetched.remove(service));
-        let new = new.ok_or_else(|| {
+        let (new, locations) = new.ok_or_else(|| {
             failed("the engine on its node restarted during the restore; try again")
         })?;
         check_no_disk_inside(&new)?;
         let reversal = self.create_directory()?.join(format!("reversal-{service}"));
         block_in_place(|| host_ops::file::replace(&reversal, &to_json(&new.reversal())))?;
-        self.move_files(new, &receipt).await
+        let kept = self.move_files(new, &receipt).await?;
+        let mut disk = HostDisk(self.node.volumes.clone());
+        for location in &locations {
+            block_in_place(|| disk.record_restored(location));
+        }
+        Ok(kept)
     }
 
     /// Undoes [`Work::switch`]. Returns the new places of the restored files in the same form.

@@ -183,8 +183,13 @@ impl Step<'_> {
             let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
             let task = self.state.task_with_data(&key.service);
             let is_dump = matches!(rule.consistency, Consistency::Dump { .. });
+            let lacks_data = |task: &crate::Task| {
+                self.state.checks_data(&key.service) && task.lost_place().is_some()
+            };
             let is_possible = !self.state.is_drill()
-                && task.is_ok_and(|task| task.has_run() && (task.is_alive() || !is_dump));
+                && task.is_ok_and(|task| {
+                    task.has_run() && !lacks_data(task) && (task.is_alive() || !is_dump)
+                });
             let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
                 continue;
             };

@@ -70,7 +70,6 @@ async fn read_launch_result(report: OwnedFd) -> Option<Launched> {
 fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(Child, OwnedFd)> {
     let directories = inner.directories(id);
     let bundle = resolve_bundle(inner, id)?;
-    super::ready::check_vanished(&directories, &bundle.config)?;
     super::host_files::renew(&directories, &bundle.config)?;
     inner.volume_mounts.acquire(&bundle.config)?;
     // A killed shim may have left a cgroup, and a container must not start in an old one.

@@ -8,7 +8,6 @@ use super::inspect::root_of;
 use super::{Inner, create};
 use crate::bundle::Failure;
 use crate::config::{ContainerConfig, MountSource};
-use crate::container_dirs::ContainerDirs;
 use crate::device::Devices;
 use crate::error::{Error, Result};
 use crate::preview::Preview;
@@ -50,56 +49,6 @@ pub(super) fn check(inner: &Inner, id: &str, has_final_mounts: bool) -> Result<(
         }
         _ => Ok(()),
     }
-}
-
-/// Refuses to start a container again after a directory that it has mounted is gone. An empty one in its place would hide
-/// the data of a project that was renamed, or of a disk that is not mounted yet.
-pub(super) fn check_vanished(directories: &ContainerDirs, config: &ContainerConfig) -> Result<()> {
-    let has_run = [directories.started(), directories.exit()];
-    match has_run.iter().any(|file| file.exists()) {
-        true => check_mounted_again(config),
-        false => Ok(()),
-    }
-}
-
-/// Does the same for a container that is known to have run.
-///
-/// # Errors
-/// A directory has vanished.
-pub fn check_mounted_again(config: &ContainerConfig) -> Result<()> {
-    let mut mounts = config.mounts.iter();
-    let missing = mounts.find_map(|mount| match &mount.source {
-        MountSource::Bind {
-            path, create: true, ..
-        } => {
-            // Each boot empties these. Deeper paths in `/tmp` belong to projects, and `/run/media` has disks.
-            let is_renewed = path.parent() == Some("/tmp".as_ref())
-                || ["/run", "/var/run", "/dev/shm"]
-                    .iter()
-                    .any(|top| path.starts_with(top))
-                    && !["/run/media", "/run/mount"]
-                        .iter()
-                        .any(|top| path.starts_with(top));
-            (!is_renewed && is_gone(path)).then_some((&mount.target, path))
-        }
-        _ => None,
-    });
-    let Some((target, path)) = missing else {
-        return Ok(());
-    };
-    Err(Error::Host {
-        reason: format!(
-            "`{0}`, which was mounted on `{target}`, has vanished; put it back, run `orc up -d` where the project is now, or start empty with `mkdir {0}`",
-            path.display()
-        ),
-    })
-}
-
-/// A file system that does not answer is left to the start, which can be killed.
-fn is_gone(path: &std::path::Path) -> bool {
-    let ((answer, answered), path) = (std::sync::mpsc::channel(), path.to_owned());
-    let looking = std::thread::Builder::new().spawn(move || answer.send(!path.exists()));
-    looking.is_ok() && answered.recv_timeout(crate::limits::MOUNT_ANSWER) == Ok(true)
 }
 
 fn check_host_paths(config: &ContainerConfig) -> std::result::Result<(), String> {

@@ -29,7 +29,24 @@ pub(super) fn mount_tree(inner: &Inner, id: &str) -> Result<OwnedFd> {
     let mut stored =
         create::stored(&directories)?.ok_or_else(|| Error::NotFound { id: id.to_owned() })?;
     join::add_shared_mounts(inner, &mut stored.config);
-    super::ready::check_vanished(&directories, &stored.config)?;
+    if directories.started().exists() || directories.exit().exists() {
+        // Only a start decides whether an empty directory may replace one that has vanished.
+        for mount in &stored.config.mounts {
+            if let MountSource::Bind {
+                path, create: true, ..
+            } = &mount.source
+                && !path.exists()
+                && !path.starts_with("/run")
+            {
+                return Err(Error::Host {
+                    reason: format!(
+                        "`{}`, which the container mounts, has vanished",
+                        path.display()
+                    ),
+                });
+            }
+        }
+    }
     inner.volume_mounts.acquire(&stored.config)?;
     // The mounts are in a namespace that ends with this thread, so none can remain.
     let mounted = std::thread::scope(|scope| {

@@ -68,10 +68,7 @@ fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
     demo(&machine, "db", "write /data/row kept").ok();
     machine.shell("mv old new").ok();
     machine.run("-p shop restart").exits(1).says("has vanished");
-    machine
-        .run("-p shop cp db:/data/row .")
-        .exits(1)
-        .says("has vanished");
+    assert_eq!(demo(&machine, "db", "cat /data/row").ok(), "kept");
     machine.reboot();
     eventually("the service says why it waits", || {
         machine
@@ -79,6 +76,10 @@ fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
             .stdout
             .contains("old/data`, which was mounted on `/data`, has vanished")
     });
+    machine
+        .run("-p shop cp db:/data/row .")
+        .exits(1)
+        .says("old/data");
     assert!(!machine.work().join("old").exists());
     machine
         .run("-f new/compose.yaml up -d")

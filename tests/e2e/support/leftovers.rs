@@ -27,6 +27,7 @@ const KEPT_FILES: [&str; 22] = [
     "jobs",
     "logs",
     "manager",
+    "mounts",
     "path-ids",
     "restic",
     "run",

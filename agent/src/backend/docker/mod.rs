@@ -244,11 +244,6 @@ impl Backend for Docker {
     async fn start(&self, id: &str) -> Result<Started> {
         // A volume may have been replaced since the creation.
         let config = self.store.lend(id).await?;
-        if let Err(vanished) = runtime::check_mounted_again(&config)
-            && !matches!(found_state(&self.inspect(id).await?), FoundState::Created)
-        {
-            return Err(vanished);
-        }
         if config.netns.is_some() {
             match self.running(&Self::holder(id)).await {
                 Err(Error::NotFound { .. } | Error::NotRunning { .. }) => {

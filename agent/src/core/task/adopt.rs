@@ -76,6 +76,7 @@ impl LocalTask {
                 .map(|task| (task.desired.clone(), task.gate.clone(), task.generation))
         };
         if goal(&self.task) != goal(&task) {
+            self.data.is_checked = false;
             self.lane.retry = None;
         }
         if let Some(spec) = task.as_ref().map(|task| &task.spec) {

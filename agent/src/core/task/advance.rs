@@ -41,6 +41,9 @@ impl LocalTask {
         {
             self.netns = NetnsState::Made(path.clone());
         }
+        if let Some(action) = self.record_data(context) {
+            return Some((Step::RecordData, action));
+        }
         if let Some(shutdown) = context.shutdown {
             return self.shut_down(shutdown, context, now).err()?.into_action();
         }
@@ -91,6 +94,10 @@ impl LocalTask {
         };
         let generation = task.generation;
         let is_requested = self.starts.record.generation < generation;
+        if is_requested && matches!(self.container, Container::Ended(_)) {
+            // This start replaces a recorded one that could not happen.
+            self.starts.is_next_recorded = false;
+        }
         let first_start = Record {
             generation,
             ..Record::default()
@@ -150,6 +157,7 @@ impl LocalTask {
         let owner_gone = context.sharing.owner_gone;
         if is_requested && self.stop.is_none() && !self.health.is_restarting && !owner_gone {
             // A container that could not start again keeps running.
+            self.check_data(task, context)?;
             self.check(generation)?;
         }
         let is_stopping = self.stop.as_ref().is_some_and(Stop::is_final);
@@ -221,7 +229,7 @@ fn can_abandon(step: &Step, goal: &Goal) -> bool {
             Step::Pull | Step::PullMounted(_) | Step::Fetch(_) | Step::Check,
             Goal::Removed(_)
         ) | (
-            Step::PostStart | Step::PreStart,
+            Step::PostStart | Step::PreStart | Step::CheckData,
             Goal::Removed(_) | Goal::Stopped(_)
         ) | (
             Step::Drain,

@@ -7,6 +7,7 @@ mod adopt;
 mod advance;
 mod checks;
 mod container;
+mod data;
 pub(super) mod exit;
 pub(super) mod health;
 mod lan;
@@ -62,6 +63,7 @@ pub(crate) struct LocalTask {
     pub(super) watch: Option<ActionId>,
     pub(super) lane: Lane,
     pub(super) preparation: Preparation,
+    pub(super) data: data::DataUse,
     pub(super) starts: Starts,
     pub(super) hooks: Hooks,
     pub(super) health: HealthChecks,
@@ -90,6 +92,8 @@ pub(crate) enum Step {
     Fetch(String),
     OwnVolume(String),
     ConfirmVolume(String),
+    CheckData,
+    RecordData,
     CheckOut(Files),
     Netns,
     Attach,
@@ -188,6 +192,7 @@ impl LocalTask {
             watch: None,
             lane: Lane::default(),
             preparation: Preparation::default(),
+            data: Default::default(),
             starts: Starts::default(),
             hooks: Hooks::default(),
             health: HealthChecks::default(),

@@ -28,6 +28,10 @@ impl LocalTask {
             (Step::ConnectLans | Step::Netns | Step::Attach, _) => LanLinks::Unknown,
             _ => self.lan_links,
         };
+        // A check is good for one creation or start.
+        if result.is_ok() && matches!(step, Step::Create | Step::Start) {
+            self.data.is_checked = false;
+        }
         match result {
             Ok(outcome) => {
                 self.lane.retry = None;
@@ -50,6 +54,8 @@ impl LocalTask {
                 drop(self.preparation.own_volumes.insert(name, path))
             }
             (Step::ConfirmVolume(name), _) => self.preparation.confirmed_volumes.push(name),
+            (Step::CheckData, outcome) => self.data_checked(outcome),
+            (Step::RecordData, Outcome::Shared(directories)) => self.data.shared = directories,
             (Step::CheckOut(files), Outcome::Saved(paths)) => self.checked_out(files, &paths),
             (Step::Netns, Outcome::Path(path)) => self.netns = NetnsState::Made(path),
             (Step::Attach, _) => self.advance_netns(NetnsState::Attached),
@@ -83,7 +89,10 @@ impl LocalTask {
                 self.hooks.pre_start.image = Some((id, config))
             }
             (Step::PreStart, Outcome::Exited(exit)) => self.pre_start_ended(&exit),
-            (Step::StopPreStart | Step::ConnectLans | Step::DisconnectLans, _) => {}
+            (
+                Step::RecordData | Step::StopPreStart | Step::ConnectLans | Step::DisconnectLans,
+                _,
+            ) => {}
             (Step::PostStart, Outcome::Probed(result)) => self.post_start_ended(&result),
             (Step::PreStop, Outcome::Probed(result)) => self.pre_stop_ended(Ok(&result)),
             // The stop continues, and the container's exit shows the effect of signals.

@@ -26,6 +26,7 @@ impl LocalTask {
         {
             self.confirm_volumes(&task, context)?;
             self.wait_for_named_volumes(context)?;
+            self.check_data(&task, context)?;
         }
         self.prepare(context)
     }
@@ -269,7 +270,9 @@ impl LocalTask {
     /// system that does not respond (NFS, FUSE).
     pub(crate) fn note_slowness(&mut self) {
         let operation = match &self.lane.in_progress {
-            Some((_, Step::Create | Step::Refresh | Step::Check)) if self.lane.is_slow => {
+            Some((_, Step::Create | Step::Refresh | Step::Check | Step::CheckData))
+                if self.lane.is_slow =>
+            {
                 "creating"
             }
             Some((_, Step::Start)) if self.lane.is_slow => "starting",

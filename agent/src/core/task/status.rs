@@ -51,7 +51,7 @@ impl LocalTask {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
             container: (self.forgotten_completion().cloned())
-                .or_else(|| self.container_status(synced)),
+                .or_else(|| self.container_status(synced, problem.as_ref())),
             // The generation shows which start the problem belongs to. Without a problem, a report
             // is not worthwhile.
             generation: if problem.is_some() {
@@ -156,7 +156,7 @@ impl LocalTask {
             .or(hook)
     }
 
-    fn container_status(&self, synced: bool) -> Option<ContainerStatus> {
+    fn container_status(&self, synced: bool, problem: Option<&Problem>) -> Option<ContainerStatus> {
         let origin = self.origin.as_ref()?;
         if self.container == Container::Absent {
             // The exit code remains visible while the container is being removed.
@@ -177,9 +177,26 @@ impl LocalTask {
         // A restart is recorded before it happens. Reported that early, it would look like one more exit.
         let is_restart_pending =
             self.starts.is_next_recorded && matches!(self.container, Container::Ended(_));
+        let (mut state, mut generation) =
+            (self.container_state(synced), self.answered_generation());
+        // Managers ignore an older generation, so they do not see the exit at a shutdown. They must hear of it if the
+        // container does not return.
+        let known = self.task.as_ref().and_then(|task| task.container());
+        if let Some(known) =
+            known.filter(|known| state == ContainerState::Exited && generation < known.generation)
+        {
+            match (self.goal(synced), problem) {
+                (Goal::Running, None) => {}
+                (Goal::Running, Some(problem)) => {
+                    let at = problem.retry_at.unwrap_or_default();
+                    (state, generation) = (ContainerState::Restarting { at }, known.generation);
+                }
+                _ => generation = known.generation,
+            }
+        }
         Some(ContainerStatus {
-            state: self.container_state(synced),
-            generation: self.answered_generation(),
+            state,
+            generation,
             pid,
             started_at,
             restarts: self

@@ -30,6 +30,10 @@ impl LocalTask {
             return step.with(Action::EnsureVolume(name.clone(), labels));
         }
         self.wait_for_named_volumes(context)?;
+        // The image and the commit would fill an empty directory, and the old container must not stop in vain.
+        if task.desired == cluster::DesiredState::Run {
+            self.check_data(task, context)?;
+        }
         self.check_out(Files::Present)
     }
 

@@ -19,6 +19,15 @@ impl Runner<'_> {
         {
             check_node(state, home).map_err(|lost| lost.reason)?;
         }
+        if self.run.place.is_none()
+            && let Some(place) = state.tasks_of(service).find_map(Task::lost_place)
+        {
+            return Err(format!(
+                "the data in `{place}` is missing; see `orc -p {} why`",
+                service.stack
+            )
+            .into());
+        }
         let (task, node) = self.choose(match rule.consistency {
             Consistency::Dump { .. } => ready_replica(state, service).or_else(|reason| {
                 let task = state.task_with_data(service).ok();
