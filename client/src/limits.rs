@@ -160,3 +160,6 @@ pub(crate) const WHOLE_LINE_BYTES: usize = 256 << 10;
 pub(crate) const HOOK_OUTPUT_LINES: usize = 10;
 /// The wait for a service to become healthy on restored data. A database may first replay its log.
 pub(crate) const RESTORED_START: Duration = Duration::from_secs(300);
+
+/// How long a node may take to say whether a volume or a path has files.
+pub(crate) const FILES_QUERY: Duration = Duration::from_secs(20);

@@ -164,14 +164,20 @@ impl Follower {
             let mut up = Up::check(self.client().await?, &prepared.request, &messages).await?;
             let put = &prepared.request.put;
             let (stack, files) = (put.spec.name.clone(), put.config_files.clone());
-            let is_taken_over = self
-                .0
-                .sources
-                .read(move |state| is_taken_over(state, &stack, &files));
-            if is_taken_over
+            let facts = self.0.sources.read(move |state| {
+                (
+                    is_taken_over(state, &stack, &files),
+                    state.is_preview(&stack),
+                )
+            });
+            let (is_taken_over, is_preview) = facts
                 .await
-                .map_err(|status| Failure::new(status.message()))?
-            {
+                .map_err(|status| Failure::new(status.message()))?;
+            // A preview has only test data.
+            if !is_preview {
+                up.check_left_data(put).await?;
+            }
+            if is_taken_over {
                 up.check_variables(&prepared.request).await?;
             }
             Ok(up)

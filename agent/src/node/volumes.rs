@@ -14,6 +14,8 @@ use tonic::{Code, Status, Streaming};
 
 use super::{Answers, NodeService};
 use crate::chain;
+use crate::core::DataDisk;
+use crate::execute::HostDisk;
 use crate::limits::STREAM_PARTS;
 
 /// Answers from a thread that may block. Its error ends the stream.
@@ -142,12 +144,18 @@ fn check_unused(
     }
 }
 
+/// Returns whether containers have written to a path of a working directory. The path `/` stands for any whole volume.
 pub(super) fn is_written(
     volumes: &Volumes,
     VolumePath { name, path }: &VolumePath,
 ) -> Result<bool, Status> {
     let volume = volumes.get(name).map_err(failed)?;
     volume.map_or(Ok(false), |volume| {
+        if path == "/" {
+            let whole =
+                cluster::jobs::Location::Volume(cluster::VolumeName(volume.name), String::new());
+            return Ok(!HostDisk(volumes.clone()).is_empty(&whole));
+        }
         has_written_files(&volume.path, &Path::new(Bundle::ROOT).join(path)).map_err(failed)
     })
 }

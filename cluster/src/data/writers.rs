@@ -127,13 +127,17 @@ impl ServiceSpec {
     }
 
     /// Returns the last part of the image's name, without its tag and digest.
-    pub(crate) fn image_name(&self) -> Option<&str> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn image_name(&self) -> Option<&str> {
         let reference = self.compose.image.as_deref()?.split('@').next()?;
         reference.rsplit('/').next()?.split(':').next()
     }
 
     /// Returns the usual paths of such mounts, including those that only an image may declare.
-    pub(crate) fn database_paths(&self) -> Vec<String> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn database_paths(&self) -> Vec<String> {
         let known = DIRECTORIES.split(' ');
         let known = known.flat_map(|path| [path.to_owned(), format!("{path}/data")]);
         let chosen = self

@@ -7,6 +7,7 @@ mod backups;
 mod beside_docker;
 mod cautions;
 mod guarded;
+mod left_data;
 mod newer_images;
 mod orphans;
 mod pin;
