@@ -2,6 +2,7 @@
 
 mod followed;
 mod homes;
+mod lost;
 mod moves;
 mod random;
 mod settings;

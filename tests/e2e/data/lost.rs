@@ -1,0 +1,188 @@
+//! Services wait for data that has gone missing, and ordinary changes of their directories do not hold them up.
+
+use super::{demo, files, mount_srv, node_of, stack};
+use crate::jobs::problem_kinds;
+use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
+
+/// Waits until a command names `orc volume forget` together with a cause. Returns that command without `orc`.
+fn advice(machine: &Machine, command: &str, cause: &str) -> String {
+    eventually_some(&format!("`{command}` says `{cause}`"), || {
+        let outcome = machine.run(command);
+        let text = outcome.stdout.clone() + &outcome.stderr;
+        let (_, rest) = text
+            .split_once(cause)?
+            .1
+            .split_once("`orc volume forget ")?;
+        Some(format!("volume forget {}", rest.split_once('`')?.0))
+    })
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_kind_of_mount_waits_for_its_disk() {
+    let mut machine = Machine::new("lost-disk");
+    let services = [
+        ("top", "volumes: ['./one:/data']"),
+        ("below", "volumes: ['./two/db:/data']"),
+        ("named", "volumes: ['data:/data']"),
+        ("device", "volumes: ['more:/data']"),
+    ];
+    let device = format!(
+        "more: {{driver_opts: {{type: none, o: bind, device: {}/three}}}}",
+        machine.work().display()
+    );
+    machine.run("volume create shop_data").ok();
+    let volume = machine.data().join("volumes/shop_data/_data");
+    machine
+        .shell(&format!(
+            "for disk in one two three {}; do mkdir -p $disk; mount -t tmpfs none $disk; done",
+            volume.display()
+        ))
+        .ok();
+    machine
+        .compose(&stack(&services).replace("more: ", &device))
+        .run("up -d")
+        .ok();
+    for (service, _) in services {
+        demo(&machine, service, "write /data/row kept").ok();
+    }
+    machine.run("engine shutdown").ok();
+    machine.reboot();
+    let cause = "no disk is mounted";
+    let commands = services.map(|(service, _)| advice(&machine, &format!("why {service}"), cause));
+    machine.run("status").exits(1).says(cause);
+    machine.run("up -d").exits(1).says(cause);
+    machine.run("stop").ok();
+    machine.run("start").exits(1).says(cause);
+    assert!(!machine.work().join("two/db").exists());
+
+    machine
+        .shell("mount -t tmpfs none one && echo kept >one/row")
+        .ok();
+    for ((service, _), command) in services.iter().zip(commands).skip(1) {
+        advice(&machine, &format!("why {service}"), cause);
+        machine.run(&command).ok();
+        assert_eq!(files(&machine, service, "/data"), "");
+    }
+    assert_eq!(files(&machine, "top", "/data"), "row");
+    eventually("the problems end", || problem_kinds(&machine).is_empty());
+}
+
+#[test]
+#[ignore = "slow"]
+fn ordinary_habits_need_no_confirmation() {
+    let mut machine = Machine::new("data-habits");
+    machine
+        .compose(&stack(&[("db", "volumes: ['./data:/data']")]))
+        .run("up -d")
+        .ok();
+    for (before, script, after, expected, warns) in [
+        ("down", "rm -r data", "up -d", "", true),
+        ("stop", "rm -r data", "up -d", "", true),
+        ("stop", "rm -r data; mkdir data", "start", "", true),
+        ("ps", "rm -r data", "up -d --force-recreate", "", true),
+        ("down", "rm data/row", "up -d", "", false),
+        ("engine shutdown", "rm data/row", "ls", "", false),
+        (
+            "engine shutdown",
+            "cp -a data copy; rm -r data; mv copy data",
+            "ls",
+            "row",
+            false,
+        ),
+    ] {
+        demo(&machine, "db", "write /data/row kept").ok();
+        machine.run(before).ok();
+        machine.shell(script).ok();
+        let outcome = machine.run(after);
+        outcome.ok();
+        assert_eq!(files(&machine, "db", "/data"), expected, "{script}");
+        if after.starts_with("up") {
+            assert_eq!(
+                outcome.stderr.contains("without that data"),
+                warns,
+                "{script}"
+            );
+        }
+    }
+    // A directory without files can vanish.
+    machine.shell("rm data/row").ok();
+    machine.run("engine shutdown").ok();
+    machine.shell("rmdir data").ok();
+    assert_eq!(files(&machine, "db", "/data"), "");
+
+    // An earlier `up` does not cover a later loss.
+    demo(&machine, "db", "write /data/row kept").ok();
+    machine.run("up -d").ok();
+    machine.reboot();
+    machine.shell("rm -r data; mkdir data").ok();
+    advice(&machine, "why db", "replaced by an empty directory");
+    machine.run("up -d").exits(0).says("without that data");
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_commit_does_not_move_a_service_to_empty_storage() {
+    let machine = Machine::new("commit-empties");
+    let server = GitServer::local(&machine);
+    let push = |service: &str, source: &str| {
+        let mount = format!("volumes: ['{source}/var/lib/mysql']");
+        server.push(&stack(&[(service, &mount)]), "Change");
+    };
+    push("db", "more:");
+    machine.run(&format!("git add {}", server.url)).ok();
+    // A volume without files can be left.
+    push("db", "data:");
+    machine.run("git sync").ok();
+    let [one, two] = ["one", "two"].map(|name| format!("{}:", machine.work().join(name).display()));
+    let mut running = "db";
+    for (service, source) in [("db", "more:"), ("db", ""), ("store", ""), ("store", &one)] {
+        demo(&machine, running, "write /var/lib/mysql/row kept").ok();
+        push(service, source);
+        let command = advice(&machine, "git sync", "would start on");
+        machine.run("status").exits(1).says("would start on");
+        assert_eq!(files(&machine, running, "/var/lib/mysql"), "row");
+        machine.run(&command).ok();
+        machine.run("git sync").ok();
+        running = service;
+        assert_eq!(files(&machine, running, "/var/lib/mysql"), "");
+    }
+    demo(&machine, running, "write /var/lib/mysql/row kept").ok();
+    push(running, &two);
+    machine.run("git sync").exits(1).says("which is empty");
+    machine.shell("cp -a one two").ok();
+    machine.run("git sync").ok();
+    assert_eq!(files(&machine, running, "/var/lib/mysql"), "row");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_service_does_not_move_to_a_node_that_lacks_its_share() {
+    let cluster = Cluster::new("lost-share", 1);
+    let (first, second) = (cluster.on(1), cluster.on(2));
+    for node in [1, 2] {
+        mount_srv(&cluster, node);
+        cluster.on(node).shell("mkdir share").ok();
+    }
+    first.run("node drain n2").ok();
+    let service = "volumes: ['/srv/share:/data'], deploy: {labels: {orc.shared: /data}}";
+    first.compose(&stack(&[("db", service)])).run("up -d").ok();
+    demo(first, "db", "write /data/row kept").ok();
+    first.run("node activate n2").ok();
+    let mut drain = first
+        .orc_command(&["node", "drain", "n1"])
+        .stderr(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    advice(first, "why db", "replaced by an empty directory");
+    second
+        .shell(&format!(
+            "mount --bind {}/share /srv/share",
+            first.work().display()
+        ))
+        .ok();
+    assert!(drain.wait().unwrap().success());
+    assert_eq!(node_of(first, "db"), "n2");
+    assert_eq!(files(first, "db", "/data"), "row");
+}
