@@ -147,7 +147,9 @@ impl NodeFile {
     /// Removes the file. From then on, the engine runs a single machine.
     pub(crate) fn remove(data: &Path) -> Outcome {
         let path = path(data);
-        fs::remove_file(&path).doing(|| format!("cannot remove `{}`", path.display()))
+        fs::remove_file(&path)
+            .and_then(|()| host_ops::file::sync_parent(&path))
+            .doing(|| format!("cannot remove `{}`", path.display()))
     }
 
     /// Returns the cluster's name for users.

@@ -40,6 +40,11 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 
+/// Syncs the whole file system of a path, which is faster than syncing many new files one by one.
+pub fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(path)?)?)
+}
+
 /// Removes the temporary files that a killed process has left in a directory. They can contain keys.
 pub fn remove_unfinished(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

@@ -44,6 +44,10 @@ pub(crate) async fn remove_leftovers(directory: &Path, runtime: &Runtime, net: &
         if let Err(error) = &step {
             tracing::warn!("cannot remove an interrupted build step: {}", chain(error));
         }
+        // The step has kept the layers of earlier steps in use.
+        if let Err(error) = runtime.images().remove_unsynced() {
+            tracing::warn!("cannot remove the layers of a build: {}", chain(&error));
+        }
         let network = net.remove_netns(&id).await;
         if let Err(error) = &network {
             tracing::warn!("cannot remove the network of a build: {}", chain(error));

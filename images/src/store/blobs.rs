@@ -103,26 +103,14 @@ impl Blobs {
     pub(crate) fn open_partial(&self, digest: &Digest) -> Result<PartialBlob> {
         let path = self.partial.join(digest.hex());
         let mut options = OpenOptions::new();
-        let mut file = options
+        let file = options
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
             .open(&path)
             .map_err(Error::file("cannot open", &path))?;
-        let (mut hasher, mut buffer, mut bytes) = (Hasher::default(), vec![0; 256 << 10], 0);
-        loop {
-            match file
-                .read(&mut buffer)
-                .map_err(Error::file("cannot read", &path))?
-            {
-                0 => break,
-                count => {
-                    hasher.update(&buffer[..count]);
-                    bytes += count as u64;
-                }
-            }
-        }
+        let (hasher, bytes) = hash(&file).map_err(Error::file("cannot read", &path))?;
         Ok(PartialBlob {
             file,
             path,
@@ -131,6 +119,27 @@ impl Blobs {
             expected: digest.clone(),
             target: self.path(digest),
         })
+    }
+
+    /// Removes the blobs that a power failure has left incomplete. Only those of committed images were synced.
+    pub(super) fn remove_damaged(&self, is_committed: impl Fn(&Digest) -> bool) -> Result<()> {
+        let entries =
+            fs::read_dir(&self.complete).map_err(Error::file("cannot list", &self.complete))?;
+        let digests = entries.flatten().filter_map(|entry| {
+            format!("sha256:{}", entry.file_name().display())
+                .parse()
+                .ok()
+        });
+        for digest in digests.filter(|digest| !is_committed(digest)) {
+            let path = self.path(&digest);
+            let (hasher, _) = File::open(&path)
+                .and_then(|file| hash(&file))
+                .map_err(Error::file("cannot read", &path))?;
+            if hasher.finish() != digest {
+                fs::remove_file(&path).map_err(Error::file("cannot remove", &path))?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes all incomplete downloads, and all blobs for which `keep` returns false.
@@ -151,6 +160,20 @@ impl Blobs {
             }
         }
         Ok(())
+    }
+}
+
+/// Reads a file to its end. Returns its unfinished hash and its size.
+fn hash(mut file: &File) -> io::Result<(Hasher, u64)> {
+    let (mut hasher, mut buffer, mut bytes) = (Hasher::default(), vec![0; 256 << 10], 0);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok((hasher, bytes)),
+            count => {
+                hasher.update(&buffer[..count]);
+                bytes += count as u64;
+            }
+        }
     }
 }
 
@@ -236,6 +259,18 @@ impl PartialBlob {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_damaged_blobs_are_removed_when_the_store_opens() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = crate::ImageStore::open(dir.path()).unwrap();
+        let [whole, torn] =
+            [b"one", b"two"].map(|content| store.blobs().write_step(content).unwrap());
+        fs::write(store.blobs().path(&torn), [0; 3]).unwrap();
+        drop(store);
+        let store = crate::ImageStore::open(dir.path()).unwrap();
+        assert!(store.blobs().has(&whole) && !store.blobs().has(&torn));
+    }
 
     #[test]
     fn two_threads_can_add_the_same_blob() {

@@ -129,8 +129,15 @@ impl ImageStore {
         self.delete_moved_layers()
     }
 
-    /// Removes unused layers, as part of opening the store.
-    pub(super) fn sweep_layers(&self) -> Result<()> {
+    /// Removes the layers and blobs that a power failure may have left incomplete. No pull or build may be running.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn remove_unsynced(&self) -> Result<()> {
+        let committed = locked(&self.inner.index).blobs();
+        self.inner
+            .blobs
+            .remove_damaged(|digest| committed.contains(digest))?;
         self.move_unused_layers()?;
         self.delete_moved_layers()
     }

@@ -51,16 +51,18 @@ impl Journal {
     /// Opens the journal, and adds its content to the index if the machine has not been started since.
     pub(super) fn open(path: &Path, index: &mut Index) -> Result<Journal> {
         let path = path.to_owned();
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         match File::open(&path) {
             Ok(file) => {
                 let mut file = file.take(limits::INDEX_FILE_BYTES);
-                file.read_to_string(&mut text)
+                file.read_to_end(&mut bytes)
                     .map_err(Error::file("cannot read", &path))?;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(Error::file("cannot open", &path)(error)),
         }
+        // A power failure can leave any bytes in it.
+        let text = String::from_utf8_lossy(&bytes);
         let mut lines = text.lines();
         let journal = Journal {
             path,

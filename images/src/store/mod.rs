@@ -115,8 +115,7 @@ impl ImageStore {
                 _lock: lock,
             }),
         };
-        // Layers without an image may be incomplete, if the machine crashed before they were synced.
-        store.sweep_layers()?;
+        store.remove_unsynced()?;
         crate::owners::restore(&dir)
             .map_err(Error::file("cannot restore the owners of files in", &dir))?;
         Ok(store)

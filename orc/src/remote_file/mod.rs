@@ -298,6 +298,7 @@ async fn fetch(address: &Address, home: &Path, versions: &Path) -> Outcome<Strin
         if address.published_name().is_none() {
             git::check_out(&repository, &version, (&files, &new.join("index"))).await?;
         }
+        host_ops::file::sync_file_system(&new).doing(doing)?;
         fs::rename(new.join("version"), versions.join(&version)).doing(doing)?;
     }
     fs::remove_dir_all(&new).doing(doing)?;

@@ -93,7 +93,9 @@ fn drop_start(path: &Path, bytes: u64) -> io::Result<u64> {
     );
     old.seek(SeekFrom::Start(bytes))?;
     old.skip_until(b'\n')?;
-    let size = io::copy(&mut old, &mut File::create(&new)?)?;
+    let mut file = File::create(&new)?;
+    let size = io::copy(&mut old, &mut file)?;
+    file.sync_data()?;
     fs::rename(new, path).map(|()| size)
 }
 

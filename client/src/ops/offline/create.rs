@@ -314,6 +314,7 @@ async fn write(
         file.write_all(&entry(CHECKSUM, checksum.as_bytes())?)?;
         file.sync_all()?;
         partial.persist(path)?;
+        host_ops::file::sync_parent(path)?;
         io::Result::Ok(size)
     };
     board.show(

@@ -68,6 +68,7 @@ pub async fn extract(
             })
             .await?;
         }
+        host_ops::file::sync_file_system(&partial).doing(doing)?;
         for path in &moves {
             fs::rename(partial.join(path), directory.join(path))
                 .doing(|| format!("cannot write `{}`", directory.join(path).display()))?;
