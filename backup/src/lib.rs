@@ -28,7 +28,7 @@ pub use labels::name_of_mount;
 pub use limits::OLDEST_RESTIC;
 pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};
-pub use retention::{begins_day, expired, leftovers};
+pub use retention::{begins_day, expired, kept_until, leftovers};
 pub use view::{Source, View};
 
 /// The result of a call of `restic`.

@@ -24,3 +24,5 @@ pub(crate) const CHECKED_PARTS: u64 = 30;
 pub(crate) const REPOSITORIES: usize = 10_000;
 /// The newest backups before updates that stay, whatever `keep` says. A rollback may need them.
 pub(crate) const BEFORE_UPDATES: usize = 5;
+/// How long a backup from before 0.5 is safe from non-admins: the six months of the default policy.
+pub(crate) const UNDATED_LIFE_MS: u64 = 183 * 86_400_000;

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::compose_spec::Keep;
+use cluster::Timestamp;
+use cluster::compose_spec::{Keep, Schedule};
 use cluster::jobs::{Mark, Snapshot};
 
-use crate::limits::{BEFORE_UPDATES, LAST_GOOD};
+use crate::limits::{BEFORE_UPDATES, LAST_GOOD, UNDATED_LIFE_MS};
+
+const HOUR_MS: u64 = 3_600_000;
 
 /// Returns the snapshots among `old` that can go, now that `new` is complete. `old` begins with the oldest.
 ///
@@ -22,6 +25,19 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     let continued = good().filter(|snapshot| snapshot.data_missing_from(new).is_empty());
     kept.extend(kept_by_policy(&Vec::from_iter(continued), keep));
     kept.extend(irreplaceable(good(), new));
+    // Only admins may delete backups, so neither a lower `keep` nor further runs may. This outlasts a revoked key.
+    if good().any(|snapshot| snapshot.has(Mark::Delegated)) {
+        let end = |snapshot: &Snapshot| {
+            snapshot
+                .kept_until()
+                .unwrap_or(snapshot.at.plus_ms(UNDATED_LIFE_MS))
+        };
+        kept.extend(
+            good()
+                .filter(|snapshot| new.at < end(snapshot))
+                .map(|snapshot| &snapshot.id),
+        );
+    }
     let kept = BTreeSet::from_iter(
         old.iter()
             .filter(|snapshot| {
@@ -39,22 +55,56 @@ fn kept_by_policy<'a>(backups: &[&'a Snapshot], keep: Keep) -> BTreeSet<&'a Stri
     let mut kept = Vec::from_iter(backups.iter().take(keep.last as usize));
     let before_updates = backups.iter().filter(|backup| backup.is_before_update);
     kept.extend(before_updates.take(BEFORE_UPDATES));
-    for (count, period) in [
+    for (count, format) in periods(keep) {
+        let mut seen = BTreeSet::new();
+        let newest = backups
+            .iter()
+            .filter(|backup| seen.insert(period(format, backup.at.0)));
+        kept.extend(newest.take(count as usize));
+    }
+    kept.into_iter().map(|backup| &backup.id).collect()
+}
+
+/// Returns how many periods of each kind keep a backup, and the format that names a period.
+fn periods(keep: Keep) -> [(u32, &'static str); 5] {
+    [
         (keep.hourly, "%F %H"),
         (keep.daily, "%F"),
         (keep.weekly, "%G %V"),
         (keep.monthly, "%Y %m"),
         (keep.yearly, "%Y"),
-    ] {
-        let mut seen = BTreeSet::new();
-        let newest = backups.iter().filter(|backup| {
-            let at =
-                jiff::Timestamp::from_millisecond(backup.at.0.cast_signed()).unwrap_or_default();
-            seen.insert(at.strftime(period).to_string())
-        });
-        kept.extend(newest.take(count as usize));
+    ]
+}
+
+fn period(format: &str, ms: u64) -> String {
+    let at = jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
+    at.strftime(format).to_string()
+}
+
+/// Returns when `keep` would remove a backup from the time `at`, if all later backups followed the schedule.
+#[must_use]
+pub fn kept_until(at: Timestamp, keep: Keep, schedule: &Schedule) -> Timestamp {
+    let next = |ms| schedule.next(ms).unwrap_or(ms);
+    let mut end = (0..keep.last.max(1)).fold(at.0, |ms, _| next(ms));
+    for (count, format) in periods(keep) {
+        let unit = if format.ends_with("%H") {
+            HOUR_MS
+        } else {
+            24 * HOUR_MS
+        };
+        let first_in_later_period = |ms: u64, _| {
+            let current = period(format, ms);
+            let mut starts = (1..=366).map(|units| (ms / unit + units) * unit);
+            starts
+                .find(|start| period(format, *start) != current)
+                .map_or(ms, |start| next(start - 1))
+        };
+        // A period keeps only its last backup.
+        if period(format, next(at.0)) != period(format, at.0) {
+            end = end.max((0..count).fold(at.0, first_in_later_period));
+        }
     }
-    kept.into_iter().map(|backup| &backup.id).collect()
+    Timestamp(end)
 }
 
 /// Returns the backups that `new` cannot stand in for: the last ones of each volume that it does not continue, and
@@ -101,13 +151,13 @@ pub fn begins_day(old: &[Snapshot], new: &Snapshot) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use cluster::Timestamp;
     use cluster::jobs::Saved;
 
     use super::*;
 
     /// Reads a snapshot from its hour and flags: `p` for partial, `u` for before an update, `o` for another series,
     /// `f` for a failing service, `d` for damaged, and `A` or `B` for its volume. `B` was created in hour 10.
+    /// `t` is for a team with non-admins, and `k` for a policy that kept it for three hours.
     fn snapshot(text: &str) -> Snapshot {
         let hours: f64 = text.trim_end_matches(char::is_alphabetic).parse().unwrap();
         let mut snapshot = Snapshot {
@@ -126,6 +176,8 @@ mod tests {
             match flag {
                 'f' => snapshot.mark(Mark::Failing),
                 'd' => snapshot.mark(Mark::Damaged),
+                't' => snapshot.mark(Mark::Delegated),
+                'k' => snapshot.set_kept_until(snapshot.at.plus_ms(3 * HOUR_MS)),
                 'A' => snapshot.set_data_id("/data", "0-a"),
                 'B' => snapshot.set_data_id("/data", &format!("{:x}-b", 36_000_000)),
                 _ => {}
@@ -144,6 +196,34 @@ mod tests {
         let keep = serde_json::from_str(r#"{"last": 2}"#).unwrap();
         assert_eq!(ids(expired(&all, &new, keep)), ["5p", "2", "1p"]);
         assert_eq!(ids(leftovers(&all, &new.series)), ["5p"]);
+    }
+
+    #[test]
+    fn a_backup_is_promised_exactly_the_life_that_its_schedule_gives_it() {
+        for (pattern, keep) in [
+            ("0 * * * *", r#"{"last": 5}"#),
+            ("*/20 * * * *", r#"{"hourly": 4, "daily": 2}"#),
+            ("0 3 * * *", r#"{"hourly": 2, "weekly": 2, "monthly": 3}"#),
+            ("0 0 * * 1", r#"{"daily": 3, "yearly": 2}"#),
+        ] {
+            let (schedule, keep) = (Schedule::utc(pattern), serde_json::from_str(keep).unwrap());
+            let (mut all, mut ms) = (Vec::new(), 0);
+            for _ in 0..300 {
+                ms = schedule.next(ms).unwrap();
+                let new = Snapshot {
+                    id: ms.to_string(),
+                    at: Timestamp(ms),
+                    ..snapshot("0")
+                };
+                let gone = Vec::from_iter(expired(&all, &new, keep).into_iter().cloned());
+                for backup in &gone {
+                    assert_eq!(kept_until(backup.at, keep, &schedule), new.at, "{pattern}");
+                }
+                all.retain(|backup| !gone.contains(backup));
+                all.push(new);
+            }
+            assert!(all.len() < 10);
+        }
     }
 
     #[test]
@@ -171,6 +251,9 @@ mod tests {
             (r#"{"last": 1}"#, "1 2 3 4 5f", "6f", "5f 1"),
             (r#"{"last": 1}"#, "1A 2Af 3Af 4Af 5Af", "11B", "2Af"),
             (r#"{"last": 2}"#, "1 2 3d", "4", "1"),
+            (r#"{"last": 1}"#, "1k 2k 3k", "4k", "3k 2k 1k"),
+            (r#"{"last": 1}"#, "1k 2k 3k", "4kt", "1k"),
+            (r#"{"last": 1}"#, "0 1k 2k 3kt", "4k", "1k"),
             // The clock was a year ahead.
             (r#"{"last": 2}"#, "1 9000", "2", "1"),
         ] {

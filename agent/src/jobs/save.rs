@@ -60,6 +60,10 @@ impl Work {
         if order.is_health_unknown && last.is_some_and(|last| last.has(Mark::Failing)) {
             data.labels.mark(Mark::Failing);
         }
+        if let Some(schedule) = &order.schedule {
+            let end = block_in_place(|| backup::kept_until(api::now(), order.keep, schedule));
+            data.labels.set_kept_until(end);
+        }
         let series = &data.labels.series;
         let completed = match self
             .attempt(order, &restic, &data, parent(&old, series))

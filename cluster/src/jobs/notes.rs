@@ -5,6 +5,7 @@ use crate::{Timestamp, stable_hash};
 
 const DATA_ID: &str = "data=";
 const FILES: &str = "files=";
+const KEPT_UNTIL: &str = "kept-until=";
 const REPOSITORY: &str = "repository=";
 
 /// A property of a backup.
@@ -19,6 +20,8 @@ pub enum Mark {
     Staged,
     /// Some of its data is missing. `restic repair snapshots` sets this tag.
     Damaged,
+    /// Someone other than an admin could change or start the backups of its service.
+    Delegated,
     /// Only in listings: it has a volume that the service no longer uses.
     EarlierVolume,
     /// Only in listings: the site that this one was restored from has written it.
@@ -32,6 +35,7 @@ impl Mark {
             Self::Failing => "failing",
             Self::Staged => "staged",
             Self::Damaged => "repaired",
+            Self::Delegated => "delegated",
             Self::EarlierVolume => "earlier-volume",
             Self::OriginalSite => "original-site",
         }
@@ -130,6 +134,19 @@ impl Snapshot {
     pub fn set_files_id(&mut self, id: &str) {
         self.notes.retain(|note| !note.starts_with(FILES));
         self.notes.push(format!("{FILES}{id}"));
+    }
+
+    /// Returns how long the schedule and the retention policy at its time would keep it. Backups before 0.5 lack this.
+    #[doc(hidden)] // Only for retention.
+    #[must_use]
+    pub fn kept_until(&self) -> Option<Timestamp> {
+        self.values(KEPT_UNTIL).next()?.parse().ok().map(Timestamp)
+    }
+
+    /// Records that time.
+    #[doc(hidden)]
+    pub fn set_kept_until(&mut self, time: Timestamp) {
+        self.notes.push(format!("{KEPT_UNTIL}{}", time.0));
     }
 
     /// Returns the repository that it is in, if that is not the one of the service to restore.

@@ -123,6 +123,9 @@ pub struct Save {
     pub consistency: Consistency,
     /// The backups that stay afterwards.
     pub keep: Keep,
+    /// The times of the next backups; `None` from a leader before 0.5.
+    #[serde(default)]
+    pub schedule: Option<compose_spec::Schedule>,
 }
 
 /// The details of a restore.

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Location, Mark, Snapshot, data_id};
+use crate::access::Role;
 use crate::{ServiceKey, StackName, State, Timestamp, limits, stable_hash};
 
 /// What sets a restored cluster or machine apart from its original, which may still be running.
@@ -87,6 +88,15 @@ impl State {
         let (_, source, _) = self.owner_of(stack)?;
         let directory = format!("sources/{}/", source.first_name);
         source.settings.restricted.then_some(directory)
+    }
+
+    /// Returns whether anyone but an admin can change or start the backups of a stack.
+    #[doc(hidden)] // Only for the job controller.
+    #[must_use]
+    pub fn is_delegated(&self, stack: &StackName) -> bool {
+        let mut roles = self.users.values().filter_map(|user| user.role_on(stack));
+        roles.any(|role| matches!(role, Role::Operate | Role::Deploy))
+            || self.restricted_directory(stack).is_some()
     }
 
     /// Returns the repository that a service's backups go to.

@@ -40,15 +40,7 @@ impl Runner<'_> {
             let container = state.tasks.get(&task);
             let container = container.ok_or("its container was removed".to_owned())?;
             let spec = &container.spec;
-            let mut labels = Snapshot {
-                series: state.own_series(),
-                revision: runner.revision_of_data().unwrap_or_default(),
-                is_before_update: runner.run.cause == Cause::Update,
-                ..Snapshot::default()
-            };
-            if is_failing(&state.replica(container), runner.input.now) {
-                labels.mark(Mark::Failing);
-            }
+            let labels = runner.labels(container);
             // A changed `x-backup` replaces no container, so only the service has the current rule.
             let current_spec = state.service(service).map_or(spec, |service| &service.spec);
             let dump_scope = match rule.dump_covers.is_empty() {
@@ -81,10 +73,28 @@ impl Runner<'_> {
                     declared => declared,
                 },
                 keep: rule.keep,
+                schedule: Some(rule.schedule),
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
         Ok(reply.summary())
+    }
+
+    /// Returns what the state knows about the new backup of a container.
+    fn labels(&self, task: &Task) -> Snapshot {
+        let mut labels = Snapshot {
+            series: self.state.own_series(),
+            revision: self.revision_of_data().unwrap_or_default(),
+            is_before_update: self.run.cause == Cause::Update,
+            ..Snapshot::default()
+        };
+        if is_failing(&self.state.replica(task), self.input.now) {
+            labels.mark(Mark::Failing);
+        }
+        if self.state.is_delegated(&task.service.stack) {
+            labels.mark(Mark::Delegated);
+        }
+        labels
     }
 
     /// Returns whether to save the files of a database that cannot produce a dump. The waiting update may be its fix.
