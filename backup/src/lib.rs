@@ -15,6 +15,7 @@ mod limits;
 mod maintenance;
 mod program;
 mod retention;
+mod shrinkage;
 mod view;
 
 use std::path::{Path, PathBuf};
@@ -29,6 +30,7 @@ pub use limits::OLDEST_RESTIC;
 pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};
 pub use retention::{begins_day, expired, kept_until, leftovers};
+pub use shrinkage::shrinkage;
 pub use view::{Source, View};
 
 /// The result of a call of `restic`.

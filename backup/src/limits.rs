@@ -26,3 +26,9 @@ pub(crate) const REPOSITORIES: usize = 10_000;
 pub(crate) const BEFORE_UPDATES: usize = 5;
 /// How long a backup from before 0.5 is safe from non-admins: the six months of the default policy.
 pub(crate) const UNDATED_LIFE_MS: u64 = 183 * 86_400_000;
+/// A dump has shrunk if the last good one is more than this many times as large.
+pub(crate) const SHRUNK_DUMP_FACTOR: u64 = 5;
+/// The same for files, among which logs and temporary files come and go.
+pub(crate) const SHRUNK_FILES_FACTOR: u64 = 50;
+/// Smaller backups vary too much for that comparison.
+pub(crate) const SMALLEST_COMPARED_BYTES: u64 = 128;

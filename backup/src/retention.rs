@@ -20,11 +20,15 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     // The new one comes first, whatever its clock says.
     let is_good = |snapshot: &&Snapshot| snapshot.is_complete && !snapshot.has(Mark::Damaged);
     let good = || std::iter::once(new).chain(own().filter(is_good));
+    let whole = || good().filter(|snapshot| !snapshot.has(Mark::Shrunk));
     let mut kept = kept_by_policy(&Vec::from_iter(good()), keep);
     // After a restore, the backups of the volume in between must not take the places of the restored volume's.
-    let continued = good().filter(|snapshot| snapshot.data_missing_from(new).is_empty());
+    let continued = whole().filter(|snapshot| snapshot.data_missing_from(new).is_empty());
     kept.extend(kept_by_policy(&Vec::from_iter(continued), keep));
     kept.extend(irreplaceable(good(), new));
+    if new.has(Mark::Shrunk) {
+        kept.extend(whole().map(|snapshot| &snapshot.id));
+    }
     // Only admins may delete backups, so neither a lower `keep` nor further runs may. This outlasts a revoked key.
     if good().any(|snapshot| snapshot.has(Mark::Delegated)) {
         let end = |snapshot: &Snapshot| {
@@ -113,7 +117,7 @@ fn irreplaceable<'a>(good: impl Iterator<Item = &'a Snapshot>, new: &Snapshot) -
     let mut counts = BTreeMap::<_, usize>::new();
     let mut ids = Vec::new();
     for snapshot in good {
-        let is_failing = snapshot.has(Mark::Failing);
+        let is_failing = snapshot.has(Mark::Failing) || snapshot.has(Mark::Shrunk);
         let mut groups = Vec::from_iter(snapshot.data_missing_from(new).into_iter().map(Some));
         if new.has(Mark::Failing) && !is_failing {
             groups.push(None);
@@ -157,7 +161,7 @@ mod tests {
 
     /// Reads a snapshot from its hour and flags: `p` for partial, `u` for before an update, `o` for another series,
     /// `f` for a failing service, `d` for damaged, and `A` or `B` for its volume. `B` was created in hour 10.
-    /// `t` is for a team with non-admins, and `k` for a policy that kept it for three hours.
+    /// `s` is for shrunk, `t` for a team with non-admins, and `k` for a policy that kept it for three hours.
     fn snapshot(text: &str) -> Snapshot {
         let hours: f64 = text.trim_end_matches(char::is_alphabetic).parse().unwrap();
         let mut snapshot = Snapshot {
@@ -176,6 +180,7 @@ mod tests {
             match flag {
                 'f' => snapshot.mark(Mark::Failing),
                 'd' => snapshot.mark(Mark::Damaged),
+                's' => snapshot.mark(Mark::Shrunk),
                 't' => snapshot.mark(Mark::Delegated),
                 'k' => snapshot.set_kept_until(snapshot.at.plus_ms(3 * HOUR_MS)),
                 'A' => snapshot.set_data_id("/data", "0-a"),
@@ -254,6 +259,9 @@ mod tests {
             (r#"{"last": 1}"#, "1k 2k 3k", "4k", "3k 2k 1k"),
             (r#"{"last": 1}"#, "1k 2k 3k", "4kt", "1k"),
             (r#"{"last": 1}"#, "0 1k 2k 3kt", "4k", "1k"),
+            (r#"{"daily": 1}"#, "1 2 3s", "4s", "3s"),
+            (r#"{"last": 2}"#, "1 2 3s 4s", "5", "3s 1"),
+            (r#"{"last": 1}"#, "1A 2As 3As 4As 5As", "11B", "2As"),
             // The clock was a year ahead.
             (r#"{"last": 2}"#, "1 9000", "2", "1"),
         ] {

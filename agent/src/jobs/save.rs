@@ -3,7 +3,7 @@
 use backup::{Parent, ReadData, Restic, View, Written};
 use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Mark, Save, Snapshot};
+use cluster::jobs::{Mark, SHRUNK_NOTE, Save, Snapshot};
 use cluster::step::Transfer;
 use tokio::task::block_in_place;
 
@@ -66,7 +66,7 @@ impl Work {
         }
         let series = &data.labels.series;
         let completed = match self
-            .attempt(order, &restic, &data, parent(&old, series))
+            .attempt(order, &restic, &data, &old, parent(&old, series))
             .await
         {
             Err(Failure(_, reason)) if backup::is_out_of_space(&reason) => {
@@ -76,7 +76,8 @@ impl Work {
                         "{reason}; cannot remove unused data: {error}"
                     )));
                 }
-                self.attempt(order, &restic, &data, Parent::Latest).await?
+                self.attempt(order, &restic, &data, &old, Parent::Latest)
+                    .await?
             }
             result => result?,
         };
@@ -96,7 +97,13 @@ impl Work {
                 order.repository.location
             )));
         }
-        Ok(self.remove_expired(order, &restic, &old, &completed).await)
+        let summary = self.remove_expired(order, &restic, &old, &completed).await;
+        let backup = &completed.backup;
+        // Files are saved as they are, but such a dump may not allow a rollback.
+        if backup.has(Mark::Shrunk) && backup.is_dump() && backup.is_before_update {
+            return Err(failed(format!("{summary}; {}", self.job.shrunk_advice())));
+        }
+        Ok(summary)
     }
 
     /// Uploads the data, and marks it as complete once the repository is known to have all of it.
@@ -105,6 +112,7 @@ impl Work {
         order: &Save,
         restic: &Restic,
         data: &Data,
+        old: &[Snapshot],
         parent: Parent<'_>,
     ) -> Done<Completed> {
         let mut upload = self.upload(order, restic, data, parent).await?;
@@ -128,6 +136,18 @@ impl Work {
         let mut backup = data.labels.clone();
         if let Some(files) = &upload.files {
             backup.set_files_id(&files.id);
+        }
+        backup.bytes = upload.main.bytes;
+        let files_bytes = upload.files.as_ref().map(|files| files.bytes);
+        if order.checks_size
+            && let Some((before, now)) = backup::shrinkage(old, &backup, files_bytes)
+        {
+            backup.mark(Mark::Shrunk);
+            upload.note += &format!(
+                "{SHRUNK_NOTE}{} to {}, so all earlier backups are kept",
+                size(before),
+                size(now)
+            );
         }
         let new_notes = &backup.notes[data.labels.notes.len()..];
         backup.id = restic.complete(&upload.main.id, new_notes).await?;
@@ -229,14 +249,21 @@ impl Work {
                 "; the service is failing, so its last backups from before the failure are kept";
         }
         let snapshots = || upload.files.iter().chain([&upload.main]);
-        let size = |done_bytes| Transfer {
-            done_bytes,
-            total_bytes: 0,
-        };
-        let saved = snapshots().map(|written| written.bytes).sum();
+
+        let saved: u64 = snapshots().map(|written| written.bytes).sum();
+        if saved == 0 {
+            note += "; the mounts are empty, so check their paths in the container";
+        }
         let sent: u64 = snapshots().map(|written| written.sent_bytes).sum();
         let sent = sent + upload.earlier_bytes;
         format!("{} saved, {} sent{note}", size(saved), size(sent))
+    }
+}
+
+fn size(done_bytes: u64) -> Transfer {
+    Transfer {
+        done_bytes,
+        total_bytes: 0,
     }
 }
 

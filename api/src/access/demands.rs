@@ -108,6 +108,10 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
                 demand.needs(Role::Operate, "job run").job(key)
             }
             jobs::Action::Start(key, Cause::Restore(..)) => deploy("backup restore").job(key),
+            jobs::Action::StartWith { job, options } if options.accepts_size => {
+                admin("accept backup size").job(job)
+            }
+            jobs::Action::StartWith { job, .. } => demand.needs(Role::Operate, "job run").job(job),
             jobs::Action::Cancel { job, .. } => demand.needs(Role::Operate, "job stop").job(job),
             jobs::Action::Target(name, _) => admin("change backup target").detail(name),
             _ => admin("change jobs"),

@@ -25,6 +25,7 @@ pub async fn list(client: &mut Client, key: &ServiceKey) -> Outcome<Vec<Snapshot
 pub fn notes(backup: &Snapshot, overview: &Overview) -> String {
     let notes = [
         (backup.has(Mark::Damaged), "damaged"),
+        (backup.has(Mark::Shrunk), "shrunk"),
         (backup.has(Mark::EarlierVolume), "earlier volume"),
         (backup.has(Mark::Failing), "service was failing"),
         (backup.is_before_update, "before an update"),

@@ -17,6 +17,12 @@ impl Step<'_> {
                 }
             }
             Action::Start(key, cause) => self.start_run(&key, cause)?,
+            Action::StartWith { job, options } => {
+                self.start_run(&job, Cause::Command)?;
+                if let Some(run) = &mut self.job(&job)?.running {
+                    run.options = options;
+                }
+            }
             Action::Place(key, number, task) => {
                 let node = self.state.tasks.get(&task).map(|own| own.node);
                 let node = node.ok_or_else(|| conflict("the container was removed".to_owned()))?;
@@ -148,6 +154,7 @@ impl Step<'_> {
             detail: String::new(),
             is_cancelled: false,
             restore: Default::default(),
+            options: Default::default(),
         };
         if let Some(detail) = obstacle {
             job.record(Run {

@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
 pub use self::coverage::DumpScope;
 pub use self::data::{Destination, Location, Saved, Snapshot};
-pub use self::notes::{Mark, data_id};
+pub use self::notes::{Mark, SHRUNK_NOTE, data_id};
 pub use self::orders::{Call, Fetch, Order, Repository, Save, SavedFile, Step};
 pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
-pub use self::run::{Cause, RestorePhase, RestoreProgress, Run, Verdict};
+pub use self::run::{Cause, RestorePhase, RestoreProgress, Run, RunOptions, Verdict};
 pub use self::site::{RepositoryName, RestoredSite};
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
@@ -126,6 +126,8 @@ pub enum Action {
     Stop(Vec<ServiceKey>),
     /// Adds, replaces or removes a target.
     Target(String, Option<Target>),
+    /// Begins a run for a user.
+    StartWith { job: JobKey, options: RunOptions },
     /// Asks the leader to stop a run.
     Cancel { job: JobKey, number: u64 },
     /// Starts the services of a restore on the restored data.
@@ -210,6 +212,14 @@ impl JobKey {
     #[must_use]
     pub fn short(&self) -> String {
         format!("{}/{}", self.service.service, self.name)
+    }
+
+    /// Returns the advice for a backup job whose backups have shrunk.
+    #[doc(hidden)] // Only for messages.
+    #[must_use]
+    pub fn shrunk_advice(&self) -> String {
+        let ServiceKey { stack, service } = &self.service;
+        format!("if the new size is right, run `orc -p {stack} backup run --accept-size {service}`")
     }
 
     /// Returns the one-off of a run.

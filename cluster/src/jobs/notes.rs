@@ -8,6 +8,10 @@ const FILES: &str = "files=";
 const KEPT_UNTIL: &str = "kept-until=";
 const REPOSITORY: &str = "repository=";
 
+/// Follows the size in the result of a backup with [`Mark::Shrunk`]. The list of problems recognizes this text.
+#[doc(hidden)] // Only for agents.
+pub const SHRUNK_NOTE: &str = "; it has shrunk from ";
+
 /// A property of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,6 +24,8 @@ pub enum Mark {
     Staged,
     /// Some of its data is missing. `restic repair snapshots` sets this tag.
     Damaged,
+    /// It is much smaller than the backups before it, and no admin has accepted that.
+    Shrunk,
     /// Someone other than an admin could change or start the backups of its service.
     Delegated,
     /// Only in listings: it has a volume that the service no longer uses.
@@ -35,6 +41,7 @@ impl Mark {
             Self::Failing => "failing",
             Self::Staged => "staged",
             Self::Damaged => "repaired",
+            Self::Shrunk => "shrunk",
             Self::Delegated => "delegated",
             Self::EarlierVolume => "earlier-volume",
             Self::OriginalSite => "original-site",

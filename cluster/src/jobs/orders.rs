@@ -123,6 +123,9 @@ pub struct Save {
     pub consistency: Consistency,
     /// The backups that stay afterwards.
     pub keep: Keep,
+    /// Whether to compare its size with the earlier backups.
+    #[serde(default)]
+    pub checks_size: bool,
     /// The times of the next backups; `None` from a leader before 0.5.
     #[serde(default)]
     pub schedule: Option<compose_spec::Schedule>,

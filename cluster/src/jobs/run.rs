@@ -33,6 +33,18 @@ pub struct Run {
     /// The progress of a restore after its switch.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub restore: RestoreProgress,
+    /// The flags of the user's command.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub options: RunOptions,
+}
+
+/// The flags of a command that starts a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// Whether a backup may be much smaller than the earlier ones.
+    pub accepts_size: bool,
 }
 
 /// What a restore needs in order to return to the previous data.

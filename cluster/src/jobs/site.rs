@@ -160,6 +160,7 @@ impl State {
         let rank = |backup: &Snapshot| {
             (
                 !backup.has(Mark::Damaged),
+                !backup.has(Mark::Shrunk),
                 backup.series == own_series,
                 is_original(&backup.series),
                 backup.at <= now.plus_ms(limits::BACKUP_CLOCK_ERROR_MS),

@@ -1,7 +1,7 @@
 //! The problems of jobs, backups and rollbacks with data.
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::jobs::{Cause, Job, JobKey, RollbackStatus, Verdict};
+use crate::jobs::{Cause, Job, JobKey, RollbackStatus, SHRUNK_NOTE, Verdict};
 use crate::limits::HARMLESS_FAILURE_MS;
 use crate::{RevisionOrigin, ServiceKey, StackName, State};
 
@@ -49,6 +49,19 @@ impl Survey {
         self.add(problem.hint(hint).only_warn_if(has_left_data_alone));
     }
 
+    fn check_backup_size(&mut self, key: &JobKey, job: &Job) {
+        let Some(run) = &job.last_success else { return };
+        if let Some((_, rest)) = run.detail.split_once(SHRUNK_NOTE) {
+            let sizes = rest.split(';').next().unwrap_or(rest);
+            let message = format!("the backup of {} has shrunk from {sizes}", key.service);
+            let subject = Subject::Service {
+                key: key.service.clone(),
+            };
+            let problem = Problem::new(Kind::BackupShrunk, subject, run.began_at, message);
+            self.add(problem.hint(key.shrunk_advice()));
+        }
+    }
+
     /// Checks for services whose backups have ended or moved without a failure that would show it.
     pub(super) fn check_backups(&mut self, state: &State) {
         if let Some(since) = state.restored_site.drill_since {
@@ -59,6 +72,7 @@ impl Survey {
             );
         }
         for (key, job) in &state.jobs {
+            self.check_backup_size(key, job);
             if let Some((former, run)) = state
                 .former_repository(key, job)
                 .zip(job.last_success.as_ref())

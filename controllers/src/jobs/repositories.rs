@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use backup::Restic;
-use cluster::jobs::{Mark, Repository, RepositoryName, Snapshot};
+use cluster::jobs::{BACKUP, JobKey, Mark, Repository, RepositoryName, Snapshot};
 use cluster::{ServiceKey, State};
 use tonic::Status;
 
@@ -115,7 +115,24 @@ impl Jobs {
     }
 
     pub(super) async fn newest_backup(&self, service: &ServiceKey) -> Outcome {
-        match self.backups(service).await?.pop() {
+        let mut backups = self.backups(service).await?;
+        let best = backups.pop();
+        let is_newer = |backup: &Snapshot| {
+            best.as_ref()
+                .is_some_and(|best| backup.at > best.at && backup.series == best.series)
+        };
+        if backups
+            .iter()
+            .any(|backup| backup.has(Mark::Shrunk) && is_newer(backup))
+        {
+            let advice = JobKey::new(service, BACKUP).shrunk_advice();
+            return Err(format!(
+                "the newest backup of `{}` has shrunk; {advice}",
+                service.service
+            )
+            .into());
+        }
+        match best {
             Some(snapshot) if snapshot.has(Mark::Damaged) => Err(format!(
                 "`{}` has only damaged backups; run `orc backup run`",
                 service.service

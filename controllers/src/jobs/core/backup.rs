@@ -73,6 +73,8 @@ impl Runner<'_> {
                     declared => declared,
                 },
                 keep: rule.keep,
+                checks_size: state.cluster_version >= ClusterVersion::DATA_CHECKS
+                    && !runner.run.options.accepts_size,
                 schedule: Some(rule.schedule),
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))

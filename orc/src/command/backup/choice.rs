@@ -166,6 +166,7 @@ impl Backups {
             (
                 backup.series.clone(),
                 backup.has(Mark::OriginalSite),
+                backup.has(Mark::Shrunk),
                 backup.has(Mark::Damaged),
             )
         };
@@ -201,6 +202,10 @@ impl Backups {
                 "`{}` also has backups of an earlier volume, the last from {} with {}; for that data, use backup {}", self.name, ago(earlier.at), crate::command::images::bytes(earlier.bytes),
                 earlier.short_id()
             ));
+        }
+        if let Some(shrunk) = others().find(|other| other.has(Mark::Shrunk) && other.at > chosen.at)
+        {
+            output.warning(&format!("the newer backup {} has shrunk to {}, so orc does not choose it; to use it, pass its ID", shrunk.short_id(), crate::command::images::bytes(shrunk.bytes)));
         }
         if chosen.has(Mark::Failing) {
             let healthy = others().find(|other| !other.has(Mark::Failing));

@@ -112,7 +112,8 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
                 "Revision": backup.revision, "BeforeUpdate": backup.is_before_update, "Dump": backup.is_dump(),
                 "Stack": backups.service.stack, "Target": target, "Name": backups.repository.as_ref().map(ToString::to_string),
                 "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
-                "Failing": backup.has(Mark::Failing), "Damaged": backup.has(Mark::Damaged),
+                "Failing": backup.has(Mark::Failing), "Shrunk": backup.has(Mark::Shrunk),
+                "Damaged": backup.has(Mark::Damaged),
             }));
             let time = jiff::Timestamp::from_second((backup.at.0 / 1_000).cast_signed());
             table.row([

@@ -9,7 +9,7 @@ pub(crate) mod target;
 
 use client::Client;
 use client::cluster::StackName;
-use client::cluster::jobs::{Call, Cause, JobKey, JobView, Overview, VERIFY};
+use client::cluster::jobs::{Call, JobKey, JobView, Overview, RunOptions, VERIFY};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
 
@@ -34,6 +34,9 @@ Examples:
   orc backup run       Back up all services that have `x-backup`
   orc backup run db    Back up only `db`")]
     Run {
+        /// Accept a backup that is much smaller than the earlier ones
+        #[arg(long)]
+        accept_size: bool,
         /// Services to back up [default: all with `x-backup`]
         services: Vec<String>,
     },
@@ -105,14 +108,25 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Files(args) => files::list(args, global, output).await,
         Command::Extract(args) => files::extract(args, global, output).await,
         Command::Dump(args) => files::dump(args, global, output).await,
-        Command::Run { services } => {
+        Command::Run {
+            accept_size,
+            services,
+        } => {
             let (mut client, stack, overview) = job::open(global, output).await?;
-            save(&mut client, &select(&overview, &stack, services)?, output).await
+            let mut options = RunOptions::default();
+            options.accepts_size = *accept_size;
+            save(
+                &mut client,
+                &select(&overview, &stack, services)?,
+                &options,
+                output,
+            )
+            .await
         }
         Command::Verify => {
             let (mut client, stack, overview) = job::open(global, output).await?;
             let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
-            start(&mut client, &key, Cause::Command, output).await
+            start(&mut client, &key, RunOptions::default(), output).await
         }
         Command::Check { repair, target } => {
             check(
@@ -160,7 +174,7 @@ async fn check(
                     ));
                 }
             }
-            start(client, &key, Cause::Command, output).await
+            start(client, &key, RunOptions::default(), output).await
         };
         failures.extend(checked.await.err());
     }
@@ -221,20 +235,28 @@ fn select<'a>(
     ))
 }
 
-async fn start(client: &mut Client, key: &JobKey, cause: Cause, output: &Output) -> Outcome {
-    let number = client.start_job(key, cause).await?;
+async fn start(client: &mut Client, key: &JobKey, options: RunOptions, output: &Output) -> Outcome {
+    let number = client.start_job_with(key, options).await?;
     job::finish(client, key, number, output).await
 }
 
 /// Saves all services, even if one fails.
-async fn save(client: &mut Client, views: &[&JobView], output: &Output) -> Outcome {
+async fn save(
+    client: &mut Client,
+    views: &[&JobView],
+    options: &RunOptions,
+    output: &Output,
+) -> Outcome {
     let mut failures = Vec::new();
     let mut targets = std::collections::BTreeSet::new();
     for view in views {
         // A backup that has begun may lack the newest writes.
         await_idle(client, &view.key).await?;
-        match start(client, &view.key, Cause::Command, output).await {
-            Ok(()) => targets.extend(&view.target),
+        match start(client, &view.key, options.clone(), output).await {
+            Ok(()) => {
+                targets.extend(&view.target);
+                warn_if_shrunk(client, &view.key, output).await?;
+            }
             Err(failure) => failures.push(failure),
         }
     }
@@ -246,6 +268,21 @@ async fn save(client: &mut Client, views: &[&JobView], output: &Output) -> Outco
         failures.extend(save_state(client, &key, output).await.err());
     }
     output.missing(&failures)
+}
+
+async fn warn_if_shrunk(client: &mut Client, key: &JobKey, output: &Output) -> Outcome {
+    let overview = client.jobs().await?;
+    let run = overview
+        .job(key)
+        .and_then(|view| view.job.last_success.as_ref());
+    if run.is_some_and(|run| run.detail.contains(client::cluster::jobs::SHRUNK_NOTE)) {
+        output.warning(&format!(
+            "the backup of `{}` may be incomplete; {}",
+            key.service.service,
+            key.shrunk_advice()
+        ));
+    }
+    Ok(())
 }
 
 /// Follows the run that the leader starts after backups.

@@ -103,6 +103,7 @@ impl RevisionData {
                 && own.revision == revision.number
                 && own.at >= revision.at
                 && !own.has(Mark::Damaged)
+                && !own.has(Mark::Shrunk)
         };
         let services = client
             .stack(&stack.0)
