@@ -179,7 +179,11 @@ impl crate::ServiceSpec {
             .backup()
             .is_some_and(|rule| !rule.dump_covers.is_empty());
         let has_new_logging = self.compose.logging.iter().any(needs_log_forwarder);
+        let has_test_options = self
+            .backup()
+            .is_some_and(|rule| !rule.is_verified || !rule.verify_command.is_empty());
         highest([
+            (has_test_options, ClusterVersion::DATA_CHECKS),
             (
                 self.declared_workload().is_some(),
                 ClusterVersion::HEALTH_FACTS,

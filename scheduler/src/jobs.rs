@@ -1,6 +1,6 @@
 //! Decides which jobs start now. Its time is the real time of day, which may jump, and not the steady clock of a manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::compose_spec::Schedule;
 use cluster::jobs::{Action, Cause, Job, JobKey, Location, RESTORE};
@@ -163,11 +163,19 @@ fn check_drill(state: &State, spec: &cluster::ServiceSpec) -> Result<(), String>
     Ok(())
 }
 
-/// Returns the nodes that could run the whole copy of a stack, and have none of its data. The emptiest comes first.
+/// Returns the nodes that could run a copy of the `needed` services, and have none of their data. The emptiest comes first.
 #[must_use]
-pub fn nodes_for_copy(state: &State, stack: &cluster::StackName) -> Vec<NodeId> {
+pub fn nodes_for_copy(
+    state: &State,
+    stack: &cluster::StackName,
+    needed: &BTreeSet<&String>,
+) -> Vec<NodeId> {
     let round = Round::new(state, Timestamp::default());
-    let services = Vec::from_iter(state.services_of_revision(stack));
+    let services = Vec::from_iter(
+        state
+            .services_of_revision(stack)
+            .filter(|(key, _)| needed.contains(&key.service)),
+    );
     let fits = |node: &cluster::Node| {
         services.iter().all(|(key, service)| {
             let spec = &service.spec;

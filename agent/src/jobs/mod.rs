@@ -130,6 +130,7 @@ fn name_of(step: &Step) -> Option<String> {
     Some(match step {
         Step::Check(_) | Step::CheckRoom { .. } | Step::Cancel | Step::DropOutput => return None,
         Step::KeepOutput(_) | Step::Exec(..) | Step::Save(_) => String::new(),
+        Step::CheckData { task, .. } => format!("check {task}"),
         Step::Fetch(fetch) => format!("fetch {}", fetch.service),
         Step::Switch(service) => format!("switch {service}"),
         Step::Revert { service } => format!("revert {service}"),
@@ -165,6 +166,10 @@ impl Work {
                 tokio::fs::remove_dir_all(self.node.job_directory(&self.job.to_string())).await?;
             }
             Step::Exec(task, command) => self.exec(task, command).await?,
+            Step::CheckData { task, command } => {
+                let command = self.start_command(task, command, false).await?;
+                self.finish_command(command, None).await?;
+            }
             Step::Save(save) => return self.save(&save).await,
             Step::Fetch(fetch) => self.fetch(*fetch).await?,
             Step::Switch(service) => return self.switch(&service).await,

@@ -18,6 +18,16 @@ impl Step<'_> {
             }
             Action::Start(key, cause) => self.start_run(&key, cause)?,
             Action::StartWith { job, options } => {
+                let backups = self.state.backups_of(&job.service.stack);
+                if !options
+                    .services
+                    .iter()
+                    .all(|name| backups.contains_key(name))
+                {
+                    return Err(conflict(
+                        "only services with `x-backup` can be tested".to_owned(),
+                    ));
+                }
                 self.start_run(&job, Cause::Command)?;
                 if let Some(run) = &mut self.job(&job)?.running {
                     run.options = options;

@@ -1,6 +1,6 @@
 //! The copy of a stack that tests its backups. It has their data, and no way to the outside or to the real data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -83,6 +83,28 @@ impl State {
         moved
     }
 
+    /// Returns the services that a test of some services' backups starts: those, and the ones that they depend on.
+    #[doc(hidden)] // Only for the job controller.
+    pub fn needed_in_copy<'a>(
+        &'a self,
+        stack: &StackName,
+        tested: impl Iterator<Item = &'a String>,
+    ) -> BTreeSet<&'a String> {
+        let Some(stack) = self.stacks.get(stack) else {
+            return BTreeSet::new();
+        };
+        if self.cluster_version < ClusterVersion::DATA_CHECKS {
+            return stack.services.keys().collect();
+        }
+        let (mut open, mut needed) = (Vec::from_iter(tested), BTreeSet::new());
+        while let Some(name) = open.pop() {
+            if let Some(service) = stack.services.get(name).filter(|_| needed.insert(name)) {
+                open.extend(service.spec.compose.depends_on.keys());
+            }
+        }
+        needed
+    }
+
     /// Returns the request for the copy of a stack with these backups, by service.
     pub(crate) fn copy_of(
         &self,
@@ -104,7 +126,8 @@ impl State {
             .get(stack)
             .into_iter()
             .flat_map(|own| &own.services);
-        for (name, service) in services {
+        let needed = self.needed_in_copy(stack, backups.keys());
+        for (name, service) in services.filter(|(name, _)| needed.contains(name)) {
             let runs = service.run == RunState::Started && service.size() > 0 && !service.orphan;
             if service.removing
                 || service.spec.one_off.is_some()

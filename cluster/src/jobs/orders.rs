@@ -78,6 +78,8 @@ pub enum Step {
     DropOutput,
     /// Runs a command in a container.
     Exec(TaskId, Vec<String>),
+    /// Runs a `verify_command` in a container of a copy.
+    CheckData { task: TaskId, command: Vec<String> },
     /// Saves the data of a container.
     Save(Box<Save>),
     /// Restores a service's backup beside its data.

@@ -45,6 +45,8 @@ pub struct Run {
 pub struct RunOptions {
     /// Whether a backup may be much smaller than the earlier ones.
     pub accepts_size: bool,
+    /// The services whose backups a test covers; empty for all.
+    pub services: BTreeSet<String>,
 }
 
 /// What a restore needs in order to return to the previous data.

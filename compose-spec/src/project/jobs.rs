@@ -53,6 +53,10 @@ pub struct Backup {
     pub before_update: bool,
     /// The times at which a copy of the stack is restored as a test.
     pub verify: Option<Schedule>,
+    /// Whether tests of the stack include this backup.
+    pub is_verified: bool,
+    /// The command that checks the restored data in such a test; empty if there is none.
+    pub verify_command: Vec<String>,
     /// The time limit of a backup, a restore or such a test.
     pub timeout_ms: u64,
 }
@@ -161,6 +165,8 @@ impl Service {
         let schedule = Schedule::read(&fields.schedule, &fields.timezone)?;
         let missing = || "is missing; `\"0 * * * *\"` means each hour".to_owned();
         let schedule = schedule.ok_or_else(|| fields.schedule.error(missing()))?;
+        let is_verified =
+            fields.verify.value.is_none() || !matches!(fields.verify.flag(), Ok(false));
         let keep = keep(&fields.keep)?;
         let (consistency, dump_covers) = consistency(&fields)?;
         Ok(Some(Backup {
@@ -170,7 +176,15 @@ impl Service {
             consistency,
             dump_covers,
             before_update: fields.before_update.flag()?,
-            verify: Schedule::read(&fields.verify, &fields.timezone)?,
+            verify: match is_verified {
+                true => Schedule::read(&fields.verify, &fields.timezone)?,
+                false => None,
+            },
+            is_verified,
+            verify_command: match fields.verify_command.value {
+                None => Vec::new(),
+                Some(_) => command(&fields.verify_command)?,
+            },
             timeout_ms: duration(&fields.timeout, 6 * HOUR_MS, "168h")?,
         }))
     }

@@ -138,13 +138,17 @@ fn the_copy_that_tests_backups_reaches_nothing_and_leaves_nothing() {
         ..Snapshot::default()
     };
     act(&mut bench, Action::Start(job.clone(), Cause::Command)).unwrap();
-    act(
-        &mut bench,
-        Action::Copy(job.clone(), 1, [("db".to_owned(), snapshot)].into(), false),
-    )
-    .unwrap();
-    bench.converge();
-    assert_eq!(bench.state.stacks[&copy].services.len(), 2);
+    let mut backups = BTreeMap::new();
+    for (name, snapshot) in [("db", snapshot), ("web", Snapshot::default())] {
+        backups.insert(name.to_owned(), snapshot);
+        act(
+            &mut bench,
+            Action::Copy(job.clone(), 1, backups.clone(), false),
+        )
+        .unwrap();
+        bench.converge();
+        assert!(bench.state.stacks[&copy].services.keys().eq(backups.keys()));
+    }
     for spec in bench.state.stacks[&copy]
         .services
         .values()

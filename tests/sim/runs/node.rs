@@ -40,6 +40,7 @@ pub(super) fn snapshot_of(service: &str) -> Snapshot {
         id: service.to_owned(),
         is_complete: true,
         mounts: vec![mount],
+        bytes: 1,
         ..Snapshot::default()
     }
 }

@@ -48,9 +48,12 @@ fields! {
         /// Take a backup before each update of the stack.
         #[schemars(with = "Flag")]
         before_update,
-        /// When to test the latest backup by restoring it into a copy of the stack, in cron syntax.
-        #[schemars(with = "String")]
+        /// When to test the latest backup by restoring it into a copy of the stack, in cron syntax. `false` leaves this backup out of the stack's tests.
+        #[schemars(with = "Either<String, Flag>")]
         verify,
+        /// The command that checks the restored data in a test, such as a row count. It must exit with 0.
+        #[schemars(with = "Command")]
+        verify_command,
         /// The time limit of a backup, a restore or a test. Defaults to `6h`.
         #[schemars(with = "Period")]
         timeout,

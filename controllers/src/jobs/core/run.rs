@@ -67,10 +67,13 @@ impl RunMemory {
                 .max(SHORT_ORDER_MS),
             false => work.timeout_ms(),
         };
-        let tested_backups = match work {
+        let mut tested_backups = match work {
             Work::Verify(_) => input.state.backups_of(&job.service.stack),
             _ => BTreeMap::new(),
         };
+        let named = &run.options.services;
+        tested_backups
+            .retain(|name, rule| named.contains(name) || named.is_empty() && rule.is_verified);
         Some(Self {
             work,
             tested_backups,

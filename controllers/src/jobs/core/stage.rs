@@ -44,6 +44,9 @@ pub enum Stage {
         only_dumps: bool,
     },
     AwaitHealth,
+    CheckData {
+        service: String,
+    },
     AwaitImage,
     AwaitEmptyStart {
         service: String,

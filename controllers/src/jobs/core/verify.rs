@@ -11,7 +11,7 @@ use cluster::{
 use super::Stage;
 use super::dump::load_command;
 use super::restore::expected_bytes;
-use super::run::{Flow, Halt, Runner, unexpected};
+use super::run::{Flow, Halt, Runner, ready_replica, unexpected};
 use super::{Effect, Reply, RunError, brief_order};
 use crate::jobs::limits::{NODES_ASKED_FOR_ROOM, SERVICES_WAIT_MS};
 
@@ -36,6 +36,7 @@ impl Runner<'_> {
             }
             backups.insert(name, snapshot);
         }
+        self.check_not_empty(&backups)?;
         let spare_node = self.spare_node(&backups)?;
         for (name, snapshot) in &backups {
             self.restore_into_copy(&ServiceKey::new(stack, name), snapshot, spare_node)?;
@@ -61,13 +62,72 @@ impl Runner<'_> {
         }
         self.start_copy(&backups, false)?;
         self.await_healthy_copy()?;
-        let tested = backups
-            .iter()
-            .map(|(name, snapshot)| format!("{name} {}", snapshot.short_id()));
+        let checks = self.run_verify_commands()?;
+        let tested = backups.iter().map(|(name, snapshot)| {
+            let note = if snapshot.bytes == 0 { " (empty)" } else { "" };
+            format!("{name} {}{note}", snapshot.short_id())
+        });
         Ok(format!(
-            "a copy of the stack became healthy with {}",
+            "a copy of the stack became healthy with {}{checks}",
             Vec::from_iter(tested).join(", ")
         ))
+    }
+
+    /// Most services start on empty storage too, so that would prove nothing.
+    fn check_not_empty(&self, backups: &BTreeMap<String, Snapshot>) -> Result<(), String> {
+        let mut rules = self.memory.tested_backups.values();
+        let has_data = backups.values().any(|backup| backup.bytes > 0);
+        match backups.keys().next() {
+            None => {
+                Err("all backups have `verify: false`; name a service to test it anyway".to_owned())
+            }
+            Some(name) if !has_data && rules.all(|rule| rule.verify_command.is_empty()) => {
+                Err(format!(
+                    "the backup of `{name}` is empty; check the paths of its mounts, and run `orc backup run` once it has data"
+                ))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Runs the users' own checks in the copy. Returns the end of the summary.
+    fn run_verify_commands(&mut self) -> Flow<&'static str> {
+        let mut rules = self.memory.tested_backups.clone();
+        rules.retain(|_, rule| !rule.verify_command.is_empty());
+        for (name, rule) in &rules {
+            let result = self.perform_when(
+                Stage::CheckData {
+                    service: name.clone(),
+                },
+                |runner| {
+                    let copy = ServiceKey::new(&runner.job.service.stack.copy(), name);
+                    let task = ready_replica(runner.state, &copy)?;
+                    runner.place(task.id)?;
+                    Ok(runner.order(
+                        task.node,
+                        Step::CheckData {
+                            task: task.id,
+                            command: rule.verify_command.clone(),
+                        },
+                    ))
+                },
+            );
+            match result {
+                Err(Halt::Ended(error)) => {
+                    return Err(format!(
+                        "`verify_command` rejects the backup of `{name}`: {}",
+                        error.reason
+                    )
+                    .into());
+                }
+                other => other?,
+            };
+        }
+        Ok(if rules.is_empty() {
+            ""
+        } else {
+            ", and passed `verify_command`"
+        })
     }
 
     fn newest_backup(&mut self, service: &ServiceKey) -> Flow<Snapshot> {
@@ -93,7 +153,9 @@ impl Runner<'_> {
         let mut chosen = None;
         if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
             let bytes = backups.values().map(expected_bytes).sum();
-            let nodes = scheduler::nodes_for_copy(self.state, &self.job.service.stack);
+            let stack = &self.job.service.stack;
+            let needed = self.state.needed_in_copy(stack, backups.keys());
+            let nodes = scheduler::nodes_for_copy(self.state, stack, &needed);
             for node in nodes.into_iter().take(NODES_ASKED_FOR_ROOM) {
                 match self.check_room(node, bytes) {
                     Err(Halt::Pending) => return Err(Halt::Pending),
@@ -205,7 +267,13 @@ impl Runner<'_> {
         {
             progress = RolloutProgress::Blocked(reason);
         }
-        let failure = format!("the copy of the stack does not work: {}", progress.reason());
+        let mut failure = format!(
+            "the copy of the stack does not work: {}; it can reach only the services in `depends_on`",
+            progress.reason()
+        );
+        if self.memory.tested_backups.len() > 1 {
+            failure += ", and `orc backup verify SERVICE` tests one backup alone";
+        }
         match progress {
             RolloutProgress::Ready => Ok(()),
             RolloutProgress::Starting { .. } | RolloutProgress::Restarting(_) => {

@@ -19,6 +19,9 @@ use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
 
+/// How long `verify` waits for the copy of an earlier test to disappear.
+const COPY_REMOVAL: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The subcommands of `orc backup`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -55,9 +58,12 @@ Examples:
     Restore(restore::Args),
     /// Test the newest backups by restoring them into a copy of the stack
     ///
-    /// orc starts an isolated copy of the stack on the restored data, waits until it is healthy,
-    /// and then removes the copy.
-    Verify,
+    /// orc starts an isolated copy of the services and their dependencies on the restored data,
+    /// waits until it is healthy, runs each `verify_command`, and then removes the copy.
+    Verify {
+        /// Services whose backups to test [default: all without `verify: false`]
+        services: Vec<String>,
+    },
     /// Check backup targets for missing or corrupt data
     ///
     /// This command reads all data in the backup targets.
@@ -123,10 +129,24 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             )
             .await
         }
-        Command::Verify => {
+        Command::Verify { services } => {
             let (mut client, stack, overview) = job::open(global, output).await?;
             let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
-            start(&mut client, &key, RunOptions::default(), output).await
+            select(&overview, &stack, services)?;
+            let mut options = RunOptions::default();
+            options.services.extend(services.iter().cloned());
+            // The copy of the previous test may still be stopping.
+            if let Ok(mut copy) =
+                client::watch::StackWatch::open(&mut client, &stack.copy().0).await
+            {
+                let removal = async {
+                    while copy.view().is_some_and(|view| view.removing)
+                        && copy.changed().await.is_ok()
+                    {}
+                };
+                let _ = tokio::time::timeout(COPY_REMOVAL, removal).await;
+            }
+            start(&mut client, &key, options, output).await
         }
         Command::Check { repair, target } => {
             check(
