@@ -236,6 +236,9 @@ pub struct Service {
     /// no replicas, and new tasks of a server skip their shared `pre_start` steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_migrated: bool,
+    /// The revisions whose migrations its data lacks since the last restore.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undone_revisions: BTreeSet<u64>,
     /// What nodes need to check its mounts before a start.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub data_check: crate::DataCheck,

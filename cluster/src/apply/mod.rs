@@ -13,6 +13,7 @@ mod claims;
 mod conflict;
 mod connect;
 mod data_check;
+mod data_revision;
 mod decision;
 mod facts;
 mod followed;

@@ -127,11 +127,13 @@ impl Step<'_> {
 
     fn stop_users(&mut self, key: &JobKey, restore: &Restore) -> BTreeSet<ServiceKey> {
         let mut held = self.state.users_of_data(&key.service, &restore.places);
-        let mut next = Vec::from_iter(held.iter().filter(|_| restore.snapshot.is_dump()).cloned());
-        while let Some(service) = next.pop() {
-            let dependents = self.state.dependents(&service).map(|(key, _)| key.clone());
-            next.extend(dependents.filter(|key| held.insert(key.clone())));
+        if restore.snapshot.is_dump() {
+            held = self.state.with_dependents(held);
         }
+        held.extend(
+            self.state
+                .newer_than_backup(&key.service, &restore.snapshot),
+        );
         // A finished migration must not run again, and a one-off ends by itself.
         held.retain(|key| {
             let runs = |own: &Service| {
@@ -157,6 +159,13 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         let restore = self.restore_of(key, number)?;
         let previous_node = self.state.node_with_data(&key.service);
+        if !self.running(key, number)?.has_switched {
+            let undone = self
+                .state
+                .revisions_undone_by(&key.service, &restore.snapshot);
+            self.running(key, number)?.restore.previously_undone =
+                self.set_undone(&key.service, undone);
+        }
         let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
         let run = self.running(key, number)?;
         if can_revert && !run.has_switched {
@@ -185,7 +194,12 @@ impl Step<'_> {
         let run = self.running(key, number)?;
         if run.has_switched && run.restore.phase == RestorePhase::Replacing {
             run.restore.phase = RestorePhase::Starting;
-            for service in run.stopped.clone() {
+            let (stopped, cause) = (run.stopped.clone(), run.cause.clone());
+            if let Cause::Restore(snapshot, _) = cause {
+                self.running(key, number)?.restore.migrations =
+                    self.migrate_restored(&key.service, &snapshot, &stopped);
+            }
+            for service in stopped {
                 self.start_again(&service);
             }
             self.announce_endpoints(&key.service);
@@ -232,9 +246,14 @@ impl Step<'_> {
         run.has_switched = false;
         let previous_node = run.restore.previous_node.unwrap_or(restore.node);
         let had_no_copy = run.restore.kept_volumes.is_empty();
+        let progress = run.restore.clone();
         for emptied in std::mem::take(&mut run.restore.kept_volumes) {
             // This fails only if a user has removed it, or has begun to use it.
             let _ = self.remove_volume(&emptied);
+        }
+        self.set_undone(&key.service, progress.previously_undone);
+        for migration in &progress.migrations {
+            self.skip_repeated_migration(migration);
         }
         self.add_volumes_on(restore.node, rejected);
         self.doubt_volume_ids(&restore.places, restore.node);

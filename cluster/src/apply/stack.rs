@@ -291,6 +291,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         former: None,
         restarts_dependents: false,
         has_migrated: false,
+        undone_revisions: Default::default(),
         data_check: Default::default(),
         connections: Default::default(),
         changed_at: Default::default(),

@@ -5,6 +5,7 @@
 mod copy;
 mod coverage;
 mod data;
+mod data_revision;
 mod destinations;
 mod notes;
 mod obstacles;

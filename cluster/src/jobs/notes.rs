@@ -1,11 +1,14 @@
 //! The facts about a backup that are stored in [`Snapshot::notes`], because that released type cannot gain fields.
 
+use std::collections::BTreeSet;
+
 use super::{RepositoryName, Snapshot};
 use crate::{Timestamp, stable_hash};
 
 const DATA_ID: &str = "data=";
 const FILES: &str = "files=";
 const KEPT_UNTIL: &str = "kept-until=";
+const MIGRATED: &str = "migrated=";
 const REPOSITORY: &str = "repository=";
 
 /// Follows the size in the result of a backup with [`Mark::Shrunk`]. The list of problems recognizes this text.
@@ -154,6 +157,21 @@ impl Snapshot {
     #[doc(hidden)]
     pub fn set_kept_until(&mut self, time: Timestamp) {
         self.notes.push(format!("{KEPT_UNTIL}{}", time.0));
+    }
+
+    /// Returns the revisions whose migrations it has, and the time of the newest one. Backups before 0.5 lack this.
+    pub(crate) fn data_revisions(&self) -> Option<(BTreeSet<u64>, Timestamp)> {
+        let (numbers, time) = self.values(MIGRATED).next()?.split_once('@')?;
+        let numbers = numbers.split('+').filter_map(|number| number.parse().ok());
+        Some((numbers.collect(), Timestamp(time.parse().ok()?)))
+    }
+
+    /// Records those revisions, the oldest first.
+    pub(crate) fn set_data_revisions(&mut self, revisions: &[&crate::Revision]) {
+        let numbers = Vec::from_iter(revisions.iter().map(|revision| revision.number.to_string()));
+        let time = revisions.last().map_or(0, |newest| newest.at.0);
+        self.notes
+            .push(format!("{MIGRATED}{}@{time}", numbers.join("+")));
     }
 
     /// Returns the repository that it is in, if that is not the one of the service to restore.

@@ -60,6 +60,12 @@ pub struct RestoreProgress {
     pub previous_node: Option<NodeId>,
     /// The volumes on the node of the restore that have the replaced data.
     pub kept_volumes: Vec<VolumeName>,
+    /// The services whose migrations the backup lacks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub migrations: BTreeSet<ServiceKey>,
+    /// The service's `undone_revisions` for the previous data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub previously_undone: BTreeSet<u64>,
 }
 
 /// The phases of a restore, in their order.

@@ -137,9 +137,7 @@ fn is_newest(history: &History, revision: &Revision) -> bool {
 }
 
 fn skipped_note(name: &str, revision: u64) -> String {
-    format!(
-        "`{name}` does not run again, because it had completed in r{revision}; `orc scale {name}=1` runs it"
-    )
+    format!("`{name}` does not run again, because it had completed in r{revision}")
 }
 
 fn warn_of_ended_backups(

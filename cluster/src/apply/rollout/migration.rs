@@ -88,6 +88,16 @@ impl Step<'_> {
         service.mark_migrated(has_migrated && is_awaited, has_migrated);
     }
 
+    /// Ends a migration that a restore has started, because the previous data is back.
+    pub(in crate::apply) fn skip_repeated_migration(&mut self, key: &ServiceKey) {
+        if let Some(mut service) = self.state.service(key).cloned()
+            && self.state.has_unfinished_migration(key)
+        {
+            self.skip_previous_migration(key, &mut service);
+            self.store_service(key, service);
+        }
+    }
+
     /// Remembers whether the next task of a slot continues the work of this one, which is being forgotten.
     pub(in crate::apply) fn record_move_of(&mut self, task: &Task) {
         let Some(service) = self
@@ -159,7 +169,7 @@ impl Service {
 }
 
 impl State {
-    /// Returns whether a service had this spec in a successful revision, and the stack still exists.
+    /// Returns whether a service had this spec in a successful revision, and the stack and that data still exist.
     fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let history = self.histories.get(&key.stack);
         let Some(history) =
@@ -178,6 +188,7 @@ impl State {
         };
         history.revisions.iter().any(|revision| {
             revision.rollout == Rollout::Succeeded
+                && !self.is_migration_undone(key, history, revision)
                 && revision.services.get(&key.service).is_some_and(is_same)
         })
     }

@@ -93,6 +93,7 @@ impl Runner<'_> {
         if is_failing(&self.state.replica(task), self.input.now) {
             labels.mark(Mark::Failing);
         }
+        self.state.label_migrations(&task.service, &mut labels);
         if self.state.is_delegated(&task.service.stack) {
             labels.mark(Mark::Delegated);
         }

@@ -5,6 +5,7 @@ mod command;
 mod dump;
 mod effect;
 mod image;
+mod migrations;
 mod restore;
 mod revert;
 mod rollback;

@@ -38,7 +38,10 @@ impl Runner<'_> {
         {
             self.load_dump(service, service, snapshot, command)?;
         }
-        let status = self.await_service(snapshot, *node)?;
+        let status = match self.await_service(snapshot, *node)? {
+            None => self.await_migrations(snapshot)?,
+            Some(note) => note.to_owned() + &self.migrations_note(snapshot),
+        };
         let skipped = snapshot.mounts.iter().filter(|saved| {
             self.state
                 .destination_of(service, snapshot, saved)
@@ -61,10 +64,10 @@ impl Runner<'_> {
     }
 
     /// Starts the stopped services, and waits until the restored one works. Returns a note if it cannot wait for that.
-    fn await_service(&mut self, snapshot: &Snapshot, node: NodeId) -> Flow<&'static str> {
+    fn await_service(&mut self, snapshot: &Snapshot, node: NodeId) -> Flow<Option<&'static str>> {
         let (state, key) = (self.state, &self.job.service);
         if state.cluster_version < ClusterVersion::CHECKED_BACKUPS {
-            return Ok("");
+            return Ok(None);
         }
         if self.run.restore.phase == RestorePhase::Replacing {
             let resume = Action::Resume {
@@ -79,14 +82,14 @@ impl Runner<'_> {
             .ok_or("the service was removed".to_owned())?;
         if service.run != RunState::Started {
             // A rollback starts the stack when all its data is back.
-            return Ok(if state.is_rolling_back(&key.stack) {
-                ""
-            } else {
-                "; the service stays stopped"
-            });
+            return Ok(
+                (!state.is_rolling_back(&key.stack)).then_some("; the service stays stopped")
+            );
         }
         if self.awaits_other_restores(node) {
-            return Ok("; it starts when the services that it needs have their data");
+            return Ok(Some(
+                "; it starts when the services that it needs have their data",
+            ));
         }
         let progress = state.service_progress(key, service, self.input.now);
         let progress = self.once_steady(progress, state.tasks_of(key));
@@ -99,7 +102,9 @@ impl Runner<'_> {
                 .is_some_and(|other| other.run != RunState::Started)
         };
         if related.iter().any(is_stopped) && state.tasks_of(key).all(|task| !task.is_alive()) {
-            return Ok("; it starts when the services that it depends on are running");
+            return Ok(Some(
+                "; it starts when the services that it depends on are running",
+            ));
         }
         related.push(key.clone());
         self.await_images(&related)?;
@@ -109,7 +114,7 @@ impl Runner<'_> {
         self.memory.waiting_for = Some(reason.to_owned());
         self.agenda.wake_by(progress.look_again());
         match progress {
-            RolloutProgress::Ready => Ok(""),
+            RolloutProgress::Ready => Ok(None),
             RolloutProgress::Starting { .. } if blocker.is_none() => {
                 self.wait_until(&Stage::AwaitHealth, SERVICES_WAIT_MS, Err(failure))
             }

@@ -48,6 +48,9 @@ pub enum Stage {
         service: String,
     },
     AwaitImage,
+    AwaitMigration {
+        service: String,
+    },
     AwaitEmptyStart {
         service: String,
     },
