@@ -96,11 +96,9 @@ pub fn check_restore(
                 .values()
                 .filter_map(|own| state.volumes.get(own))
         };
-        if let Some(volume) = volumes()
-            .find(|own| own.tracking.moving.is_some() || own.tracking.discarded.contains(&node))
-        {
+        if let Some(volume) = volumes().find(|own| own.tracking.discarded.contains(&node)) {
             return Err(format!(
-                "volume `{}` is moving; try again in a moment",
+                "an old copy of volume `{}` is being removed; try again in a moment",
                 volume.spec.name
             ));
         }

@@ -142,7 +142,7 @@ impl Step<'_> {
         }
         let mut is_known = false;
         if let Place::Volume(name) = place {
-            self.refuse_moving(name)?;
+            self.refuse_held(name)?;
             if self.give_up_missing_volume(name) {
                 return Ok(());
             }

@@ -84,7 +84,7 @@ impl Step<'_> {
             {
                 "the new node has another copy"
             }
-            MoveStep::Stop => return Ok(()),
+            MoveStep::Stop => return self.refuse_held(name),
             _ if !is_current => {
                 "its move was cancelled, because a node or the command did not answer"
             }
@@ -127,11 +127,26 @@ impl Step<'_> {
         }
     }
 
-    /// Refuses to change a volume while it moves.
+    /// Refuses to change a volume that another operation holds.
+    pub(super) fn refuse_held(&self, name: &VolumeName) -> Result<(), Refusal> {
+        self.refuse_moving(name)?;
+        let counts_jobs = self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS;
+        match self.state.holders_of(name).next().filter(|_| counts_jobs) {
+            Some(holder) => Err(conflict(format!("volume `{name}` is {holder}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Does the same for a command that removes the volume's services, which ends their jobs.
     pub(super) fn refuse_moving(&self, name: &VolumeName) -> Result<(), Refusal> {
-        match self.volume(name)?.tracking.moving {
-            Some(_) => Err(conflict_with_hint(
-                format!("volume `{name}` is moving to another node"),
+        self.volume(name)?;
+        match self
+            .state
+            .holders_of(name)
+            .find(|holder| *holder == crate::Holder::Move)
+        {
+            Some(holder) => Err(conflict_with_hint(
+                format!("volume `{name}` is {holder}"),
                 "try again in a moment",
             )),
             None => Ok(()),

@@ -4,6 +4,7 @@
 
 mod anonymous;
 mod check;
+mod holder;
 mod home;
 pub(crate) mod identity;
 mod paths;
@@ -12,6 +13,7 @@ mod writers;
 
 pub use anonymous::{SlotOwner, anonymous_name};
 pub use check::{Consent, DataCheck, Directory};
+pub use holder::Holder;
 pub use home::{Home, Place, hidden_homes};
 pub use identity::{ExpectedVolume, MISSING_VOLUME_ADVICE};
 pub use paths::PathKind;

@@ -92,6 +92,12 @@ fn tied_to<'a>(
             continue;
         };
         check_volume(&volume.spec)?;
+        if let Some(holder) = state
+            .holders_of(&name)
+            .find(|holder| *holder != cluster::Holder::Move)
+        {
+            return Err(format!("volume `{name}` is {holder}"));
+        }
         volumes.push(volume);
         if let Some(owner) = &volume.tracking.owner {
             let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));

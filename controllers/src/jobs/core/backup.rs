@@ -13,20 +13,8 @@ impl Runner<'_> {
     pub(super) fn back_up(&mut self, rule: Backup) -> Flow<String> {
         let state = self.state;
         let service = &self.job.service;
-        // Wait for a container that is still starting, but fail immediately if its node is down.
-        if self.run.place.is_none()
-            && let Some(home) = state.node_with_data(service)
-        {
-            check_node(state, home).map_err(|lost| lost.reason)?;
-        }
-        if self.run.place.is_none()
-            && let Some(place) = state.tasks_of(service).find_map(Task::lost_place)
-        {
-            return Err(format!(
-                "the data in `{place}` is missing; see `orc -p {} why`",
-                service.stack
-            )
-            .into());
+        if self.run.place.is_none() {
+            self.await_data()?;
         }
         let (task, node) = self.choose(match rule.consistency {
             Consistency::Dump { .. } => ready_replica(state, service).or_else(|reason| {
@@ -80,6 +68,22 @@ impl Runner<'_> {
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
         Ok(reply.summary())
+    }
+
+    /// Waits for other operations on the data, but fails immediately if the data or its node is gone.
+    fn await_data(&mut self) -> Flow<()> {
+        let (state, service) = (self.state, &self.job.service);
+        if let Some(home) = state.node_with_data(service) {
+            check_node(state, home).map_err(|lost| lost.reason)?;
+        }
+        if let Some(place) = state.tasks_of(service).find_map(Task::lost_place) {
+            return Err(format!(
+                "the data in `{place}` is missing; see `orc -p {} why`",
+                service.stack
+            )
+            .into());
+        }
+        self.await_volumes()
     }
 
     /// Returns what the state knows about the new backup of a container.

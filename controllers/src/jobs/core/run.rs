@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::compose_spec::Backup;
 use cluster::jobs::{Action, JobKey, Order, Repository, Run, Step, Verdict, Work};
-use cluster::{NodeId, ServiceKey, State, Task, TaskId};
+use cluster::{Holder, NodeId, ServiceKey, State, Task, TaskId};
 
 use super::{Effect, JobController, Reply, RunError, Stage, WorkKey, brief_order};
 use crate::jobs::limits::{NODE_GRACE_MS, SHORT_ORDER_MS, START_WAIT_MS};
@@ -296,6 +296,29 @@ impl<'a> Runner<'a> {
         }
         let task = self.wait_until(&Stage::Place, START_WAIT_MS, candidate)?;
         self.place(task.id)
+    }
+
+    /// Waits until no earlier operation holds a volume of the service. Only backups can share one.
+    pub(super) fn await_volumes(&mut self) -> Flow<()> {
+        let (state, job) = (self.state, self.job);
+        let turn =
+            |key: &JobKey| Some((state.jobs.get(key)?.running.as_ref()?.began_at, key.clone()));
+        let comes_first = |holder: &Holder<'_>| match holder {
+            Holder::Move => true,
+            Holder::Backup(other) if other.name == job.name => false,
+            Holder::Backup(other) | Holder::Restore(other) => turn(other) < turn(job),
+        };
+        let mut volumes = state.tasks_of(&job.service).flat_map(Task::volumes);
+        self.memory.waiting_for = volumes.find_map(|name| {
+            Some(format!(
+                "volume `{name}` is {}",
+                state.holders_of(name).find(comes_first)?
+            ))
+        });
+        match self.memory.waiting_for {
+            Some(_) => Err(Halt::Pending),
+            None => Ok(()),
+        }
     }
 
     /// Returns the repository of a service, or the one that a restore names, and the marker of its target.

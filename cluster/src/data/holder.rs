@@ -1,0 +1,52 @@
+//! Says which operation holds a volume, so that no second one changes it at the same time.
+
+use std::fmt;
+
+use crate::jobs::{JobKey, Work};
+use crate::{State, VolumeName};
+
+/// An operation that needs a volume to stay as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)] // Only for the scheduler and the controllers.
+pub enum Holder<'a> {
+    Move,
+    Backup(&'a JobKey),
+    Restore(&'a JobKey),
+}
+
+impl State {
+    /// Returns the operations that hold a volume.
+    #[doc(hidden)]
+    pub fn holders_of<'a>(&'a self, name: &'a VolumeName) -> impl Iterator<Item = Holder<'a>> {
+        let moving = self
+            .volumes
+            .get(name)
+            .and_then(|volume| volume.tracking.moving);
+        let running = self.jobs.iter().filter(|(key, job)| {
+            job.running.is_some() && self.users_of_volume(name).contains(&key.service)
+        });
+        let jobs = running.filter_map(|(key, _)| match self.work_of(key)? {
+            Work::Backup(_) => Some(Holder::Backup(key)),
+            Work::Restore(_) => Some(Holder::Restore(key)),
+            _ => None,
+        });
+        moving.map(|_| Holder::Move).into_iter().chain(jobs)
+    }
+}
+
+impl fmt::Display for Holder<'_> {
+    /// Completes a sentence that begins with the volume and `is`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verb, job) = match self {
+            Self::Move => return f.write_str("moving to another node"),
+            Self::Backup(job) => ("backed up", job),
+            Self::Restore(job) => ("restored", job),
+        };
+        write!(
+            f,
+            "being {verb}; wait for that, or run `orc -p {} job stop {}`",
+            job.service.stack,
+            job.short()
+        )
+    }
+}
