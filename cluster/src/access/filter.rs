@@ -305,6 +305,7 @@ impl View for ProxyStatus {
 
 impl View for jobs::Overview {
     fn narrow(&mut self, caller: &Caller, _: &Visible) {
+        self.recovery = None;
         self.jobs
             .retain(|view| caller.sees(&view.key.service.stack));
         self.targets.retain(|name, _| {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Location, Mark, Snapshot, data_id};
+use super::{Location, Mark, Recovery, Snapshot, data_id};
 use crate::access::Role;
 use crate::{ServiceKey, StackName, State, Timestamp, limits, stable_hash};
 
@@ -17,6 +17,9 @@ pub struct RestoredSite {
     pub series_suffix: String,
     /// When the drill began, if this site only tests the backups of its original.
     pub drill_since: Option<Timestamp>,
+    /// Set by `orc cluster restore --from`, so that the command can be repeated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
 }
 
 /// The repository of a service in a target.

@@ -21,6 +21,9 @@ pub struct Overview {
     pub series: String,
     /// The names of the nodes; empty on a single machine.
     pub nodes: BTreeMap<NodeId, String>,
+    /// What is left of the restore that has created this site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<super::Recovery>,
     /// The last rollback with data of each stack, or `None` if the cluster version is too old to record them.
     pub rollbacks: Option<BTreeMap<StackName, super::RollbackStatus>>,
 }
@@ -212,6 +215,7 @@ impl State {
                 .map(|(name, own)| (name.clone(), own.location.clone()))
                 .collect(),
             series: self.series(),
+            recovery: self.remaining_recovery(),
             nodes: nodes
                 .map(|node| (node.id, node.name().to_owned()))
                 .collect(),

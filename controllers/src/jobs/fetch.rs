@@ -68,8 +68,10 @@ impl Jobs {
             Ok(file)
         };
         let ((), file) = tokio::try_join!(read, collect)?;
-        let file = tokio::task::block_in_place(|| detach_from_original(&file, is_drill))
-            .map_err(refuse)?;
+        let file = tokio::task::block_in_place(|| {
+            detach_from_original(&file, &target.location, at, is_drill)
+        })
+        .map_err(refuse)?;
         // The caller may have disconnected.
         let _ = answer.send(format!("{}\n", state.at.0).into_bytes()).await;
         for part in file.chunks(api::limits::CHUNK_BYTES) {
@@ -116,7 +118,12 @@ impl Jobs {
 }
 
 /// Returns the file of a state whose site neither removes the backups of its original, nor acts in its place in a drill.
-fn detach_from_original(file: &[u8], is_drill: bool) -> Result<Vec<u8>, String> {
+fn detach_from_original(
+    file: &[u8],
+    location: &str,
+    at: Option<Timestamp>,
+    is_drill: bool,
+) -> Result<Vec<u8>, String> {
     let mut parts = file.splitn(2, |byte| *byte == b'\n');
     let key = String::from_utf8_lossy(parts.next().unwrap_or_default());
     let mut backup = manager::Backup::decrypt(&key, parts.next().unwrap_or_default())
@@ -130,6 +137,7 @@ fn detach_from_original(file: &[u8], is_drill: bool) -> Result<Vec<u8>, String> 
     if is_drill {
         backup.state.begin_drill(now());
     }
+    backup.state.begin_recovery(location, at, now());
     Ok(state_file(backup))
 }
 

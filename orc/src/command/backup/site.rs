@@ -2,10 +2,10 @@
 
 use client::Client;
 use client::api::membership::NodeOptions;
-use client::cluster::jobs::{BACKUP, JobKey, Mark, Overview};
+use client::cluster::jobs::{BACKUP, JobKey, Mark, Overview, RESTORE, Recovery, Repository};
 use client::cluster::{MembershipAction, ServiceKey, Timestamp};
 use client::failure::{Failure, Outcome};
-use client::ops::restore::await_health;
+use client::ops::restore::{await_health, await_idle};
 
 use super::choice::{Backups, time};
 use super::restore::service;
@@ -25,29 +25,23 @@ pub(crate) async fn restore(
     output: &Output,
 ) -> Outcome {
     let (settings, at) = (target::settings(location, key, global, output)?, time(at)?);
-    output.note(&format!(
-        "fetching the state and the images from {location}"
-    ));
-    let (restored, saved_at) = match is_drill {
-        true => client.restore_drill(settings.clone(), at, node).await?,
-        false => client.restore_site(settings.clone(), at, node).await?,
+    let is_repeated = |recovery: &Recovery| {
+        recovery.location == settings.location
+            && recovery.is_drill == is_drill
+            && recovery.at.is_some() == at.is_some()
     };
-    let label = if restored.cluster.is_empty() {
-        "machine"
-    } else {
-        "cluster"
+    let recovery = match client.jobs().await?.recovery.filter(is_repeated) {
+        Some(_) => {
+            output.note("continuing the earlier restore on this machine");
+            await_restores(client).await?
+        }
+        None => restore_state(client, &settings, at, is_drill, node, output).await?,
     };
-    show_done(
-        label,
-        "restored",
-        &format!("as it was {}", ago(saved_at)),
-        output,
-    );
     let overview = client.jobs().await?;
     for (node, name) in overview
         .nodes
         .iter()
-        .filter(|(_, name)| **name != restored.name)
+        .filter(|(node, _)| recovery.nodes.contains(node))
     {
         let action = MembershipAction::RemoveNode {
             node: *node,
@@ -65,7 +59,7 @@ pub(crate) async fn restore(
     if let Some((name, _)) = overview.targets.iter().find(is_meant) {
         target::add(client, name, settings, output).await?;
     }
-    let restored = all_services(client, &overview, at, output).await;
+    let restored = all_services(client, &overview, &recovery, output).await;
     warn_of_left_out(client, &overview, output).await;
     if is_drill {
         output.note("This is a drill: it writes no backups, runs no jobs, syncs no Git sources, orders no certificates and sends no notifications.");
@@ -73,11 +67,62 @@ pub(crate) async fn restore(
     restored
 }
 
+/// Restores the state and the images. Returns the remaining work.
+async fn restore_state(
+    client: &mut Client,
+    settings: &Repository,
+    at: Option<Timestamp>,
+    is_drill: bool,
+    node: NodeOptions,
+    output: &Output,
+) -> Outcome<Recovery> {
+    output.note(&format!(
+        "fetching the state and the images from {}",
+        settings.location
+    ));
+    let (restored, saved_at) = match is_drill {
+        true => client.restore_drill(settings.clone(), at, node).await?,
+        false => client.restore_site(settings.clone(), at, node).await?,
+    };
+    let label = if restored.cluster.is_empty() {
+        "machine"
+    } else {
+        "cluster"
+    };
+    show_done(
+        label,
+        "restored",
+        &format!("as it was {}", ago(saved_at)),
+        output,
+    );
+    let overview = client.jobs().await?;
+    let mut recovery = Recovery::default();
+    recovery.at = at;
+    let others = overview
+        .nodes
+        .iter()
+        .filter(|(_, name)| **name != restored.name);
+    recovery.nodes = others.map(|(node, _)| *node).collect();
+    let backups = overview.jobs.iter().filter(|view| view.is_backup());
+    recovery.services = backups.map(|view| view.key.service.clone()).collect();
+    Ok(recovery)
+}
+
+/// Waits for a restore that has outlived the interrupted command. Returns the remaining work.
+async fn await_restores(client: &mut Client) -> Outcome<Recovery> {
+    for view in client.jobs().await?.jobs {
+        if view.key.name == RESTORE {
+            await_idle(client, &view.key).await?;
+        }
+    }
+    Ok(client.jobs().await?.recovery.unwrap_or_default())
+}
+
 /// Restores all services of a site, even if one fails.
 async fn all_services(
     client: &mut Client,
     overview: &Overview,
-    at: Option<Timestamp>,
+    recovery: &Recovery,
     output: &Output,
 ) -> Outcome {
     let with_hint = |failure: Failure, key: &ServiceKey| {
@@ -88,10 +133,14 @@ async fn all_services(
     };
     let mut failures = Vec::new();
     let mut chosen = Vec::new();
-    for view in overview.jobs.iter().filter(|view| view.is_backup()) {
+    for view in overview
+        .jobs
+        .iter()
+        .filter(|view| view.is_backup() && recovery.services.contains(&view.key.service))
+    {
         let key = &view.key.service;
         let found = Backups::of_job(client, view).await.and_then(|backups| {
-            let best = backups.last_before(at, |backup| {
+            let best = backups.last_before(recovery.at, |backup| {
                 backup.series == overview.series && !backup.has(Mark::Damaged)
             })?;
             backups.warn_of_alternatives(best, output);

@@ -1,0 +1,87 @@
+//! The progress of `orc cluster restore --from`, which restores the state first and then each service's data.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BACKUP, JobKey, RESTORE};
+use crate::{NodeId, ServiceKey, State, Timestamp};
+
+/// The arguments and the work of a site's restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The location of the target.
+    pub location: String,
+    /// The time before which the backups must have been made.
+    pub at: Option<Timestamp>,
+    pub is_drill: bool,
+    pub began_at: Timestamp,
+    /// The nodes of the original, which must be removed.
+    pub nodes: BTreeSet<NodeId>,
+    /// The services whose data must be restored.
+    pub services: BTreeSet<ServiceKey>,
+}
+
+impl State {
+    /// Prepares a state from a target for the restore of its site.
+    #[doc(hidden)] // Only for the job controller.
+    pub fn begin_recovery(&mut self, location: &str, at: Option<Timestamp>, now: Timestamp) {
+        let backups = self
+            .jobs
+            .keys()
+            .filter(|key| key.name == BACKUP && self.repository_name(&key.service).is_some());
+        self.restored_site.recovery = Some(Recovery {
+            location: location.to_owned(),
+            at,
+            is_drill: self.is_drill(),
+            began_at: now,
+            nodes: self.nodes.keys().copied().collect(),
+            services: backups.map(|key| key.service.clone()).collect(),
+        });
+        // This state cannot know that the run which saved it has succeeded.
+        for target in self.targets.keys() {
+            if let Some(job) = self
+                .jobs
+                .get_mut(&JobKey::of_target(target))
+                .filter(|job| job.running.is_some())
+            {
+                job.history.clear();
+            }
+        }
+    }
+
+    /// Returns what is left to do. A service that may have new data on this site is never restored again.
+    pub(super) fn remaining_recovery(&self) -> Option<Recovery> {
+        let mut recovery = self.restored_site.recovery.clone()?;
+        recovery.services.retain(|key| {
+            let Some(restore) = self.jobs.get(&JobKey::new(key, RESTORE)) else {
+                return false;
+            };
+            let mut runs = restore.history.iter().chain(&restore.last_success);
+            let was_restored = runs.any(|run| {
+                run.began_at >= recovery.began_at
+                    && run.restore.phase == super::RestorePhase::Starting
+            });
+            let is_on_lost_node = self
+                .node_with_data(key)
+                .is_some_and(|node| recovery.nodes.contains(&node) && !self.is_up(node));
+            // A database stays stopped if its dump could not be loaded.
+            let is_half_restored = restore
+                .failure()
+                .and_then(|run| run.end)
+                .zip(self.service(key))
+                .is_some_and(|((_, ended_at), service)| {
+                    ended_at >= recovery.began_at
+                        && service.changed_at <= ended_at
+                        && service.run != crate::RunState::Started
+                });
+            !was_restored && (is_on_lost_node || is_half_restored)
+        });
+        recovery
+            .nodes
+            .retain(|node| self.nodes.contains_key(node) && !self.is_up(*node));
+        Some(recovery)
+    }
+}
