@@ -104,7 +104,7 @@ impl Restic {
             ..self.clone()
         };
         let check = async {
-            this.check_version().await?;
+            this.check_version(OLDEST_RESTIC).await?;
             this.run(&["cat", "config", "--no-lock"]).await.map(drop)
         };
         let late = |_| Error::new(format!("{} does not respond", self.repository.location));
@@ -113,7 +113,7 @@ impl Restic {
             .map_err(late)?
     }
 
-    async fn check_version(&self) -> Result {
+    async fn check_version(&self, [major, minor]: [u32; 2]) -> Result {
         // The first versions with distinct exit codes also print this as JSON.
         let reply = self.run(&["version"]).await?;
         let version = reply.first().and_then(|own| own["version"].as_str());
@@ -121,11 +121,11 @@ impl Restic {
             .unwrap_or_default()
             .split('.')
             .map_while(|own| own.parse::<u32>().ok());
-        match numbers.ge(limits::OLDEST_RESTIC) {
+        match numbers.ge([major, minor]) {
             true => Ok(()),
-            false => Err(Error::new(
-                "`restic` is too old; install 0.17 or later, as docs/getting-started/installation.md#restic describes",
-            )),
+            false => Err(Error::new(format!(
+                "`restic` is too old; install {major}.{minor} or later, as docs/getting-started/installation.md#restic describes"
+            ))),
         }
     }
 
@@ -141,7 +141,7 @@ impl Restic {
 
     /// Returns all snapshots, the oldest first.
     pub async fn list(&self) -> Result<Vec<Snapshot>> {
-        self.check_version().await?;
+        self.check_version(OLDEST_RESTIC).await?;
         let reply = self.run(&["snapshots", "--no-lock"]).await?;
         let entries = reply.iter().filter_map(Value::as_array).flatten();
         let mut all = Vec::from_iter(entries.map(labels::read));

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The first version whose exit codes tell a missing repository from a lock.
 pub const OLDEST_RESTIC: [u32; 2] = [0, 17];
+/// The first version whose check names the corrupt files.
+pub(crate) const OLDEST_REPAIRING_RESTIC: [u32; 2] = [0, 18];
 /// The time for a check of a target.
 pub(crate) const CHECK: Duration = Duration::from_secs(20);
 /// `restic` doubles its pauses for a quarter of an hour. It reaches this one after about 20 s without the server.

@@ -115,6 +115,8 @@ impl Restic {
         let Some(corrupt_files) = self.find_damage().await? else {
             return Ok(false);
         };
+        self.check_version(crate::limits::OLDEST_REPAIRING_RESTIC)
+            .await?;
         for pack in corrupt_files {
             self.run_alone(&["repair", "packs", &pack]).await?;
             // The copy is of no use, because the readable parts of the file are in the repository again.

@@ -96,7 +96,7 @@ impl Jobs {
         };
         let (mut notes, mut missing) = (BTreeSet::from([STATE.to_owned()]), Vec::new());
         for (image, nodes) in running {
-            let Some((mut client, found)) = self.find_image(&image, nodes).await? else {
+            let Some((mut client, found)) = self.find_image(&image, nodes.clone()).await? else {
                 missing.push(image);
                 continue;
             };
@@ -114,8 +114,15 @@ impl Jobs {
                 && !is_saved
             {
                 self.show(job, format!("saving image {}", names[0]));
-                spool.download(&mut client, names).await?;
-                spool.save(restic, IMAGE, &labels(vec![note])).await?;
+                match spool.download(&mut client, names).await {
+                    Ok(()) => spool.save(restic, IMAGE, &labels(vec![note])).await?,
+                    // A rollback has removed it in the meantime.
+                    Err(_) if self.find_image(&image, nodes).await?.is_none() => {
+                        notes.remove(&note);
+                        missing.push(image);
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         // The node of an image may only be away, and an earlier run may have saved it.

@@ -117,9 +117,14 @@ impl<'a> Images<'a> {
     }
 
     /// Returns the images that services run, each with the nodes that have it. Each node creates `orc/demo` itself.
+    /// Previews do not count, because they can be built again.
     #[must_use]
     pub fn running(&self) -> BTreeMap<String, Vec<NodeId>> {
-        let is_own = |own: &&Wanted<'_>| own.reason == Use::Runs && !needed::is_built_in(own.spec);
+        let is_own = |own: &&Wanted<'_>| {
+            own.reason == Use::Runs
+                && !needed::is_built_in(own.spec)
+                && !self.round.state.is_preview(&own.key.stack)
+        };
         let with_nodes = |own: &Wanted<'_>| {
             let users = self.round.state.tasks_of(&own.key).map(|task| task.node);
             let nodes = self.holders_of(own.image).chain(users);
