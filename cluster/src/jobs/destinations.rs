@@ -83,7 +83,27 @@ impl State {
             .or_else(|| location_at(&self.service(key)?.spec, target).filter(is_free))
             // The image may declare an anonymous volume at the path that a moved one has left.
             .or_else(|| self.moved_mount(key, snapshot, target))
+            .or_else(|| self.new_database_mount(key, snapshot, saved))
             .or_else(|| self.location_now(key, target).filter(is_free))
+    }
+
+    /// Returns the place for a dump if the database has another volume and another path now, as after a major upgrade.
+    fn new_database_mount(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+        saved: &Saved,
+    ) -> Option<Location> {
+        let spec = &self.service(key)?.spec;
+        let mount = spec
+            .database_mount()
+            .filter(|_| self.cluster_version >= ClusterVersion::DATA_CHECKS)?;
+        let is_new = snapshot
+            .mounts
+            .iter()
+            .all(|other| *Path::new(&other.target) != mount.target);
+        spec.location_of(mount)
+            .filter(|_| is_new && saved.empty.is_some() && spec.is_database_path(&saved.target))
     }
 
     /// Returns the data that a service mounts at a path, including anonymous volumes.

@@ -33,17 +33,27 @@ services:
       verify: "0 4 * * sun"
       # Without this, orc pauses the database for a moment and saves its files.
       consistency:
-        dump: [sh, -c, 'pg_dump --clean --if-exists -U postgres "$${POSTGRES_DB:-postgres}"']
+        dump:
+          - sh
+          - -c
+          - pg_dump -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB" --clean --if-exists
         # An init script may have created tables by now, so this starts with an empty schema (PostgreSQL 14 or later).
         load:
           - sh
           - -c
           - >-
-            psql -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction -U postgres -d "$${POSTGRES_DB:-postgres}"
+            psql -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB"
+            -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction
             -c 'DROP SCHEMA public CASCADE'
             -c 'CREATE SCHEMA public AUTHORIZATION pg_database_owner'
             -c 'GRANT USAGE ON SCHEMA public TO PUBLIC'
             -f -
+      verify_command:
+        - sh
+        - -c
+        - >-
+          psql -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB"
+          -Atc 'SELECT count(*) > 0 FROM note' | grep -x t
     x-jobs:
       analyze: {schedule: "30 2 * * *", timezone: Europe/Berlin, exec: true, command: [psql, -U, postgres, -c, ANALYZE]}
 

@@ -1,0 +1,124 @@
+//! Runs the manual's database recipes and its PostgreSQL upgrade as they are printed.
+
+use super::add_directory;
+use crate::support::{Machine, conda};
+
+const BACKUPS: &str = include_str!("../../../docs/guides/backups.md");
+const RESTORES: &str = include_str!("../../../docs/guides/restoring-backups.md");
+
+/// Returns the code blocks after a heading.
+fn blocks(page: &'static str, heading: &str) -> impl Iterator<Item = &'static str> {
+    let (_, rest) = page
+        .split_once(&format!("# {heading}\n"))
+        .expect("the heading");
+    let blocks = rest.split("```").skip(1).step_by(2);
+    blocks.map(|block| block.split_once('\n').expect("a language").1)
+}
+
+/// Returns the Compose file for a database.
+fn recipe(database: &str) -> String {
+    format!(
+        "name: shop\n{}",
+        blocks(BACKUPS, database).next().expect("a file")
+    )
+}
+
+fn start(file: &str, variables: &str) -> Machine {
+    crate::support::skip_own_setup();
+    let machine = Machine::with_images("recipe");
+    add_directory(&machine, "offsite");
+    machine
+        .file("db.env", &variables.replace(' ', "\n"))
+        .compose(file)
+        .run("up -d --wait")
+        .ok();
+    machine
+}
+
+fn sql(machine: &Machine, client: &str, statement: &str) -> String {
+    machine
+        .orc(&[
+            "exec",
+            "-T",
+            "db",
+            "sh",
+            "-c",
+            &format!("{client} '{statement}'"),
+        ])
+        .ok()
+        .to_owned()
+}
+
+fn check_recipe(database: &str, variables: &str, client: &str) {
+    let machine = start(&recipe(database), variables);
+    sql(&machine, client, "create table orders (n int)");
+    machine.run("job run db/backup").ok();
+    machine
+        .run("backup verify")
+        .exits(1)
+        .says("`verify_command` rejects");
+    sql(&machine, client, "insert into orders values (7)");
+    machine.run("job run db/backup").ok();
+    machine.run("backup verify").ok();
+    sql(&machine, client, "delete from orders");
+    machine.run("backup restore db").ok();
+    assert_eq!(sql(&machine, client, "select n from orders"), "7");
+}
+
+#[test]
+#[ignore = "downloads Debian packages for images"]
+fn postgresql_is_saved_with_its_usual_variables() {
+    for (variables, client) in [
+        ("POSTGRES_USER=shop", "psql -U shop -Atc"),
+        ("POSTGRES_DB=shop", "psql -U postgres shop -Atc"),
+    ] {
+        check_recipe(
+            "PostgreSQL",
+            &format!("POSTGRES_PASSWORD=x {variables}"),
+            client,
+        );
+    }
+}
+
+#[test]
+#[ignore = "downloads Debian packages for images"]
+fn mariadb_is_saved_with_its_usual_variables() {
+    for prefix in ["MARIADB", "MYSQL"] {
+        check_recipe(
+            "MariaDB",
+            &format!("{prefix}_ROOT_PASSWORD=x {prefix}_DATABASE=shop"),
+            "mariadb -px shop -Ne",
+        );
+    }
+}
+
+#[test]
+#[ignore = "downloads Debian packages for images, and PostgreSQL 18"]
+fn postgresql_is_upgraded_to_a_new_major_version() {
+    let prefix = conda(&["postgresql"]).with_file_name("");
+    let web = "services:\n  web: {image: orc/demo, command: demo sleep, depends_on: [db]}";
+    let old = recipe("PostgreSQL").replace("services:", web);
+    // The image has only one version, so the new one is mounted into it.
+    let mounts = format!("['data18:/var/lib/postgresql', '{0}:{0}:ro']
+    environment: ['PGDATA=/var/lib/postgresql/18/docker', 'PATH={0}bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin']", prefix.display());
+    let new = old.replace(r#"["data:/var/lib/postgresql/data"]"#, &mounts) + "  data18:";
+    let machine = start(&old, "POSTGRES_PASSWORD=x");
+    let client = "psql -U postgres -Atc";
+    sql(&machine, client, "create table orders as select 7 as n");
+    let mut id = "unknown".to_owned();
+    let steps = blocks(RESTORES, "Upgrade PostgreSQL to a new major version");
+    for (file, commands) in [&old, &new].into_iter().zip(steps) {
+        for command in commands.lines() {
+            let outcome = machine
+                .compose(file)
+                .run(&command.replace("$ orc ", "").replace("ID", &id));
+            if let Some((_, rest)) = outcome.exits(0).stderr.split_once("orc backup restore db ") {
+                id = rest[..8].to_owned();
+            }
+        }
+    }
+    let query = "select n, version() from orders";
+    assert!(sql(&machine, client, query).starts_with("7|PostgreSQL 18"));
+    machine.compose(&old).run("up -d --wait").ok();
+    assert!(sql(&machine, client, query).starts_with("7|PostgreSQL 15"));
+}
