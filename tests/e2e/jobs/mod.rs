@@ -6,6 +6,7 @@ mod commands;
 mod databases;
 mod faults;
 mod finding;
+mod migrations;
 mod recipes;
 mod restores;
 mod risks;

@@ -1,7 +1,7 @@
 //! The safeguards around restores and updates, and the ways past them.
 
-use super::{add_directory, in_box, start_box};
-use crate::support::{Machine, eventually};
+use super::{NEVER, add_directory, in_box, problem_kinds, start_box};
+use crate::support::{Cluster, Machine, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -72,4 +72,179 @@ fn an_update_saves_files_instead_of_a_dump_only_if_the_database_is_unhealthy() {
         "false\ntrue"
     );
     assert_eq!(machine.run("backup extract box /data/large").ok(), "rows");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_shrunk_dump_displaces_nothing_until_it_is_accepted() {
+    let machine = Machine::new("shrunk-dump");
+    add_directory(&machine, "vault");
+    let options = ", keep: {last: 1}, before_update: true, consistency: {dump: [sh, -c, 'cat /data/rows | gzip'], load: [sh, -c, 'gunzip >/data/rows'], covers: /data}";
+    let file = start_box(&machine, "", options);
+    let marks = || {
+        machine
+            .run("backup ls --format {{.Shrunk}}")
+            .ok()
+            .to_owned()
+    };
+    for rows in [2_000, 1_000] {
+        in_box(&machine, &format!("seq {rows} >/data/rows"));
+        machine.run("job run box/backup").ok();
+    }
+    assert_eq!(marks(), "false");
+    in_box(&machine, "rm /data/rows");
+    let accept = "-p shop backup run --accept-size box";
+    machine.run("backup run").exits(0).says(accept);
+    assert_eq!(marks(), "true\nfalse");
+    assert_eq!(problem_kinds(&machine), "backup_shrunk");
+    machine
+        .run("backup restore box")
+        .exits(0)
+        .says("has shrunk");
+    assert_eq!(
+        in_box(&machine, "tail -1 /data/rows; rm /data/rows"),
+        "1000"
+    );
+    machine.run("backup verify").exits(1).says(accept);
+    machine
+        .compose(&file.replace("sleep 1000", "sleep 2000"))
+        .run("up -d")
+        .exits(1)
+        .says(accept);
+    for command in [accept, "up -d --wait", "backup verify"] {
+        machine.run(command).ok();
+    }
+    assert_eq!(problem_kinds(&machine), "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_test_needs_data_but_not_the_services_that_cannot_start_in_a_copy() {
+    let machine = Machine::new("verify-needed");
+    add_directory(&machine, "vault");
+    let file = start_box(&machine, "", "");
+    machine.run("backup run").exits(0).says("check their paths");
+    machine
+        .run("backup verify")
+        .exits(1)
+        .says("is empty")
+        .says("`orc backup run`");
+    in_box(&machine, "echo row >/data/rows");
+    // A copy has no default route.
+    let tunnel = |more: &str| {
+        format!("{file}  tunnel: {{image: localhost/box, stop_signal: SIGKILL, volumes: ['uploads:/state'],
+    command: [sh, -c, 'ip route | grep default && exec sleep 1000'], {more}}}")
+    };
+    machine.compose(&tunnel("")).run("up -d").ok();
+    machine.run("backup run").ok();
+    machine.run("backup verify").ok();
+    let saved = |more: &str| {
+        tunnel(&format!(
+            "x-backup: {{to: vault, schedule: {NEVER}, {more}}}"
+        ))
+    };
+    machine.compose(&saved("")).run("up -d").ok();
+    machine.run("job run tunnel/backup").ok();
+    machine
+        .run("backup verify")
+        .exits(1)
+        .says("`orc backup verify SERVICE`");
+    machine.run("backup verify box").ok();
+    machine.compose(&saved("verify: false")).run("up -d").ok();
+    machine.run("backup verify").ok();
+    assert_eq!(problem_kinds(&machine), "");
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_deploy_key_cannot_push_out_a_backup() {
+    let site = crate::remote::Site::new("key-keeps-backups", 1);
+    let server = site.cluster.on(1);
+    add_directory(server, "vault");
+    server
+        .compose(&super::store("keep: {last: 2}"))
+        .run("up -d")
+        .ok();
+    server.run("job run store/backup").ok();
+    let first = server.run("backup ls --format {{.ID}}");
+    site.add_key("ci");
+    server.run("access grant ci deploy shop").ok();
+    server.run("access grant ci target:vault").ok();
+    site.laptop.compose(&super::store("keep: {last: 1}"));
+    for command in ["up -d", "backup run", "backup run"] {
+        site.run_at("ci-n1", command).ok();
+    }
+    site.run_at("ci-n1", "backup run --accept-size")
+        .exits(1)
+        .says("admin");
+    server.run(&format!("backup rm store {}", first.ok())).ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_volume_does_not_move_during_its_backup() {
+    let cluster = Cluster::new("held-volume", 1);
+    let manager = cluster.on(1);
+    cluster.on(2).install_restic();
+    add_directory(manager, "vault");
+    start_box(
+        manager,
+        "",
+        ", consistency: {dump: [sleep, '1000'], covers: /data}",
+    );
+    manager.run("job run --detach box/backup").ok();
+    let node = if manager.container("box")["Node"] == "n1" {
+        "n2"
+    } else {
+        "n1"
+    };
+    let (command, stop) = (
+        format!("volume move shop_data {node}"),
+        "-p shop job stop box/backup",
+    );
+    manager.run(&command).exits(1).says(stop);
+    manager.run(stop).ok();
+    manager.run(&command).ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_interrupted_restore_of_a_site_continues() {
+    let old = Machine::new("site-repeated");
+    let key = add_directory(&old, "vault");
+    let file = start_box(&old, "", "");
+    let second = format!(
+        "{file}  files: {{image: localhost/box, command: sleep 1000, stop_signal: SIGKILL,
+    volumes: ['uploads:/data'], x-backup: {{to: vault, schedule: {NEVER}}}}}"
+    );
+    old.compose(&second).run("up -d").ok();
+    old.run("exec -T files touch /data/saved").ok();
+    old.run("backup run").ok();
+    let line = format!(
+        "cluster restore --no-install --key {key} --from {}",
+        old.work().join("vault").display()
+    );
+    old.run(&line).exits(1).says("use an empty one");
+
+    let new = Machine::new("site-repeated-new");
+    new.compose(&second).install_restic();
+    let mut command = new
+        .orc_command(&Vec::from_iter(line.split(' ')))
+        .stderr(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    eventually("the first service is being restored", || {
+        new.run("job ls --all").stdout.contains("box/restore")
+    });
+    new.pids_of("cluster restore")
+        .into_iter()
+        .for_each(|pid| new.kill(pid, "KILL"));
+    assert!(!command.wait().unwrap().success());
+    new.run(&line)
+        .exits(0)
+        .says("continuing")
+        .never_says("of `shop/box`");
+    new.run("exec -T files mv /data/saved /data/newer").ok();
+    new.run(&line).ok();
+    assert_eq!(new.run("exec -T files ls /data").ok(), "newer");
 }

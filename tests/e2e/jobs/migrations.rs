@@ -1,0 +1,126 @@
+//! Restored data gets the migrations that it lacks, and no others.
+
+use super::{NEVER, add_directory, in_box, problem_kinds};
+use crate::support::{Cluster, Machine, eventually};
+
+/// Deploys a release whose migration appends its number to the schema. `web` notes the schema that it has started on.
+fn release(machine: &Machine, number: u32, is_pre_start: bool) {
+    let migration =
+        format!("command: [sh, -c, 'test ! -e /data/odd && printf {number} >>/data/schema']");
+    let (web, migrate) = match is_pre_start {
+        true => (
+            format!("depends_on: [box], pre_start: [{{{migration}}}]"),
+            String::new(),
+        ),
+        false => (
+            "depends_on: {migrate: {condition: service_completed_successfully}}".to_owned(),
+            format!("migrate: {{<<: *box, depends_on: [box], {migration}}}"),
+        ),
+    };
+    let file = format!("name: shop
+x-box: &box {{build: box, image: localhost/box, stop_signal: SIGKILL, volumes: ['data:/data']}}
+volumes: {{data: }}
+services:
+  box: {{<<: *box, command: sleep 1000, x-backup: {{to: vault, schedule: {NEVER}, before_update: true, consistency: live}}}}
+  web: {{<<: *box, command: [sh, -c, 'cp /data/schema /seen; exec sleep 100{number}'], {web}}}
+  {migrate}");
+    machine.compose(&file).run("up -d --wait").ok();
+    await_schema(machine, &number.to_string());
+}
+
+/// Waits until `web` has started on the present schema, which must end with these migrations.
+#[track_caller]
+fn await_schema(machine: &Machine, end: &str) -> String {
+    let schema = in_box(machine, "cat /data/schema");
+    assert!(schema.ends_with(end), "{schema} lacks {end}");
+    eventually("`web` has started on it", || {
+        machine.run("exec -T web cat /seen").stdout == schema
+    });
+    schema
+}
+
+fn check_restores(is_pre_start: bool) {
+    let machine = Machine::new("restore-migrations");
+    add_directory(machine.with_box(), "vault");
+    release(&machine, 1, is_pre_start);
+    release(&machine, 2, is_pre_start);
+    machine
+        .run("backup restore box")
+        .exits(0)
+        .says("has migrated this data of r1");
+    assert_eq!(await_schema(&machine, "2"), "12");
+    machine.run("job run box/backup").ok();
+    machine
+        .run("backup restore box")
+        .exits(0)
+        .never_says("migrat");
+    // `web` shares the volume, and each restart runs its steps.
+    assert_eq!(
+        await_schema(&machine, "2"),
+        if is_pre_start { "122" } else { "12" }
+    );
+    for (command, schema) in [
+        ("rollback --with-data -y r1", "1"),
+        ("rollback r2", "12"),
+        ("rollback r1", "12"),
+    ] {
+        machine.run(command).ok();
+        assert_eq!(await_schema(&machine, schema), schema, "{command}");
+    }
+    assert_eq!(problem_kinds(&machine), "");
+
+    in_box(&machine, "touch /data/odd");
+    machine.run("job run box/backup").ok();
+    let ids = machine.run("backup ls --format {{.ID}}");
+    let restore = format!("backup restore box {}", &ids.ok()[..8]);
+    in_box(&machine, "rm /data/odd");
+    release(&machine, 3, is_pre_start);
+    machine
+        .run(&restore)
+        .exits(1)
+        .says("`orc -p shop stop` first")
+        .says("previous data is back");
+    eventually("`web` runs again", || {
+        machine.run("exec -T web true").code == 0
+    });
+    await_schema(&machine, "3");
+    machine.run("-p shop stop").ok();
+    machine.run(&restore).exits(0).says("when it starts");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_migration_service_runs_if_the_restored_data_lacks_it() {
+    check_restores(false);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pre_start_step_runs_if_the_restored_data_lacks_it() {
+    check_restores(true);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_migration_follows_a_restore_to_another_node() {
+    let cluster = Cluster::new("migration-moves", 1);
+    let manager = cluster.on(1);
+    cluster.on(2).install_restic();
+    add_directory(manager.with_box(), "vault");
+    release(manager, 1, false);
+    release(manager, 2, false);
+    let first = manager.run("backup ls --format {{.ID}}");
+    release(manager, 3, false);
+    let node = if manager.container("box")["Node"] == "n1" {
+        "n2"
+    } else {
+        "n1"
+    };
+    manager
+        .run(&format!("backup restore box {} --node {node}", first.ok()))
+        .ok();
+    assert_eq!(await_schema(manager, "3"), "13");
+    // The migration of r3 includes the earlier one.
+    manager.run("rollback r2").ok();
+    assert_eq!(await_schema(manager, "3"), "13");
+}
