@@ -77,6 +77,22 @@ pub(crate) struct VolumeFiles {
     /// The same for the checks. It stays with the data, whatever orc does.
     pub(crate) origin: u64,
     pub(crate) rows: Vec<u64>,
+    /// The newest release that has migrated the rows.
+    pub(crate) schema: u64,
+    pub(crate) inode: u64,
+}
+
+impl VolumeFiles {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let origin = rng.next();
+        Self {
+            id: format!("0-{origin:x}"),
+            origin,
+            rows: Vec::new(),
+            schema: 0,
+            inode: origin,
+        }
+    }
 }
 
 /// The state of a machine. It survives the agent.
@@ -85,7 +101,10 @@ pub(crate) struct Machine {
     pub(crate) containers: BTreeMap<TaskId, Container>,
     pub(crate) namespaces: BTreeMap<TaskId, Vec<IpAddr>>,
     pub(crate) bridges: BTreeSet<String>,
+    /// Volumes by name, and the directories on the data disk by path.
     pub(crate) volumes: BTreeMap<String, VolumeFiles>,
+    pub(crate) is_disk_missing: bool,
+    pub(crate) data_records: BTreeMap<String, agent::core::DataRecord>,
     /// The content of mounted directories.
     pub(crate) markers: BTreeMap<PathBuf, u64>,
     pub(crate) records: BTreeMap<TaskId, Record>,
@@ -196,12 +215,9 @@ impl Machine {
                 Outcome::Done
             }
             Action::EnsureVolume(name, _) | Action::CopyBundle(name, _) => {
-                let origin = rng.next();
-                self.volumes.entry(name.clone()).or_insert(VolumeFiles {
-                    id: format!("0-{origin:x}"),
-                    origin,
-                    rows: Vec::new(),
-                });
+                self.volumes
+                    .entry(name.clone())
+                    .or_insert(VolumeFiles::new(rng));
                 Outcome::Path(volume_path(name))
             }
             Action::FindVolume { name, id } => return Some(self.find_volume(name, id.as_ref())),
@@ -227,7 +243,9 @@ impl Machine {
                 Outcome::Done
             }
             Action::SetBalance(_) => Outcome::Balanced(Vec::new()),
-            Action::ServeDns(_) | Action::CheckData(_) | Action::RecordData(_) => Outcome::Done,
+            Action::ServeDns(_) => Outcome::Done,
+            Action::CheckData(check) => return Some(check.perform(self)),
+            Action::RecordData(request) => request.perform(self),
             Action::SaveRecord(task, record) => {
                 match record {
                     Some(record) => self.records.insert(*task, record.clone()),
@@ -353,6 +371,7 @@ impl Machine {
         };
         container.state = FoundState::Running(started);
         self.seen.push(Seen::Started(task));
+        self.use_data(task, rng);
         if now < self.crashes_until {
             self.plan_exit(task, 10, 1);
         } else if let Some((after_ms, code)) = App::of_image(&image).and_then(App::exit) {

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status};
 
 /// The retention policy that nodes apply, for the simulator.
-pub use backup::expired;
+pub use backup::{expired, shrinkage};
 
 use self::core::{Effect, JobController, Reply, RunError};
 use crate::Context;

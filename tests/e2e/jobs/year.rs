@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::{NEVER, add_directory};
-use crate::support::{Machine, Random, eventually_some, number_from};
+use crate::support::{Machine, Random, eventually, eventually_some, number_from};
 
-const EVENTS: [&str; 7] = [
+const EVENTS: [&str; 14] = [
     "down -v",
     "rename",
     "move mount",
@@ -17,6 +17,13 @@ const EVENTS: [&str; 7] = [
     "target fails",
     "drill",
     "copy",
+    "switch kind",
+    "release",
+    "disk is missing",
+    "dump fails",
+    "rm -rf",
+    "rsync",
+    "empty spool",
 ];
 
 /// The last successful backup of a volume.
@@ -25,6 +32,7 @@ struct Promise {
     id: String,
     rows: String,
     parent: &'static str,
+    is_dump: bool,
 }
 
 struct Year {
@@ -36,6 +44,13 @@ struct Year {
     parent: &'static str,
     /// Counts the volumes. A restore brings back the number of its backup.
     volume: usize,
+    /// The same number for the storage that is not mounted: the directory or the named volume.
+    other_volume: usize,
+    is_bind_mount: bool,
+    /// Whether backups are dumps.
+    dumps: bool,
+    /// Each release adds a column, and writes to it.
+    release: usize,
     promised: BTreeMap<(&'static str, usize), Promise>,
 }
 
@@ -68,8 +83,22 @@ fn rows(machine: &Machine, service: &str) -> String {
 impl Year {
     fn up(&self) {
         let Self {
-            service, parent, ..
+            service,
+            parent,
+            release,
+            ..
         } = self;
+        let source = if self.is_bind_mount {
+            "/srv/disk/db"
+        } else {
+            "data"
+        };
+        let consistency = match self.dumps {
+            true => {
+                "{dump: [sh, -c, 'pg_dump -U postgres $$(cat /tmp/typo) | gzip'], load: [sh, -c, 'gunzip | psql -U postgres']}"
+            }
+            false => "freeze",
+        };
         self.machine.compose(&format!(
             "name: shop
 volumes: {{data: }}
@@ -77,10 +106,23 @@ services:
   {service}:
     image: postgres:17
     environment: [POSTGRES_PASSWORD=x, PGDATA={parent}/data]
-    volumes: ['data:{parent}/data']
+    volumes: ['{source}:{parent}/data']
+    restart: always
     tmpfs: [{}/data]
     healthcheck: {{test: pg_isready -h 127.0.0.1, start_period: 1m, start_interval: 200ms}}
-    x-backup: {{to: vault, schedule: {NEVER}, keep: {{last: 1}}}}",
+    x-backup: {{to: vault, schedule: {NEVER}, keep: {{last: 1}}, consistency: {consistency}}}
+  migrate:
+    image: postgres:17
+    tmpfs: [/var/lib/postgresql/data]
+    depends_on: {{{service}: {{condition: service_healthy}}}}
+    command: [psql, 'postgresql://postgres:x@{service}', -c,
+      'create table if not exists rows (n int); alter table rows add if not exists c{release} int']
+  web:
+    image: orc/demo
+    command: demo sleep
+    restart: always
+    volumes: ['/srv/spool:/spool']
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}",
             if *parent == "/pg" {
                 "/var/lib/postgresql"
             } else {
@@ -96,7 +138,7 @@ services:
         sql(
             machine,
             service,
-            &format!("create table if not exists rows (n int); insert into rows values ({row})"),
+            &format!("insert into rows (n, c{}) values ({row}, 0)", self.release),
         );
         machine.run("backup run").ok();
         let ids = machine.run("backup ls --format {{.ID}}");
@@ -104,6 +146,7 @@ services:
             id: ids.ok().lines().next().expect("a backup").to_owned(),
             rows: rows(machine, service),
             parent: self.parent,
+            is_dump: self.dumps,
         };
         self.promised.insert((service, self.volume), promise);
     }
@@ -112,8 +155,10 @@ services:
         let promised = self.promised.clone().into_iter().nth(index);
         let ((source, volume), promise) = promised.expect("a backup");
         // Only a backup of the mounted volume finds its way to another path.
-        if volume != self.volume && promise.parent != self.parent {
-            self.parent = promise.parent;
+        if (volume != self.volume || self.is_bind_mount) && promise.parent != self.parent
+            || promise.is_dump && !self.dumps
+        {
+            (self.parent, self.dumps) = (promise.parent, promise.is_dump);
             self.up();
         }
         let line = format!(
@@ -122,6 +167,11 @@ services:
         );
         self.machine.run(&line).ok();
         assert_eq!(rows(&self.machine, self.service), promise.rows);
+        sql(
+            &self.machine,
+            self.service,
+            &format!("update rows set c{} = 1", self.release),
+        );
         self.volume = volume;
     }
 
@@ -129,6 +179,7 @@ services:
     fn restore_elsewhere(&self, is_drill: bool) {
         let spare = Machine::with_images("year-spare");
         spare.install_restic();
+        spare.shell("mount --bind . /srv").ok();
         let vault = self.machine.work().join("vault");
         let flag = if is_drill { "--drill" } else { "--no-install" };
         spare
@@ -144,12 +195,101 @@ services:
             .exits(i32::from(is_drill));
     }
 
+    fn switch_kind(&mut self) {
+        self.is_bind_mount ^= true;
+        std::mem::swap(&mut self.volume, &mut self.other_volume);
+        self.up();
+    }
+
+    fn break_dumps(&mut self) {
+        self.dumps = true;
+        self.up();
+        self.write_and_back_up();
+        let exec = |script| {
+            self.machine
+                .orc(&["exec", "-T", self.service, "sh", "-c", script])
+        };
+        exec("echo typo >/tmp/typo").ok();
+        self.machine.run("backup run").says("has shrunk");
+        self.check_promises("a failing dump");
+        exec("rm /tmp/typo").ok();
+    }
+
+    fn change_directory(&mut self, event: &str, number: usize) {
+        if !self.is_bind_mount {
+            self.switch_kind();
+        }
+        let machine = &self.machine;
+        let mut expected = rows(machine, self.service);
+        machine.shell("touch /srv/spool/mail").ok();
+        machine
+            .run(if event == "rm -rf" {
+                "down"
+            } else {
+                "engine shutdown"
+            })
+            .ok();
+        match event {
+            "rm -rf" => {
+                machine.shell("rm -rf /srv/disk/db").ok();
+                self.up();
+                expected.clear();
+            }
+            "rsync" => {
+                machine
+                    .shell("cd /srv/disk; cp -a db copy; rm -r db; mv copy db")
+                    .ok();
+            }
+            "empty spool" => {
+                machine.shell("rm /srv/spool/mail").ok();
+            }
+            _ => {
+                machine
+                    .shell("mkdir -p /srv/away; mount --move /srv/disk /srv/away")
+                    .ok();
+                eventually("the database waits", || {
+                    machine.run("status").stdout.contains("no disk is mounted")
+                });
+                machine.run("backup run").exits(1);
+                machine.shell("mount --move /srv/away /srv/disk").ok();
+            }
+        }
+        assert_eq!(rows(machine, self.service), expected);
+        eventually("`web` runs", || {
+            machine.run("exec -T web demo ls /spool").code == 0
+        });
+        if matches!(event, "rm -rf" | "rsync") {
+            self.volume = number;
+        }
+    }
+
     fn step(&mut self, event: &str, number: usize) {
         match event {
             "down -v" => {
                 self.machine.run("down -v").ok();
-                self.volume = number;
+                *if self.is_bind_mount {
+                    &mut self.other_volume
+                } else {
+                    &mut self.volume
+                } = number;
                 self.up();
+            }
+            "switch kind" => {
+                self.switch_kind();
+            }
+            "release" => {
+                self.release += 1;
+                self.up();
+                // The newest backup is from before the migration.
+                let newest = self
+                    .promised
+                    .keys()
+                    .position(|key| *key == (self.service, self.volume));
+                self.restore(newest.expect("a backup"));
+            }
+            "dump fails" => self.break_dumps(),
+            "disk is missing" | "rm -rf" | "rsync" | "empty spool" => {
+                self.change_directory(event, number)
             }
             "rename" => {
                 self.machine.run("down").ok();
@@ -180,6 +320,10 @@ services:
             _ => self.restore_elsewhere(event == "drill"),
         }
         self.write_and_back_up();
+        self.check_promises(event);
+    }
+
+    fn check_promises(&self, event: &str) {
         let listed = self.machine.run("backup ls --all --format {{.ID}}");
         for promise in self.promised.values() {
             assert!(
@@ -197,6 +341,9 @@ fn the_last_backup_of_each_volume_has_its_rows_after_random_events() {
     let first = number_from("ORC_YEAR_SEED").unwrap_or(1);
     for seed in first..first + number_from("ORC_YEAR_SEEDS").unwrap_or(1) {
         let machine = Machine::with_images("year");
+        machine
+            .shell("mkdir -p srv/disk; mount --bind srv /srv; mount -t tmpfs none /srv/disk")
+            .ok();
         let mut year = Year {
             key: add_directory(&machine, "vault"),
             machine,
@@ -204,13 +351,17 @@ fn the_last_backup_of_each_volume_has_its_rows_after_random_events() {
             service: "db",
             parent: "/var/lib/postgresql",
             volume: 0,
+            other_volume: usize::MAX,
+            is_bind_mount: seed % 2 == 1,
+            dumps: false,
+            release: 0,
             promised: BTreeMap::new(),
         };
         year.up();
         year.write_and_back_up();
         // Each event happens once before any is repeated.
         let mut remaining = Vec::new();
-        for number in 1..=number_from("ORC_YEAR_STEPS").unwrap_or(7) as usize {
+        for number in 1..=number_from("ORC_YEAR_STEPS").unwrap_or(EVENTS.len() as u64) as usize {
             if remaining.is_empty() {
                 remaining = EVENTS.to_vec();
             }

@@ -1,7 +1,10 @@
 //! Months in the life of a database: writes, backups, renames, accidents, drills and restores in a random order.
 //!
 //! After each step, the last successful backup of each volume that has ever existed must be listed with its rows.
+//! The application must run, on the schema of its release.
 
+mod disk;
+mod habits;
 mod vault;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +16,7 @@ use cluster::{
 };
 use serde_json::json;
 
+use self::disk::{DISK, MIGRATION};
 pub(crate) use self::vault::Vault;
 use crate::check::Violation;
 use crate::machine::VolumeFiles;
@@ -20,7 +24,7 @@ use crate::runs::JobDriver;
 use crate::sabotage::Sabotage;
 use crate::world::{Setup, World};
 
-const STEPS: usize = 60;
+const STEPS: usize = 80;
 const ROUND_MS: u64 = 50;
 const PATIENCE_MS: u64 = 120_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -42,13 +46,20 @@ enum Event {
     DiskIsMissing,
     RestoredCopy,
     Drill,
+    SwitchKind,
+    Release,
+    DumpFails,
+    DeleteDirectory,
+    EmptyDirectory,
+    CopyDirectory,
 }
 
 #[rustfmt::skip]
-const EVENTS: [Event; 16] = {
+const EVENTS: [Event; 24] = {
     use Event::*;
     [Backup, Backup, Backup, Weeks, TargetFails, DownWithVolumes, RenameService, RenameStack, MoveMount, SwitchVolume,
-     Restore, Restore, RestoreCrashes, DiskIsMissing, RestoredCopy, Drill]
+     Restore, Restore, RestoreCrashes, DiskIsMissing, RestoredCopy, Drill, SwitchKind, SwitchKind,
+     Release, Release, DumpFails, DeleteDirectory, EmptyDirectory, CopyDirectory]
 };
 
 struct Life {
@@ -57,6 +68,8 @@ struct Life {
     key: ServiceKey,
     mount: String,
     volume: String,
+    is_bind_mount: bool,
+    release: u64,
     keep: serde_json::Value,
     /// The id and the rows of the last successful backup, by repository and by the origin of the data.
     promised: BTreeMap<(String, u64), (String, Vec<u64>)>,
@@ -83,6 +96,8 @@ impl Life {
             key: ServiceKey::new(&StackName("shop".to_owned()), "db"),
             mount: "/data".to_owned(),
             volume: "rows".to_owned(),
+            is_bind_mount: seed % 2 == 1,
+            release: 1,
             keep: [
                 json!({"last": 1}),
                 json!({"hourly": 24, "daily": 14}),
@@ -107,7 +122,12 @@ impl Life {
     }
 
     fn volume_name(&self) -> String {
-        format!("{}_{}", self.key.stack, self.volume)
+        let name = format!("{}_{}", self.key.stack, self.volume);
+        if self.is_bind_mount {
+            format!("{DISK}/{name}")
+        } else {
+            name
+        }
     }
 
     fn files(&mut self) -> Result<&mut VolumeFiles, Violation> {
@@ -132,33 +152,70 @@ impl Life {
 
     fn await_service(&mut self) -> Result<(), Violation> {
         let (key, mount) = (self.key.clone(), self.mount.clone());
-        let volume = VolumeName(self.volume_name());
-        self.wait("the service runs on its volume", |state| {
-            let tasks = Vec::from_iter(state.tasks.values());
-            matches!(tasks[..], [task] if task.service == key
-                && task.is_ready()
-                && task.spec.compose.volumes[0].target == mount
-                && task.volumes().eq([&volume])
-                && state.volume_id(&volume, task.node).is_some())
+        let name = self.volume_name();
+        let has_data = |state: &State, task: &cluster::Task| {
+            let mounted = &task.spec.compose.volumes[0];
+            let location = task.spec.location_of(mounted);
+            mounted.target == mount
+                && location.as_ref().map(disk::name_of) == Some(&name)
+                && task
+                    .volumes()
+                    .all(|volume| state.volume_id(volume, task.node).is_some())
+        };
+        let web = ServiceKey::new(&key.stack, "web");
+        self.wait("the services run on their data", |state| {
+            let only_task = |key| match Vec::from_iter(state.tasks_of(key))[..] {
+                [task] if task.is_ready() => Some(task),
+                _ => None,
+            };
+            let newest = state
+                .histories
+                .get(&key.stack)
+                .and_then(|history| history.newest());
+            only_task(&key).is_some_and(|task| has_data(state, task))
+                && only_task(&web).is_some()
+                && !state.has_unfinished_migration(&ServiceKey::new(&key.stack, "migrate"))
+                && newest
+                    .is_some_and(|newest| !matches!(newest.rollout, cluster::Rollout::Running(_)))
         })
     }
 
     fn up(&mut self) -> Result<(), Violation> {
+        let mount = match self.is_bind_mount {
+            true => {
+                json!({"type": "bind", "source": self.volume_name(), "target": self.mount, "bind": {"create_host_path": true}})
+            }
+            false => json!({"type": "volume", "source": "data", "target": self.mount}),
+        };
+        let deploy = json!({"placement": {"constraints": ["node.role == worker"]}});
         let service = json!({
-            "image": "store:1", "restart": "always", "stop_grace_period": "1s",
-            "volumes": [{"type": "volume", "source": "data", "target": self.mount}],
-            "deploy": {"placement": {"constraints": ["node.role == worker"]}},
+            "image": "store:1", "restart": "always", "stop_grace_period": "1s", "volumes": [mount], "deploy": deploy,
             "x-backup": {"to": "vault", "schedule": "0 0 29 2 *", "keep": self.keep},
         });
-        let project = json!({
-            "name": self.key.stack, "services": {&self.key.service: service},
-            "volumes": {"data": {"name": self.volume_name()}},
+        let migrate = json!({
+            "image": format!("{MIGRATION}{}", self.release), "deploy": deploy,
+            "depends_on": {&self.key.service: {"condition": "service_started", "required": true}},
         });
-        let project = serde_json::from_value(project).expect("a project");
+        let web = json!({
+            "image": format!("web:r{}", self.release), "restart": "always", "stop_grace_period": "1s",
+            "depends_on": {"migrate": {"condition": "service_completed_successfully", "required": true}},
+        });
+        let project = json!({
+            "name": self.key.stack, "services": {&self.key.service: service, "migrate": migrate, "web": web},
+            "volumes": {"data": {"name": format!("{}_{}", self.key.stack, self.volume)}},
+        });
+        let mut project: cluster::compose_spec::Project =
+            serde_json::from_value(project).expect("a project");
+        project.relative_sources.insert(self.volume_name());
         let spec =
             StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project");
+        // A directory of the project is on the node where `up` runs.
+        let origin = self.world.leader_state()?.nodes.keys().nth(HOST).copied();
         self.world
-            .submit(&ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec))));
+            .submit(&ChangeKind::ApplyStack(Box::new(ApplyStack {
+                origin,
+                ..ApplyStack::new(spec)
+            })));
         self.await_service()
     }
 
@@ -293,23 +350,6 @@ impl Life {
         }
     }
 
-    fn boot_without_disk(&mut self) -> Result<(), Violation> {
-        self.world.kill_engine(HOST, 500);
-        self.world.agents[HOST].machine.reboot(self.world.now);
-        self.world.follow_machine(HOST);
-        let disk = std::mem::take(&mut self.world.agents[HOST].machine.volumes);
-        let (key, name) = (self.key.clone(), VolumeName(self.volume_name()));
-        self.wait("the service waits for its volume", |state| {
-            state.tasks_of(&key).any(|task| task.lacks_volume(&name))
-        })?;
-        let machine = &mut self.world.agents[HOST].machine;
-        if machine.running().next().is_some() || !machine.volumes.is_empty() {
-            return Err("the service has started without its volume".to_owned());
-        }
-        machine.volumes = disk;
-        self.await_service()
-    }
-
     /// Lets a site that was restored on a spare machine make backups for some days.
     fn run_restored_copy(&mut self) -> Result<(), Violation> {
         let mut copy = self.world.leader_state()?.clone();
@@ -378,6 +418,21 @@ impl Life {
             Event::DiskIsMissing => self.boot_without_disk()?,
             Event::RestoredCopy => self.run_restored_copy()?,
             Event::Drill => self.run_drill()?,
+            Event::SwitchKind => {
+                self.is_bind_mount ^= true;
+                self.up()?;
+            }
+            Event::Release => {
+                self.release += 1;
+                self.up()?;
+            }
+            Event::DumpFails => self.lose_rows_in_dumps()?,
+            Event::DeleteDirectory => self.delete_directory()?,
+            Event::EmptyDirectory => self.empty_directory()?,
+            Event::CopyDirectory => self.copy_directory()?,
+        }
+        if self.files()?.schema != self.release {
+            return Err("the application runs on an old schema".to_owned());
         }
         for ((repository, _), (id, rows)) in self.promised.clone() {
             self.listed(&repository, &id)?;
@@ -405,7 +460,7 @@ fn live(seed: u64, sabotage: Option<Sabotage>) -> Result<BTreeSet<Event>, Violat
 #[test]
 fn the_last_backup_of_each_volume_survives_everything() {
     let seen = crate::run_seeds(1, |seed| live(seed, None));
-    assert!(seen.iter().all(|events| events.len() >= 10), "{seen:?}");
+    assert!(seen.iter().all(|events| events.len() >= 14), "{seen:?}");
 }
 
 #[test]

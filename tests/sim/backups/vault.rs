@@ -6,6 +6,7 @@ use cluster::jobs::{Fetch, Location, Order, Save, Saved, Snapshot, Step};
 use cluster::{Timestamp, VolumeName};
 use controllers::jobs::core::{Reply, RunError};
 
+use super::disk::name_of;
 use crate::machine::VolumeFiles;
 use crate::sabotage::Sabotage;
 use crate::world::World;
@@ -20,6 +21,8 @@ pub(crate) struct Vault {
     pub(super) now: Timestamp,
     /// Whether uploads fail halfway.
     pub(super) is_failing: bool,
+    /// Whether dumps fail behind a pipe, and so have no rows.
+    pub(super) loses_rows: bool,
     /// The last snapshot that was written.
     pub(super) last_id: String,
     /// The volume that a restore is about to replace with the files, and afterwards the files that it has replaced.
@@ -58,11 +61,13 @@ impl Vault {
 
     fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<(), String> {
         let spec = &world.leader_state()?.tasks[&save.task].spec;
-        let name = spec.volumes.values().next().ok_or("no volume")?;
+        let location = spec
+            .location_of(&spec.compose.volumes[0])
+            .ok_or("no data")?;
         let files = world.agents[host]
             .machine
             .volumes
-            .get(&name.0)
+            .get(name_of(&location))
             .ok_or("the volume is gone")?;
         let target = spec.compose.volumes[0].target.clone();
         let mut snapshot = save.labels.clone();
@@ -85,11 +90,15 @@ impl Vault {
         &mut self,
         repository: &str,
         labels: Snapshot,
-        files: VolumeFiles,
+        mut files: VolumeFiles,
         keep: cluster::compose_spec::Keep,
     ) -> Result<(), String> {
         self.last_id = format!("{:08}", self.contents.len());
-        let new = Snapshot {
+        if self.loses_rows {
+            files.rows.clear();
+        }
+        let mut new = Snapshot {
+            bytes: if self.loses_rows { 20 } else { 100_000 },
             id: self.last_id.clone(),
             at: self.now,
             is_complete: !self.is_failing,
@@ -97,6 +106,9 @@ impl Vault {
         };
         self.contents.insert(new.id.clone(), files);
         let snapshots = self.repositories.entry(repository.to_owned()).or_default();
+        if controllers::jobs::shrinkage(snapshots, &new, None).is_some() {
+            new.mark(cluster::jobs::Mark::Shrunk);
+        }
         if new.is_complete {
             let expired = Vec::from_iter(
                 controllers::jobs::expired(snapshots, &new, keep)
@@ -121,7 +133,7 @@ impl Vault {
         if !snapshots.any(|snapshot| snapshot.id == fetch.snapshot) {
             return Err("the repository has no such snapshot".to_owned());
         }
-        let [(saved, Location::Volume(name, _))] = &fetch.destinations[..] else {
+        let [(saved, location)] = &fetch.destinations[..] else {
             return Err(format!("unexpected destinations {:?}", fetch.destinations));
         };
         let mut files = self.contents[&fetch.snapshot].clone();
@@ -130,7 +142,7 @@ impl Vault {
             .get(&saved.target)
             .cloned()
             .unwrap_or(format!("0-{}", self.now.0));
-        self.exchange = Some((name.0.clone(), Some(files)));
+        self.exchange = Some((name_of(location).clone(), Some(files)));
         Ok(())
     }
 }
