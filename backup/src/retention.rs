@@ -24,13 +24,20 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     let mut kept = kept_by_policy(&Vec::from_iter(good()), keep);
     // After a restore, the backups of the volume in between must not take the places of the restored volume's.
     let continued = whole().filter(|snapshot| snapshot.data_missing_from(new).is_empty());
-    kept.extend(kept_by_policy(&Vec::from_iter(continued), keep));
+    let continued = Vec::from_iter(continued);
+    kept.extend(kept_by_policy(&continued, keep));
     kept.extend(irreplaceable(good(), new));
     if new.has(Mark::Shrunk) {
         kept.extend(whole().map(|snapshot| &snapshot.id));
     }
     // Only admins may delete backups, so neither a lower `keep` nor further runs may. This outlasts a revoked key.
     if good().any(|snapshot| snapshot.has(Mark::Delegated)) {
+        // An earlier policy applies until its last backup has expired.
+        let mut policies = Vec::from_iter(continued.iter().filter_map(|backup| backup.policy()));
+        policies.dedup();
+        for policy in policies {
+            kept.extend(kept_by_policy(&continued, policy));
+        }
         let end = |snapshot: &Snapshot| {
             snapshot
                 .kept_until()
@@ -162,6 +169,7 @@ mod tests {
     /// Reads a snapshot from its hour and flags: `p` for partial, `u` for before an update, `o` for another series,
     /// `f` for a failing service, `d` for damaged, and `A` or `B` for its volume. `B` was created in hour 10.
     /// `s` is for shrunk, `t` for a team with non-admins, and `k` for a policy that kept it for three hours.
+    /// `w` is for a policy of two days under a schedule that expected a later backup.
     fn snapshot(text: &str) -> Snapshot {
         let hours: f64 = text.trim_end_matches(char::is_alphabetic).parse().unwrap();
         let mut snapshot = Snapshot {
@@ -182,7 +190,11 @@ mod tests {
                 'd' => snapshot.mark(Mark::Damaged),
                 's' => snapshot.mark(Mark::Shrunk),
                 't' => snapshot.mark(Mark::Delegated),
-                'k' => snapshot.set_kept_until(snapshot.at.plus_ms(3 * HOUR_MS)),
+                'k' => snapshot.set_retention(Keep::default(), snapshot.at.plus_ms(3 * HOUR_MS)),
+                'w' => snapshot.set_retention(
+                    serde_json::from_str(r#"{"daily": 2}"#).unwrap(),
+                    snapshot.at,
+                ),
                 'A' => snapshot.set_data_id("/data", "0-a"),
                 'B' => snapshot.set_data_id("/data", &format!("{:x}-b", 36_000_000)),
                 _ => {}
@@ -262,6 +274,8 @@ mod tests {
             (r#"{"daily": 1}"#, "1 2 3s", "4s", "3s"),
             (r#"{"last": 2}"#, "1 2 3s 4s", "5", "3s 1"),
             (r#"{"last": 1}"#, "1A 2As 3As 4As 5As", "11B", "2As"),
+            (r#"{"last": 1}"#, "1w 2w 25w", "30kt", "25w 1w"),
+            (r#"{"last": 1}"#, "2w 30kt", "50kt", "2w"),
             // The clock was a year ahead.
             (r#"{"last": 2}"#, "1 9000", "2", "1"),
         ] {

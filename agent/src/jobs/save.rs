@@ -62,7 +62,7 @@ impl Work {
         }
         if let Some(schedule) = &order.schedule {
             let end = block_in_place(|| backup::kept_until(api::now(), order.keep, schedule));
-            data.labels.set_kept_until(end);
+            data.labels.set_retention(order.keep, end);
         }
         let series = &data.labels.series;
         let completed = match self

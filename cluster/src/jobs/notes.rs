@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use compose_spec::Keep;
+
 use super::{RepositoryName, Snapshot};
 use crate::{Timestamp, stable_hash};
 
@@ -9,6 +11,7 @@ const DATA_ID: &str = "data=";
 const FILES: &str = "files=";
 const KEPT_UNTIL: &str = "kept-until=";
 const MIGRATED: &str = "migrated=";
+const POLICY: &str = "keep=";
 const REPOSITORY: &str = "repository=";
 
 /// Follows the size in the result of a backup with [`Mark::Shrunk`]. The list of problems recognizes this text.
@@ -153,10 +156,43 @@ impl Snapshot {
         self.values(KEPT_UNTIL).next()?.parse().ok().map(Timestamp)
     }
 
-    /// Records that time.
+    /// Returns that policy.
     #[doc(hidden)]
-    pub fn set_kept_until(&mut self, time: Timestamp) {
-        self.notes.push(format!("{KEPT_UNTIL}{}", time.0));
+    #[must_use]
+    pub fn policy(&self) -> Option<Keep> {
+        let counts = self
+            .values(POLICY)
+            .next()?
+            .split('+')
+            .filter_map(|count| count.parse().ok());
+        let mut keep = Keep::default();
+        [
+            keep.last,
+            keep.hourly,
+            keep.daily,
+            keep.weekly,
+            keep.monthly,
+            keep.yearly,
+        ] = <[u32; 6]>::try_from(Vec::from_iter(counts)).ok()?;
+        Some(keep)
+    }
+
+    /// Records the policy and that time.
+    #[doc(hidden)]
+    pub fn set_retention(&mut self, keep: Keep, until: Timestamp) {
+        let counts = [
+            keep.last,
+            keep.hourly,
+            keep.daily,
+            keep.weekly,
+            keep.monthly,
+            keep.yearly,
+        ];
+        let counts = counts.map(|count| count.to_string()).join("+");
+        self.notes.extend([
+            format!("{POLICY}{counts}"),
+            format!("{KEPT_UNTIL}{}", until.0),
+        ]);
     }
 
     /// Returns the revisions whose migrations it has, and the time of the newest one. Backups before 0.5 lack this.
