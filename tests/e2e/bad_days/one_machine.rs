@@ -79,7 +79,7 @@ fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
     machine
         .run("-p shop cp db:/data/row .")
         .exits(1)
-        .says("old/data");
+        .says("has vanished");
     assert!(!machine.work().join("old").exists());
     machine
         .run("-f new/compose.yaml up -d")
