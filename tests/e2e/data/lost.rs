@@ -136,6 +136,9 @@ fn a_commit_does_not_move_a_service_to_empty_storage() {
     push("db", "data:");
     machine.run("git sync").ok();
     let [one, two] = ["one", "two"].map(|name| format!("{}:", machine.work().join(name).display()));
+    demo(&machine, "db", "write /var/lib/mysql/row kept").ok();
+    push("db", "data:/typo");
+    machine.run("git sync").exits(1).says("would start on");
     let mut running = "db";
     for (service, source) in [("db", "more:"), ("db", ""), ("store", ""), ("store", &one)] {
         demo(&machine, running, "write /var/lib/mysql/row kept").ok();

@@ -107,25 +107,22 @@ fn changes<'a>(before: &'a StackView, put: &ApplyStack) -> Vec<Change<'a>> {
         }
         for (target, place) in places {
             let new_place = place_at(new, &target);
-            let is_replaced = match old.is_database_path(&target) {
-                true => new_place.as_ref() != Some(&place),
-                // A mount can move in the container, or be dropped.
-                false => {
-                    new_place.is_some()
-                        && written_places(new).iter().all(|(_, other)| *other != place)
+            let mounts = || new.compose.volumes.iter();
+            let mut kept = mounts().filter(|mount| place_of(new, mount).as_ref() == Some(&place));
+            let is_replaced = match (old.is_database_path(&target), &new_place) {
+                (true, Some(new_place)) => *new_place != place,
+                (true, None) => !kept.any(|mount| new.is_database_path(&mount.target)),
+                // Other mounts can move in the container, or be dropped.
+                (false, _) => {
+                    kept.next().is_none()
+                        && mounts().any(|mount| mount.target == target && !mount.read_only)
                 }
             };
-            let has_moved = new_place.is_none()
-                && new
-                    .compose
-                    .volumes
-                    .iter()
-                    .any(|mount| place_of(new, mount).as_ref() == Some(&place));
             // The state guards the working directories of sources.
             let is_of_source = [Some(&place), new_place.as_ref()]
                 .iter()
                 .any(|place| matches!(place, Some(Place::Checkout(..))));
-            if is_replaced && !has_moved && !is_of_source {
+            if is_replaced && !is_of_source {
                 changes.push(Change {
                     service: name,
                     old: place,
