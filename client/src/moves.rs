@@ -97,6 +97,9 @@ fn without_successor(here: &TaskView, cause: Cause) -> Progress {
     let until = format!("until `orc node activate {node}`");
     match (&here.waits, cause) {
         _ if !task.is_wanted() => Progress::Moving("stopping".to_owned()),
+        _ if task.spec.job_of_run(&task.service.stack).is_some() => {
+            Progress::Stays("it runs a job".to_owned())
+        }
         _ if task.spec.one_off.is_some() => Progress::Stays("`orc run` started it".to_owned()),
         (_, Cause::DrainAll) if task.is_fully_stopped() => {
             Progress::Done("stopped".to_owned(), until)

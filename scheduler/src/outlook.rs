@@ -184,7 +184,10 @@ fn ways(
         .first()
         .filter(|_| has_rule || !places.is_empty())?
         .node;
-    let name = round.name_of(lost);
+    let name = match round.name_of(lost) {
+        "" => "the old machine",
+        name => name,
+    };
     let target = backup_node(round, key, service, lost);
     // An import would replace the working directory that the node has.
     let is_free = |volume: &cluster::VolumeName| {

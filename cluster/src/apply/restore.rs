@@ -120,7 +120,8 @@ impl Step<'_> {
     /// Stops the services on the data of a restore. While a dump is loaded, their dependents must not write either.
     pub(super) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
         let restore = self.restore_of(key, number)?;
-        let held = self.stop_users(key, &restore);
+        let mut held = self.stop_users(key, &restore);
+        held.extend(self.state.left_stopped_by(key));
         self.running(key, number)?.stopped.extend(held);
         Ok(())
     }
@@ -341,6 +342,14 @@ impl Step<'_> {
                 }
                 volume.tracking.is_restored = false;
             });
+        }
+        if self.state.cluster_version >= ClusterVersion::DATA_CHECKS {
+            // A renamed service has left a home for the same path, which would tie the new one to the old node.
+            let homes = self.state.homes.get_mut(&key.stack).into_iter().flatten();
+            let is_restored = |home: &&mut Home| {
+                Some(home.node) == old && places.contains(&Location::Host(home.place.to_string()))
+            };
+            homes.filter(is_restored).for_each(|home| home.node = node);
         }
         for user in users.iter().filter(|_| old != Some(node)) {
             let left = self.state.homes_outside(user, places);

@@ -52,6 +52,26 @@ impl State {
         }
     }
 
+    /// Returns the services that a restore job's failed run has left stopped, and that nobody has changed since.
+    pub(crate) fn left_stopped_by(&self, job: &JobKey) -> Vec<ServiceKey> {
+        let applies = self.cluster_version >= crate::ClusterVersion::DATA_CHECKS
+            && !self.is_rolling_back(&job.service.stack);
+        let run = self
+            .jobs
+            .get(job)
+            .filter(|_| applies)
+            .and_then(|job| job.failure());
+        let Some((run, (_, ended_at))) = run.and_then(|run| Some((run, run.end?))) else {
+            return Vec::new();
+        };
+        let is_left = |key: &&ServiceKey| {
+            self.service(key).is_some_and(|service| {
+                service.changed_at <= ended_at && service.run != crate::RunState::Started
+            })
+        };
+        run.stopped.iter().filter(is_left).cloned().collect()
+    }
+
     /// Returns what is left to do. A service that may have new data on this site is never restored again.
     pub(super) fn remaining_recovery(&self) -> Option<Recovery> {
         let mut recovery = self.restored_site.recovery.clone()?;
@@ -68,15 +88,9 @@ impl State {
                 .node_with_data(key)
                 .is_some_and(|node| recovery.nodes.contains(&node) && !self.is_up(node));
             // A database stays stopped if its dump could not be loaded.
-            let is_half_restored = restore
-                .failure()
-                .and_then(|run| run.end)
-                .zip(self.service(key))
-                .is_some_and(|((_, ended_at), service)| {
-                    ended_at >= recovery.began_at
-                        && service.changed_at <= ended_at
-                        && service.run != crate::RunState::Started
-                });
+            let is_half_restored = self
+                .left_stopped_by(&JobKey::new(key, RESTORE))
+                .contains(key);
             !was_restored && (is_on_lost_node || is_half_restored)
         });
         recovery

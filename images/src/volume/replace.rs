@@ -157,11 +157,14 @@ impl Replacement {
         })
     }
 
-    /// Gives a whole volume the id of the data that it is about to get.
+    /// Gives a volume the id of the data that it is about to get, unless it keeps other data.
     pub fn set_id(&mut self, volume: &str, id: &str) {
         for item in &mut self.items {
-            if item.volume.as_deref() == Some(volume) && item.subpath().is_empty() {
-                item.new_id = Some(id.to_owned());
+            let is_whole = item.subpath().is_empty();
+            if item.volume.as_deref() == Some(volume) && (is_whole || item.old_id.is_none()) {
+                // The id of a path in a volume begins with the volume's.
+                let outer = id.rsplit_once('.').filter(|_| !is_whole);
+                item.new_id = Some(outer.map_or(id, |(outer, _)| outer).to_owned());
             }
         }
     }

@@ -255,6 +255,9 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
             (Cause::Volume(name) | Cause::Anonymous(name), "") => {
                 format!("the data of volume `{name}` is on a node that left the cluster")
             }
+            (Cause::Home(place), "") => {
+                format!("the data in `{place}` is on a node that left the cluster")
+            }
             (Cause::Volume(_) | Cause::Anonymous(_) | Cause::Home(_), _) => {
                 format!("{}, which left the cluster", describe(first))
             }

@@ -31,6 +31,7 @@ impl Runner<'_> {
                 .find_map(Task::problem);
             let obstacle =
                 problem.map(|problem| format!("`{name}` cannot start: {}", problem.message));
+            let obstacle = obstacle.or_else(|| runner.lasting_wait(std::slice::from_ref(target)));
             if let Some(obstacle) = obstacle {
                 runner.memory.waiting_for = Some(obstacle.clone());
                 let stage = Stage::AwaitEmptyStart {
