@@ -56,6 +56,13 @@ pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot)
     else {
         return warnings;
     };
+    if let Some(place) = service
+        .tasks
+        .values()
+        .find_map(|view| view.task.lost_place())
+    {
+        warnings.push(format!("if `{place}` belongs on a disk that is not mounted, mount that first; it would hide the restored files later"));
+    }
     let written = service.spec.binds().filter(|(mount, _)| !mount.read_only);
     for directory in written.filter_map(|(mount, _)| mount.source.as_ref()) {
         let mut files = view.config_files.iter();

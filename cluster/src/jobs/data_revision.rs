@@ -89,11 +89,32 @@ impl State {
                 > saved
                     .filter_map(|revision| introduced_in(history, revision, client))
                     .max()
+                || self.has_run_host_files_since(client, snapshot)
         });
         let migrations = newer
             .iter()
             .filter(|client| self.migrating_service(client).is_some());
         &newer | &self.with_dependents(migrations.cloned().collect())
+    }
+
+    /// Returns whether a migration that mounts files of the host has run since a backup. They change without a revision.
+    fn has_run_host_files_since(&self, key: &ServiceKey, snapshot: &Snapshot) -> bool {
+        let mounts_files = |service: &Service| {
+            !service.has_migrated
+                && service
+                    .spec
+                    .binds()
+                    .any(|(_, kind)| kind == crate::PathKind::Data)
+        };
+        let mut starts = self.tasks_of(key).filter_map(|task| {
+            let container = task.container()?;
+            container
+                .started_at
+                .max(container.exit.as_ref().map(|exit| exit.at))
+        });
+        self.service(key)
+            .is_some_and(|service| self.is_migration(key, service) && mounts_files(service))
+            && starts.any(|at| at > snapshot.at)
     }
 
     /// Returns whether a restore has undone what a service's migration did in a revision.

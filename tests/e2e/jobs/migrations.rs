@@ -124,3 +124,29 @@ fn a_migration_follows_a_restore_to_another_node() {
     manager.run("rollback r2").ok();
     assert_eq!(await_schema(manager, "3"), "13");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_mounted_script_runs_if_it_has_run_since_the_backup() {
+    let machine = Machine::new("mounted-migration");
+    add_directory(&machine, "vault");
+    let file = super::start_box(&machine, "", "")
+        + "  migrate: {image: localhost/box, command: sh /sql/all, volumes: ['data:/data', './sql:/sql:ro']}
+  web: {image: orc/demo, command: demo sleep, depends_on: {migrate: {condition: service_completed_successfully}}}";
+    machine
+        .file("sql/all", "echo 1 >/data/schema")
+        .compose(&file)
+        .run("up -d --wait")
+        .ok();
+    machine.run("job run box/backup").ok();
+    machine
+        .run("backup restore box")
+        .exits(0)
+        .never_says("migrat");
+    machine
+        .file("sql/all", "echo 2 >/data/schema")
+        .run("up -d --wait")
+        .ok();
+    machine.run("backup restore box").ok();
+    assert_eq!(in_box(&machine, "cat /data/schema"), "2");
+}
