@@ -36,7 +36,9 @@ services:
         dump:
           - sh
           - -c
-          - pg_dump -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB" --clean --if-exists
+          - >-
+            pg_dump -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB"
+            --clean --if-exists --no-owner --no-privileges
         # An init script may have created tables by now, so this starts with an empty schema (PostgreSQL 14 or later).
         load:
           - sh

@@ -104,7 +104,11 @@ fn postgresql_is_upgraded_to_a_new_major_version() {
     let new = old.replace(r#"["data:/var/lib/postgresql/data"]"#, &mounts) + "  data18:";
     let machine = start(&old, "POSTGRES_PASSWORD=x");
     let client = "psql -U postgres -Atc";
-    sql(&machine, client, "create table orders as select 7 as n");
+    sql(
+        &machine,
+        client,
+        "create table orders as select 7 as n; create role reader; grant select on orders to reader",
+    );
     let mut id = "unknown".to_owned();
     let steps = blocks(RESTORES, "Upgrade PostgreSQL to a new major version");
     for (file, commands) in [&old, &new].into_iter().zip(steps) {
