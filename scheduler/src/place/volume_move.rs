@@ -91,13 +91,7 @@ fn tied_to<'a>(
         else {
             continue;
         };
-        check_volume(&volume.spec)?;
-        if let Some(holder) = state
-            .holders_of(&name)
-            .find(|holder| *holder != cluster::Holder::Move)
-        {
-            return Err(format!("volume `{name}` is {holder}"));
-        }
+        check_volume(state, &volume.spec)?;
         volumes.push(volume);
         if let Some(owner) = &volume.tracking.owner {
             let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));
@@ -154,9 +148,16 @@ fn tied_to<'a>(
     }
 }
 
-/// Refuses a volume that would be of no use on another node.
-fn check_volume(spec: &VolumeSpec) -> Result<(), String> {
+/// Refuses a volume that a job holds, or that would be of no use on another node.
+fn check_volume(state: &State, spec: &VolumeSpec) -> Result<(), String> {
     let name = &spec.name;
+    if let Some(holder) = state
+        .holders_of(name)
+        .find(|holder| *holder != cluster::Holder::Move)
+    {
+        return Err(format!("volume `{name}` is {holder}"));
+    }
+
     if !spec.compose.driver_opts.is_empty() {
         return Err(format!(
             "volume `{name}` has `driver_opts`, so orc does not store its data"
