@@ -4,6 +4,7 @@
 //! <data_dir>/jobs/<job>/<run>/
 //!   output, output.1   the newest output of the run
 //!   began-<service>    exists once a command has begun, so that no restart of the engine repeats it
+//!   mounts-<service>   lists the places that a restore replaces
 //!   switch-<service>   tells whether restored data is in its place
 //!   reversal-<service> says how to put the previous data back
 //!   revert-<service>   tells whether that is done
@@ -43,7 +44,7 @@ pub(crate) struct Run {
     steps: BTreeMap<String, watch::Receiver<WorkProgress>>,
     work: JoinSet<()>,
     /// The restored files that wait for their places, by service.
-    fetched: BTreeMap<String, (Replacement, Vec<cluster::jobs::Location>)>,
+    fetched: BTreeMap<String, Replacement>,
 }
 
 /// A step at work.

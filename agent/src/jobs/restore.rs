@@ -122,6 +122,7 @@ impl Work {
         }
         self.fetch_tracked_files(&order, &restic, &mut new, &suffix)
             .await?;
+        self.save_mounts(&order)?;
         block_in_place(|| new.sync())?;
         if let Some(run) = self
             .node
@@ -129,9 +130,7 @@ impl Work {
             .get_mut(&self.job)
             .filter(|run| run.id == self.run)
         {
-            let locations = order.destinations.into_iter().map(|(_, location)| location);
-            run.fetched
-                .insert(order.service, (new, locations.collect()));
+            run.fetched.insert(order.service, new);
         }
         Ok(())
     }
@@ -205,18 +204,13 @@ impl Work {
             .runs()
             .get_mut(&self.job)
             .and_then(|run| run.fetched.remove(service));
-        let (new, locations) = new.ok_or_else(|| {
+        let new = new.ok_or_else(|| {
             failed("the engine on its node restarted during the restore; try again")
         })?;
         check_no_disk_inside(&new)?;
         let reversal = self.create_directory()?.join(format!("reversal-{service}"));
         block_in_place(|| host_ops::file::replace(&reversal, &to_json(&new.reversal())))?;
-        let kept = self.move_files(new, &receipt).await?;
-        let mut disk = HostDisk(self.node.volumes.clone());
-        for location in &locations {
-            block_in_place(|| disk.record_restored(location));
-        }
-        Ok(kept)
+        self.move_files(new, service, &receipt).await
     }
 
     /// Undoes [`Work::switch`]. Returns the new places of the restored files in the same form.
@@ -229,7 +223,26 @@ impl Work {
         let reversal: Reversal = from_json(&json, "the record of the restore")?;
         let (id, suffix) = replacement_names("rejected");
         let back = block_in_place(|| self.node.volumes.reverse(&id, reversal, &suffix))?;
-        self.move_files(back, &receipt).await
+        self.move_files(back, service, &receipt).await
+    }
+
+    fn save_mounts(&self, order: &Fetch) -> Done<()> {
+        let file = self
+            .create_directory()?
+            .join(format!("mounts-{}", order.service));
+        Ok(block_in_place(|| {
+            host_ops::file::replace(&file, &to_json(&order.destinations))
+        })?)
+    }
+
+    /// Keeps the next start from taking the replaced directories for lost data.
+    fn record_mounts(&self, service: &str) {
+        let json = fs::read(self.directory().join(format!("mounts-{service}"))).unwrap_or_default();
+        let mounts: Vec<Destination> = from_json(&json, "the mounts").unwrap_or_default();
+        let mut disk = HostDisk(self.node.volumes.clone());
+        for (_, location) in &mounts {
+            disk.record_restored(location);
+        }
     }
 
     async fn is_in_use(&self, replacement: &Replacement) -> Done<bool> {
@@ -237,7 +250,7 @@ impl Work {
         Ok(!data::writers(&self.node.runtime.list().await?, &places).is_empty())
     }
 
-    async fn move_files(&self, replacement: Replacement, receipt: &str) -> Done {
+    async fn move_files(&self, replacement: Replacement, service: &str, receipt: &str) -> Done {
         if self.is_in_use(&replacement).await? {
             return Err(failed("a container still uses the data; see `orc ps`"));
         }
@@ -245,7 +258,9 @@ impl Work {
             let _moving = MOVING.lock().unwrap_or_else(PoisonError::into_inner);
             let file = self.create_directory()?.join(receipt);
             host_ops::file::replace(&file, &to_json(&replacement.receipt()))?;
-            Done::Ok(replacement.switch()?)
+            replacement.switch()?;
+            self.record_mounts(service);
+            Done::Ok(())
         })?;
         self.moved(receipt)
             .ok_or_else(|| failed("another process changed the data in the meantime"))
