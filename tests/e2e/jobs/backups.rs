@@ -222,7 +222,7 @@ fn a_single_machine_returns_with_its_secrets_its_built_image_and_its_data() {
         .says("hidden")
         .says("built here");
     new.run("-p shop job run store/backup").ok();
-    restore(&key).exits(1).says("use an empty one");
+    restore(&key).exits(0).says("no data was replaced");
 }
 
 #[test]

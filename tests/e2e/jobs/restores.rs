@@ -60,7 +60,7 @@ fn a_service_that_crashes_after_seconds_fails_the_test_and_the_restore() {
     let file = start_box(&machine, "", ", consistency: live");
     let late = file.replace("&& exec sleep 1000", "&& exec sleep 1000; sleep 3; exit 1");
     machine.compose(&late).run("up -d").ok();
-    in_box(&machine, "touch /data/poison");
+    in_box(&machine, "echo >/data/poison");
     machine.run("job run box/backup").ok();
     in_box(&machine, "mv /data/poison /data/harmless");
     machine.run("backup verify").exits(1).says("exited (1)");
@@ -238,7 +238,7 @@ fn the_copy_for_a_test_reaches_no_socket_of_the_host() {
     machine.compose(&(file + check)).run("up -d").ok();
     in_box(
         &machine,
-        "test -S /shared/run/api; mkdir -p /tmp; touch /tmp/real /data/file",
+        "test -S /shared/run/api; mkdir -p /tmp; echo | tee /tmp/real /data/file",
     );
     machine.run("job run box/backup").ok();
     machine.run("backup verify").ok();

@@ -166,6 +166,9 @@ async fn all_services(
             failures.extend(await_health(client, key, output).await.err());
         }
     }
+    if recovery.services.is_empty() {
+        output.note("No service was left to restore, so no data was replaced.");
+    }
     output.note("The other services start as soon as their images are pulled; see `orc ls`.");
     output.missing(&failures)
 }
