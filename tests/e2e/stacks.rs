@@ -285,7 +285,7 @@ fn a_backup_restores_deleted_data() {
     assert_eq!(sql("TABLE note").ok(), "keep me");
     let file = std::fs::read_to_string(machine.work().join("compose.yaml")).expect("the file");
     machine
-        .compose(&file.replace("psql -q", "nowhere"))
+        .compose(&file.replace("psql -U", "nowhere"))
         .run("up -d")
         .ok();
     machine
