@@ -161,6 +161,19 @@ fn a_commit_does_not_move_a_service_to_empty_storage() {
 
 #[test]
 #[ignore = "slow"]
+fn a_commit_passes_if_an_anonymous_database_stays_inside_an_empty_volume() {
+    let machine = Machine::new("commit-nested");
+    let server = GitServer::local(&machine);
+    let mounts = "volumes: ['data:/var/lib/postgresql', /var/lib/postgresql/data]";
+    server.push(&stack(&[("db", mounts)]), "Start");
+    machine.run(&format!("git add {}", server.url)).ok();
+    demo(&machine, "db", "write /var/lib/postgresql/data/row kept").ok();
+    server.push(&stack(&[("db", mounts), ("web", "")]), "Add a service");
+    machine.run("git sync").ok();
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_service_does_not_move_to_a_node_that_lacks_its_share() {
     let cluster = Cluster::new("lost-share", 1);
     let (first, second) = (cluster.on(1), cluster.on(2));

@@ -99,7 +99,10 @@ fn changes<'a>(before: &'a StackView, put: &ApplyStack) -> Vec<Change<'a>> {
                     task.volume_renewals,
                     &target,
                 ));
-                let is_kept = new_name == name && place_at(new, &target).is_none();
+                // A mount above it does not replace an anonymous volume.
+                let mut named = written_places(new).into_iter();
+                let is_kept =
+                    new_name == name && named.all(|(path, _)| *Path::new(&path) != target);
                 if !is_kept && task.status.volumes.contains(&volume) {
                     places.push((target, Place::Volume(volume)));
                 }
