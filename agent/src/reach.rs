@@ -11,7 +11,7 @@ use cluster::NodeId;
 use cluster::view::NodeAddresses;
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
-use overlay_net::{Net, PathProblem};
+use overlay_net::{Net, PathProblem, ProbeTarget};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -26,8 +26,7 @@ use crate::run::Event;
 /// Checks the ways to all other nodes once.
 pub(crate) async fn check_all(peers: &Peers, net: &Net) -> CheckPathsReply {
     let check = async |(id, node): (NodeId, NodeAddresses)| {
-        let path = net.check_path(node.overlay, node.data.port());
-        let (problem, port) = tokio::join!(path, try_port(node.control));
+        let (problem, port) = tokio::join!(check_path(net, &node), try_port(node.control));
         // A node without an engine may not have its routes yet.
         let problem = problem.filter(|_| port == Some(true));
         (
@@ -48,14 +47,25 @@ pub(crate) async fn check_all(peers: &Peers, net: &Net) -> CheckPathsReply {
 }
 
 /// Returns a sentence without its subject: `cannot reach n2 on UDP port 4790`.
-fn describe(PathProblem { port, mtu, largest }: PathProblem, name: &str) -> String {
-    match largest {
-        0 => format!("cannot reach {name} on UDP port {port}"),
-        _ => format!(
-            "loses large packets to {name} on UDP port {port}; lower the MTU of its network interface by {}, and restart its engine",
-            mtu - largest
+fn describe(problem: PathProblem, name: &str) -> String {
+    match problem {
+        PathProblem::Unreachable { port } => format!("cannot reach {name} on UDP port {port}"),
+        PathProblem::LosesLargePackets { port, excess } => format!(
+            "loses large packets to {name} on UDP port {port}; lower the MTU of its network interface by {excess}, and restart its engine"
+        ),
+        PathProblem::NotForwarded => format!(
+            "cannot reach the containers on {name}, whose firewall does not forward their traffic"
         ),
     }
+}
+
+async fn check_path(net: &Net, node: &NodeAddresses) -> Option<PathProblem> {
+    let target = ProbeTarget {
+        node: node.overlay,
+        port: node.data.port(),
+        forwards_probes: node.forwards_probes,
+    };
+    net.check_path(target).await
 }
 
 /// Returns whether a machine is alive. A refused connection proves that, too.
@@ -171,8 +181,8 @@ async fn probe_paths(peers: &Peers, net: &Net, blocked: &Nodes) {
             next.extend(again.into_iter().take(PEERS_AT_ONCE));
         }
         let check = async |(id, node): (NodeId, NodeAddresses)| {
-            let problem = net.check_path(node.overlay, node.data.port()).await;
-            (id, problem.is_some_and(|problem| problem.largest == 0))
+            let is_cut_off = |problem| !matches!(problem, PathProblem::LosesLargePackets { .. });
+            (id, check_path(net, &node).await.is_some_and(is_cut_off))
         };
         let mut checks = FuturesUnordered::from_iter(next.into_iter().map(check));
         while let Some((id, has_failed)) = checks.next().await {

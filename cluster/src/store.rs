@@ -1,4 +1,4 @@
-//! The disk of a node: the images that it has, and the images that the leader wants there.
+//! What a node reports about its disks, images and network, and the images that the leader wants there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub fn has_source_tag(name: &str) -> bool {
     hash.len() == 16 && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-/// An agent's report about its disk.
+/// An agent's report about its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
     /// Whether so little space is left that the node gets no new tasks.
@@ -26,6 +26,20 @@ pub struct Store {
     /// The mount points of the other nearly full file systems that containers write to.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub full_data_disks: BTreeSet<String>,
+    /// What the node cannot repair in its network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_fault: Option<NetworkFault>,
+}
+
+/// The reason why the containers on a node may be cut off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NetworkFault {
+    /// The node cannot set up its network, and keeps trying.
+    Broken { cause: String },
+    /// The node's firewall seems to stop forwarded packets until an admin runs this command there.
+    Firewall { name: String, command: String },
 }
 
 /// Whether a node has an image.
@@ -99,6 +113,12 @@ impl State {
         stores
             .flat_map(|store| &store.full_data_disks)
             .map(String::as_str)
+    }
+
+    /// Returns what a node cannot repair in its network.
+    #[must_use]
+    pub fn network_fault(&self, node: NodeId) -> Option<&NetworkFault> {
+        self.stores.get(&node)?.network_fault.as_ref()
     }
 
     /// Returns a node's report about an image, or `None` if it has not answered.

@@ -89,6 +89,8 @@ impl ClusterVersion {
     /// Checks the data behind mounts and the content of backups.
     #[doc(hidden)]
     pub const DATA_CHECKS: Self = Self(0, 5);
+    /// Adds [`crate::NetworkFault`], forwarded probes and the node timeout. Keeps a replica on a node that returns.
+    pub(crate) const HOSTS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 

@@ -155,11 +155,18 @@ impl Host {
     /// Restores addresses and neighbours that another program removed, and sets links up.
     pub(crate) fn refresh_bridges(&mut self) -> Result<()> {
         let mut requests = Requests::default();
+        let routes = self.links.subnet_routes()?;
         for spec in self.wanted.networks.values() {
             let Some(bridge) = self.observed.bridge(&spec.id).map(|link| link.index) else {
                 continue;
             };
             raise_bridge(&mut requests, bridge, spec);
+            // The kernel adds the route to a subnet only together with a new address.
+            for (address, gateway) in gateways(spec) {
+                if !routes.contains(&(bridge, address.trunc())) {
+                    requests.fallback_route(address.trunc(), gateway, bridge);
+                }
+            }
             for (netns, endpoint) in plan::endpoints_of(&self.wanted, &spec.id) {
                 if let Some(port) = self
                     .observed

@@ -33,12 +33,6 @@ impl Host {
                 self.journal.remember(switch, "0")?;
             }
         }
-        if self.tables.is_installed() && sysctl::read("net/ipv4/ip_forward").as_deref() == Some("0")
-        {
-            tracing::warn!(
-                "another program turned IP forwarding off; turning it on again for containers only"
-            );
-        }
         self.guard_forwarding()?;
         self.journal.set("net/ipv4/ip_forward", "1")?;
         // The kernel would tell neighbours of a shared bridge to talk past it; `all` and the bridge's own are or-ed.
@@ -54,6 +48,17 @@ impl Host {
             self.journal.set("net/ipv6/conf/all/forwarding", "1")?;
         }
         Ok(())
+    }
+
+    /// Turns on forwarding again during a repair.
+    pub(crate) fn restore_forwarding(&mut self, v6: bool) -> Result<()> {
+        let was_on = !self.observed.bridges().is_empty() || self.overlay_mtu().is_some();
+        if was_on && sysctl::read("net/ipv4/ip_forward").as_deref() == Some("0") {
+            tracing::warn!(
+                "another program turned IP forwarding off; turning it on again for containers only"
+            );
+        }
+        self.prepare_machine(v6)
     }
 
     /// Updates the rules for packets between other interfaces.
@@ -97,6 +102,7 @@ impl Host {
         if !self.observed.bridges().is_empty() || self.overlay_mtu().is_some() {
             return Ok(());
         }
+        self.condition.record_firewall(None);
         self.remove_overlay_remains()?;
         self.balancer.clear();
         self.relay_ports(&Default::default())?;

@@ -18,6 +18,7 @@ use crate::nft::container::{DNS_ADDRESS, TRANSLATED_PORT, redirect_dns};
 use crate::overlay::Overlay;
 use crate::plan::{self, NetOp, Observed, Wanted};
 use crate::relay::{self, Uplink};
+use crate::repair::Condition;
 use crate::spec::{BalancerSpec, Conflict, EndpointSpec, Inventory, NetConfig, NetworkSpec};
 use crate::tables::{Changes, Tables};
 use crate::wireguard::WireGuard;
@@ -37,6 +38,7 @@ pub(crate) struct Host {
     pub(crate) balancer: Balancer,
     pub(crate) overlay: Overlay,
     pub(crate) wireguard: WireGuard,
+    pub(crate) condition: Condition,
     /// The relay, with the balancer that was last asked for.
     pub(crate) uplink: Option<(Uplink, Option<BalancerSpec>)>,
     /// The IPv4 addresses that led to the host through the relay, when an endpoint last needed them.
@@ -71,6 +73,7 @@ impl Host {
             balancer: Balancer::new(runtime),
             overlay: Overlay::new(config),
             wireguard: WireGuard::new(config),
+            condition: Condition::default(),
             uplink: uplink.map(|uplink| (uplink, None)),
             relayed_host: Vec::new(),
             balancer_addresses: Vec::new(),
@@ -158,7 +161,7 @@ impl Host {
         self.group_bridge(id)?;
         let entry = self.network_entry(&self.wanted.networks[id])?;
         self.update_tables([(network_owner(id), Some(entry))].into())?;
-        self.tables.accept_in_foreign_chains()
+        self.check_firewall()
     }
 
     pub(crate) fn remove_network(&mut self, id: &str) -> Result<()> {
@@ -296,66 +299,6 @@ impl Host {
             networks: self.observed.bridges().into_keys().collect(),
             netns: self.namespaces.list(),
         }
-    }
-
-    /// Reads the kernel's state again and repairs differences. `damaged` means that another program removed part of the
-    /// engine's tables, which cannot be seen from the existence of the tables.
-    pub(crate) fn resync(&mut self, damaged: bool) -> Result<()> {
-        self.refresh_observed()?;
-        if self.wanted.networks.is_empty() && self.overlay.is_empty() {
-            return Ok(());
-        }
-        self.prepare_machine(self.wanted.networks.values().any(|spec| spec.v6.is_some()))?;
-        let ops = plan::plan(&self.names, &self.wanted, &self.observed);
-        for op in &ops {
-            match op {
-                // The kernel removes links some time after their namespace, and may report this before it is done.
-                NetOp::RemoveLink { .. } => tracing::debug!("cleaning up the network: {op}"),
-                _ => tracing::warn!("repairing the network: {op}"),
-            }
-        }
-        self.run(&ops)?;
-        self.refresh_bridges()?;
-        let entries = self.all_entries()?;
-        self.update_tables(entries)?;
-        if self.tables.is_installed() && (damaged || !self.tables.are_intact()?) {
-            tracing::warn!("another program changed the packet filter; restoring it");
-            self.tables.install()?;
-        }
-        self.restore_overlay()?;
-        self.tables.accept_in_foreign_chains()
-    }
-
-    /// Moves the engine's rules in chains of other programs behind rules that were added later, and notes new addresses.
-    pub(crate) fn restore_order(&mut self) -> Result<()> {
-        if self.wanted.networks.is_empty() && self.overlay.is_empty() {
-            Ok(())
-        } else {
-            if !self.tables.is_absent() {
-                self.update_tables(Changes::new())?;
-            }
-            self.tables.accept_in_foreign_chains()
-        }
-    }
-
-    /// Returns the message for users if a packet filter that the engine cannot change drops packets of containers.
-    pub(crate) fn forwarding_blocker(&mut self) -> Option<String> {
-        // The device for other nodes has another name than the bridges.
-        let prefix = match self.overlay_mtu() {
-            Some(_) => self.names.prefix(),
-            None => self.names.bridge_prefix(),
-        };
-        let drops = crate::legacy::drops(&prefix).unwrap_or_else(|error| {
-            tracing::debug!("cannot read the legacy packet filter: {error}");
-            false
-        });
-        let legacy = drops.then(|| {
-            format!(
-                "the legacy packet filter of this host drops container traffic; to allow it, run \
-                 `iptables-legacy -A FORWARD -i {prefix}+ -j ACCEPT` and `iptables-legacy -A FORWARD -o {prefix}+ -j ACCEPT`"
-            )
-        });
-        legacy.or_else(|| self.tables.rejecting_chain())
     }
 
     /// Removes everything with this engine's id.

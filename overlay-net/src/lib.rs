@@ -27,6 +27,7 @@ mod nft;
 mod overlay;
 mod plan;
 pub mod relay;
+mod repair;
 mod routers;
 mod spec;
 mod tables;
@@ -43,7 +44,8 @@ pub use link::netns::socket_beside;
 pub use link::tunnel::{has_vxlan, interface_of, source_towards};
 pub use net::Net;
 pub use nft::{bridge_prefix, overlay_device};
-pub use overlay::probe::PathProblem;
+pub use overlay::probe::{PathProblem, ProbeTarget};
+pub use repair::{Fault, Firewall};
 pub use spec::{
     BalancerSpec, Conflict, DnsView, EndpointSpec, GatewayMode, Inventory, Names, NetConfig,
     NetnsId, NetworkId, NetworkSpec, NetworkV4, NetworkV6, OverlaySpec, PortForward, PortOwner,

@@ -110,3 +110,10 @@ pub(crate) const DNS_CLOSERS: usize = 64;
 
 /// How long a decrypted segment of a TCP stream waits for the next one.
 pub(crate) const SEGMENT_WAIT: Duration = Duration::from_micros(100);
+
+/// The first pause before a failed repair is repeated. It doubles up to the longest one.
+pub(crate) const REPAIR_RETRY: Duration = Duration::from_millis(100);
+pub(crate) const REPAIR_RETRY_LONGEST: Duration = Duration::from_secs(3);
+
+/// Failed repairs in a row that are not a fault yet, because a network service that restarts removes addresses for a moment.
+pub(crate) const UNREPORTED_REPAIR_FAILURES: u32 = 4;

@@ -10,7 +10,6 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::Result;
 use crate::balance::port_owner;
 use crate::dns::Dns;
 use crate::host::Host;
@@ -22,6 +21,7 @@ use crate::spec::{
     Protocol, ZoneChanges,
 };
 use crate::worker::Worker;
+use crate::{Fault, Firewall, Result};
 
 /// The networks of one engine on this host. Cloning is cheap, and all clones belong to the same engine. Dropping the
 /// last clone does not change the kernel's state, so that containers survive a restart of the engine.
@@ -32,6 +32,7 @@ pub struct Net {
     watch: Arc<Watch>,
     lan_addresses: MemberAddresses,
     parent_changes: watch::Receiver<()>,
+    fault: watch::Receiver<Option<Fault>>,
     /// The task that supervises the relay, if there is one.
     relay: Option<Arc<JoinSet<()>>>,
 }
@@ -57,7 +58,9 @@ impl Net {
             )]))
         });
         let sources = worker.run(|host| host.tables.watch(&host.links)).await?;
-        let watch = Watch::start(sources, worker.clone())?;
+        let subscribe = |host: &mut Host| Ok(host.condition.fault.subscribe());
+        let fault = worker.run(subscribe).await?;
+        let watch = Watch::start(sources, worker.clone(), fault.clone())?;
         let share = |host: &mut Host| {
             let lans = &host.lans;
             Ok((lans.addresses.clone(), lans.parent_changes.subscribe()))
@@ -66,6 +69,7 @@ impl Net {
         Ok(Net {
             lan_addresses,
             parent_changes,
+            fault,
             worker,
             dns,
             watch: Arc::new(watch),
@@ -206,10 +210,12 @@ impl Net {
     /// call tries them again.
     pub async fn set_balancer(&self, wanted: &BalancerSpec) -> Result<Vec<Conflict>> {
         let wanted = wanted.clone();
-        let (conflicts, removed) = self
-            .worker
-            .run(move |host| host.set_balancer(&wanted))
-            .await?;
+        let set = move |host: &mut Host| {
+            let result = host.set_balancer(&wanted);
+            host.condition.record_balancer(result.as_ref().err());
+            result
+        };
+        let (conflicts, removed) = self.worker.run(set).await?;
         self.worker.post(move |host| host.forget_flows(removed));
         Ok(conflicts)
     }
@@ -281,19 +287,20 @@ impl Net {
             .await
     }
 
-    /// Returns why the host does not forward packets of the networks, if the engine cannot change this. The text is for
-    /// users, and says how to fix it.
-    pub async fn forwarding_blocker(&self) -> Result<Option<String>> {
-        self.worker.run(|host| Ok(host.forwarding_blocker())).await
+    /// Returns a firewall that would stop the packets of containers, also before there is a network.
+    pub async fn blocking_firewall(&self) -> Result<Option<Firewall>> {
+        self.worker.run(|host| Ok(host.blocking_firewall())).await
     }
 
-    /// Checks that packets of all sizes reach the node with this address in the overlay. `port` is the overlay's.
-    pub async fn check_path(
-        &self,
-        node: std::net::Ipv4Addr,
-        port: u16,
-    ) -> Option<crate::PathProblem> {
-        crate::overlay::probe::check(&self.worker, node, port).await
+    /// Returns a receiver of what the engine cannot repair in this host's network.
+    #[must_use]
+    pub fn fault(&self) -> watch::Receiver<Option<Fault>> {
+        self.fault.clone()
+    }
+
+    /// Checks that packets of all sizes reach the containers of another node.
+    pub async fn check_path(&self, target: crate::ProbeTarget) -> Option<crate::PathProblem> {
+        crate::overlay::probe::check(&self.worker, target).await
     }
 
     /// Returns a receiver that changes whenever the host's routes change.
@@ -310,12 +317,6 @@ impl Net {
             Ok(inventory)
         };
         self.worker.run(list).await
-    }
-
-    /// Compares the kernel's state with the desired state, and repairs differences. The worker also does this by itself
-    /// when the kernel reports a change by another program.
-    pub async fn resync(&self) -> Result<()> {
-        self.worker.run(|host| host.resync(false)).await
     }
 
     /// Stops the DNS servers of all namespaces. The end of the runtime would close their sockets before their rules.

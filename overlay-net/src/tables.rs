@@ -267,10 +267,9 @@ impl Tables {
         Ok(())
     }
 
-    /// Returns a message for users if a chain of another program rejects the engine's packets.
-    pub(crate) fn rejecting_chain(&mut self) -> Option<String> {
-        let advice = crate::nft::rejects::advice(&mut self.socket, &self.names);
-        advice
+    /// Returns a chain of another program that rejects the engine's packets.
+    pub(crate) fn rejecting_chain(&mut self) -> Option<crate::Firewall> {
+        crate::nft::rejects::find(&mut self.socket, &self.names)
             .inspect_err(|error| tracing::debug!("cannot read the packet filter: {error}"))
             .ok()?
     }

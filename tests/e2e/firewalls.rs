@@ -20,12 +20,18 @@ fn is_connected(machine: &Machine) {
 fn follow_advice(machine: &Machine, firewall: &str) {
     let up = machine.compose(WEB).run("up -d");
     up.says(firewall);
+    eventually("the status warns", || {
+        machine.run("status").ok().contains(firewall)
+    });
     let command = up
         .stderr
         .split_once("run `")
         .and_then(|(_, rest)| rest.split('`').next());
     machine.shell(command.expect("a command")).ok();
     machine.run("up -d").never_says(firewall).ok();
+    eventually("the warning ends", || {
+        !machine.run("status").ok().contains(firewall)
+    });
     is_connected(machine);
 }
 
@@ -70,4 +76,12 @@ fn containers_work_beside_ufw() {
         .ok();
     machine.shell("ufw reload").ok();
     is_connected(&machine);
+    // ufw logs each packet that reaches this chain as blocked.
+    let chain = machine.shell("nft list chain ip filter FORWARD");
+    let (before_log, _) = chain
+        .ok()
+        .split_once("ufw-after-logging-forward")
+        .map(|(before, after)| (before.to_owned(), after.to_owned()))
+        .expect("ufw's chain");
+    assert_eq!(before_log.matches("comment \"orc").count(), 4);
 }

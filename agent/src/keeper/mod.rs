@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use cluster::{ImageOrders, Need, Presence, Store};
+use cluster::{ImageOrders, Need, NetworkFault, Presence, Store};
 use images::ImageStore;
+use overlay_net::{Fault, Firewall};
 use tokio::sync::watch;
 
 use crate::NodeService;
@@ -82,6 +83,7 @@ impl Keeper {
             () = keeper.save() => {}
             () = keeper.fetch() => {}
             () = keeper.watch_disk() => {}
+            () = keeper.watch_network() => {}
             () = keeper.clean() => {}
             () = keeper.node.record_usage() => {}
             _ = stopped.wait_for(|stopped| *stopped) => {}
@@ -200,6 +202,24 @@ impl Shared {
             if Instant::now() >= next_data_check {
                 self.check_data_disks().await;
                 next_data_check = Instant::now() + crate::limits::DATA_DISK_CHECK;
+            }
+        }
+    }
+
+    async fn watch_network(&self) {
+        let mut faults = self.node.net.fault();
+        loop {
+            let fault = faults.borrow_and_update().clone().map(|fault| match fault {
+                Fault::Broken(cause) => NetworkFault::Broken { cause },
+                Fault::Firewall(Firewall { name, command }) => {
+                    NetworkFault::Firewall { name, command }
+                }
+            });
+            self.store.send_if_modified(|store| {
+                std::mem::replace(&mut store.network_fault, fault.clone()) != fault
+            });
+            if faults.changed().await.is_err() {
+                return std::future::pending().await;
             }
         }
     }

@@ -113,11 +113,11 @@ impl NodeService {
                 });
             }
         }
-        let firewall_warning = self
-            .net
-            .forwarding_blocker()
-            .await
-            .map_err(|error| Status::internal(chain(&error)))?;
+        let firewall = self.net.blocking_firewall().await;
+        let firewall = firewall.map_err(|error| Status::internal(chain(&error)))?;
+        let firewall_warning = firewall.map(|overlay_net::Firewall { name, command }| {
+            format!("{name} on this host blocks container traffic; to allow it, run `{command}`")
+        });
         Ok(Response::new(CheckPortsReply {
             taken,
             firewall_warning: firewall_warning.unwrap_or_default(),

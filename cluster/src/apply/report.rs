@@ -284,6 +284,16 @@ impl Store {
         let disks = std::mem::take(&mut self.full_data_disks).into_iter();
         let disks = disks.filter(|path| is_known && path.len() <= limits::REPORTED_TEXT);
         self.full_data_disks = disks.take(limits::REPORTED_VOLUMES).collect();
+        self.network_fault
+            .take_if(|_| version < crate::ClusterVersion::HOSTS);
+        match &mut self.network_fault {
+            Some(crate::NetworkFault::Broken { cause }) => cut(cause),
+            Some(crate::NetworkFault::Firewall { name, command }) => {
+                cut(name);
+                cut(command);
+            }
+            None => {}
+        }
     }
 
     /// Cuts the report about images to its limits.

@@ -16,6 +16,7 @@ pub enum Kind {
     ManagerCannotWrite,
     NodeDown,
     NodeSilent,
+    NetworkBroken,
     NodeUnreachable,
     ClockWrong,
     DiskLow,
@@ -109,6 +110,7 @@ impl Kind {
             Self::QuorumLost => ("quorum_lost", "quorum_restored", 15, "The managers have a quorum again"),
             Self::ManagerCannotWrite => ("manager_failing", "manager_recovered", 2, "Manager {} can write its log again"),
             Self::NodeDown => ("node_lost", "node_back", 0, "Node {} is back"),
+            Self::NetworkBroken => ("network_broken", "network_repaired", 15, "The network of {} works again"),
             // The delay leaves time for a second check, because the first may have met a restarting node.
             Self::NodeUnreachable => ("node_unreachable", "node_reachable", 8, "All nodes that are up reach each other again"),
             Self::ClockWrong => ("clock_wrong", "clock_right", 8, "The clocks of all nodes agree again"),

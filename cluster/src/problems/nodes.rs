@@ -6,7 +6,7 @@ use super::{Kind, Problem, Subject, Survey};
 use crate::limits::{CERTIFICATE_LIFE_MS, FIRST_CONTACT_MS};
 use crate::view::GroupView;
 use crate::{
-    Availability, CertificateStatus, ClusterVersion, Generation, Node, NodeState, Timestamp, age,
+    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeState, Timestamp, age,
 };
 
 const PORT_CONFLICT: &str = "cannot publish port ";
@@ -198,6 +198,29 @@ impl Survey {
                 .hint(hint)
                 .only_warn_if(!has_expired),
         );
+    }
+
+    /// Checks what the nodes report about their own networks.
+    pub(super) fn check_networks(&mut self, state: &crate::State) {
+        for node in state.nodes.values().filter(|node| state.is_up(node.id)) {
+            let name = node.name();
+            let problem = |message| node_problem(Kind::NetworkBroken, node, self.now, message);
+            let problem = match state.network_fault(node.id) {
+                None => continue,
+                Some(NetworkFault::Broken { cause }) => {
+                    problem(format!("{name} cannot set up its network: {cause}"))
+                        .hint(format!("orc keeps trying; see `orc engine logs` on {name}"))
+                }
+                // The firewall may have exceptions that orc does not recognize. The probes of other nodes decide that.
+                Some(NetworkFault::Firewall {
+                    name: firewall,
+                    command,
+                }) => problem(format!("{firewall} on {name} blocks container traffic"))
+                    .hint(format!("on {name}, run `{command}`"))
+                    .only_warn_if(true),
+            };
+            self.add(problem);
+        }
     }
 
     /// Checks the disk space of all nodes.

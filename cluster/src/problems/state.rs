@@ -39,6 +39,7 @@ impl Survey {
         for problem in &observed.node_checks {
             self.add(problem.clone());
         }
+        self.check_networks(state);
         self.check_disks(state);
         self.check_data_disks(state);
         for (key, service) in state.services() {

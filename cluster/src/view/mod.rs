@@ -69,6 +69,9 @@ pub struct NodeAddresses {
     /// `None` until the cluster has [`crate::ClusterVersion::ENCRYPTION`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<NodeLink>,
+    /// Whether the node's release answers probes that pass its firewall like container traffic.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub forwards_probes: bool,
 }
 
 /// The data that nodes need about each other to encrypt, and to keep the addresses of clients.

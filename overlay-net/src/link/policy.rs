@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelRule, GetRule, NewRule};
+use netlink_packet_route::route::RouteProtocol;
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::Links;
@@ -128,8 +129,13 @@ impl Links {
 
 impl Requests {
     pub(crate) fn policy(&mut self, names: &Names, policy: Policy) {
+        let mut message = policy.message(names);
+        // systemd-networkd removes all rules that it does not know, except those of the kernel. Removals name no
+        // protocol, so that they also match the rules of earlier releases.
+        let protocol = RuleAttribute::Protocol(RouteProtocol::Kernel);
+        message.attributes.push(protocol);
         self.push(
-            &NewRule(policy.message(names)),
+            &NewRule(message),
             CREATE | EXCL,
             "add a routing rule".to_owned(),
         );

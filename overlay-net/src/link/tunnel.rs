@@ -3,9 +3,10 @@
 //! Each route contains the address of the node that gets the packets. So the device needs neither ARP nor a forwarding
 //! database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use netlink_packet_core::DefaultNla;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, GetAddress, GetRoute, NewRoute};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkInfo};
@@ -138,6 +139,24 @@ impl Links {
             .dump(
                 Message::route(&GetRoute(Default::default()), DUMP),
                 |_, payload| routes.extend(parse_route(payload, index)),
+            )
+            .map_err(|source| Error::system("list the routes", source))?;
+        Ok(routes)
+    }
+
+    /// Returns the link and the destination of each route in the main table.
+    pub(crate) fn subnet_routes(&mut self) -> Result<BTreeSet<(u32, IpNet)>> {
+        let parse = |payload: &[u8]| {
+            let route = attrs(payload.get(ROUTE_BODY..)?);
+            (route.u32(RTA_TABLE)? == u32::from(libc::RT_TABLE_MAIN)).then_some(())?;
+            let subnet = IpNet::new(address(route.get(RTA_DST)?)?, payload[1]).ok()?;
+            Some((route.u32(RTA_OIF)?, subnet))
+        };
+        let mut routes = BTreeSet::new();
+        self.socket
+            .dump(
+                Message::route(&GetRoute(Default::default()), DUMP),
+                |_, payload| routes.extend(parse(payload)),
             )
             .map_err(|source| Error::system("list the routes", source))?;
         Ok(routes)

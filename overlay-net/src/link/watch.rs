@@ -1,5 +1,5 @@
-//! Detects when other programs change the engine's interfaces and rules, and starts a repair. The kernel reports
-//! changes, so there is no polling.
+//! Detects when other programs change the engine's interfaces, routes and rules. The kernel reports changes, so there
+//! is no polling.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -10,7 +10,6 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use crate::host::Host;
 use crate::link::tunnel::is_tunnel_route;
 use crate::link::{Link, parse_link};
 use crate::netlink::{Family, Socket, messages};
@@ -19,7 +18,7 @@ use crate::nft::foreign::{self, Damage};
 use crate::nft::routing::is_bridge_of_an_engine;
 use crate::plan::LEAVING;
 use crate::worker::Worker;
-use crate::{Error, Result};
+use crate::{Error, Fault, Result};
 
 /// A flush causes many messages. The repair waits this long, until they have arrived.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
@@ -43,6 +42,8 @@ const DEL_ADDRESS: u16 = 21;
 const DEL_ROUTE: u16 = 25;
 const DEL_RULE: u16 = 33;
 const NEW_SETTING: u16 = 80;
+/// The sender of changes that no program has asked for.
+const KERNEL: u32 = 0;
 
 /// The ports of the sockets with which the engine itself changes the kernel's state. Their changes are ignored.
 #[derive(Debug, Clone, Copy)]
@@ -94,23 +95,23 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Starts watching on the current runtime.
-    pub(crate) fn start(sources: Sources, worker: Worker) -> Result<Watch> {
+    pub(crate) fn start(
+        sources: Sources,
+        worker: Worker,
+        fault: watch::Receiver<Option<Fault>>,
+    ) -> Result<Watch> {
         let failed = |source| Error::system("watch the network for changes", source);
-        let Sources {
-            filter,
-            links,
-            names,
-            own,
-        } = sources;
-        let (filter, links) = (
-            register(filter).map_err(failed)?,
-            register(links).map_err(failed)?,
-        );
+        let reports = Reports {
+            filter: register(sources.filter).map_err(failed)?,
+            links: register(sources.links).map_err(failed)?,
+            names: sources.names,
+            own: sources.own,
+        };
         // The caller is always in the network namespace of the host.
         let routes = open(Family::Route, ROUTE_GROUPS).map_err(failed)?;
         let (changed, changes) = watch::channel(());
         let tasks = [
-            tokio::spawn(repair(filter, links, names, own, worker)).abort_handle(),
+            tokio::spawn(crate::repair::run(reports, worker, fault)).abort_handle(),
             tokio::spawn(report_routes(register(routes).map_err(failed)?, changed)).abort_handle(),
         ];
         Ok(Watch {
@@ -146,42 +147,38 @@ async fn report_routes(mut routes: AsyncFd<Socket>, changed: watch::Sender<()>) 
     }
 }
 
-async fn repair(
-    mut filter: AsyncFd<Socket>,
-    mut links: AsyncFd<Socket>,
+/// The kernel's reports about changes that other programs make.
+pub(crate) struct Reports {
+    filter: AsyncFd<Socket>,
+    links: AsyncFd<Socket>,
     names: Names,
     own: Own,
-    worker: Worker,
-) {
-    loop {
-        let damage = tokio::select! {
-            damage = next(&mut filter, |bytes| filter_damage(bytes, &names, own)) => damage,
-            damage = next(&mut links, |bytes| link_damage(bytes, &names, own)) => damage,
-        };
-        let Ok(mut damage) = damage else { return };
-        if damage == Damage::None {
-            continue;
+}
+
+impl Reports {
+    /// Waits for a change that may need a repair.
+    pub(crate) async fn next(&mut self) -> io::Result<Damage> {
+        let (names, own) = (&self.names, self.own);
+        loop {
+            let damage = tokio::select! {
+                damage = next(&mut self.filter, |bytes| filter_damage(bytes, names, own)) => damage?,
+                damage = next(&mut self.links, |bytes| link_damage(bytes, names, own)) => damage?,
+            };
+            if damage != Damage::None {
+                return Ok(damage);
+            }
         }
+    }
+
+    /// Waits for the rest of a burst of changes, and returns their worst damage.
+    pub(crate) async fn settle(&mut self) -> Damage {
         tokio::time::sleep(REPAIR_DELAY).await;
-        damage = damage.max(drain(&mut filter, |bytes| {
-            filter_damage(bytes, &names, own)
-        }));
-        damage = damage.max(drain(&mut links, |bytes| link_damage(bytes, &names, own)));
-        let repair = move |host: &mut Host| {
-            host.repair_lans();
-            match damage {
-                Damage::Order => host.restore_order(),
-                _ => host.resync(damage == Damage::Content),
-            }
-        };
-        match worker.run(repair).await {
-            Err(Error::Closed) => return,
-            Err(error) => {
-                let cause = std::error::Error::source(&error).map(tracing::field::display);
-                tracing::warn!(cause, "cannot repair the network: {error}");
-            }
-            Ok(()) => {}
-        }
+        let (names, own) = (&self.names, self.own);
+        let filter = read_all(self.filter.get_mut(), |bytes| {
+            filter_damage(bytes, names, own)
+        });
+        let links = read_all(self.links.get_mut(), |bytes| link_damage(bytes, names, own));
+        filter.max(links)
     }
 }
 
@@ -191,10 +188,6 @@ async fn next(socket: &mut AsyncFd<Socket>, judge: impl Fn(&[u8]) -> Damage) -> 
     let damage = read_all(ready.get_inner_mut(), judge);
     ready.clear_ready();
     Ok(damage)
-}
-
-fn drain(socket: &mut AsyncFd<Socket>, judge: impl Fn(&[u8]) -> Damage) -> Damage {
-    read_all(socket.get_mut(), judge)
 }
 
 fn read_all(socket: &mut Socket, judge: impl Fn(&[u8]) -> Damage) -> Damage {
@@ -235,7 +228,11 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
         NEW_SETTING if turns_forwarding_off(message.payload) => Damage::Perhaps,
         DEL_ADDRESS => Damage::Perhaps,
         DEL_RULE if message.sender != own.links => Damage::Perhaps,
-        DEL_ROUTE if message.sender != own.links && is_tunnel_route(message.payload) => {
+        // The kernel itself removes routes only together with a link or an address, which it reports too.
+        DEL_ROUTE
+            if ![KERNEL, own.links].contains(&message.sender)
+                && has_own_protocol(message.payload) =>
+        {
             Damage::Perhaps
         }
         DEL_LINK if parse_link(message.payload).is_some_and(|link| ours(&link.name)) => {
@@ -256,6 +253,14 @@ fn link_damage(bytes: &[u8], names: &Names, own: Own) -> Damage {
         _ => Damage::None,
     });
     damages.max().unwrap_or_default()
+}
+
+/// Returns whether a route may be the engine's. Routing daemons and DHCP clients, which change theirs often, use other protocols.
+fn has_own_protocol(route: &[u8]) -> bool {
+    matches!(
+        route.get(5),
+        Some(&(libc::RTPROT_KERNEL | libc::RTPROT_STATIC))
+    )
 }
 
 /// Returns whether IP forwarding was turned off for all interfaces, as `sysctl --system` does on a hardened host.

@@ -38,9 +38,10 @@ fn host_chains(names: &Names) -> Vec<Chain> {
         base("prerouting", ("nat", Hook::Prerouting, -100), by_family(0)),
         base("output", ("nat", Hook::Output, -100), by_family(1)),
         base("postrouting", ("nat", Hook::Postrouting, 100), by_family(2)),
+        // This precedes the host's firewall, which would drop the probes of other nodes. An accept here does not bypass it.
         base(
             "input",
-            ("filter", Hook::Input, 0),
+            ("filter", Hook::Input, -300),
             vec![
                 overlay::to_data_port(),
                 rule([bridge_name(names, Iifname, false), goto("network-to-host")]),

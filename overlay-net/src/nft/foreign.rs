@@ -104,8 +104,22 @@ pub(crate) fn own_tables(socket: &mut Socket, names: &Names) -> io::Result<usize
 struct Rules {
     /// Handles of this engine's rules.
     own: Vec<u64>,
-    /// Whether a rule that is not an engine's stands after one of them.
-    overtaken: bool,
+    /// Whether one of them precedes a rule of the administrator, or follows the start of the policy.
+    is_misplaced: bool,
+    /// The handle of the first of the rules at the end of the chain that only carry out its policy.
+    policy_start: Option<u64>,
+}
+
+/// The chains with which ufw logs, rejects and tracks the packets that none of its rules has matched.
+const UFW_POLICY_CHAINS: [&[u8]; 3] = [
+    b"-after-logging-forward\0",
+    b"-reject-forward\0",
+    b"-track-forward\0",
+];
+
+fn carries_out_policy(expressions: &[u8]) -> bool {
+    let contains = |text: &[u8]| expressions.windows(text.len()).any(|part| part == text);
+    contains(b"ufw") && UFW_POLICY_CHAINS.into_iter().any(contains)
 }
 
 fn rules(socket: &mut Socket, chain: &ForeignChain, names: &Names) -> io::Result<Rules> {
@@ -118,14 +132,16 @@ fn rules(socket: &mut Socket, chain: &ForeignChain, names: &Names) -> io::Result
         if rule.text(1) != Some(&chain.table) || rule.text(2) != Some(&chain.chain) {
             return;
         }
+        let handle = rule.get(3).and_then(|handle| handle.try_into().ok());
+        let handle = handle.map(u64::from_be_bytes);
         if rule.get(7) == Some(&comment) {
-            found.own.extend(
-                rule.get(3)
-                    .and_then(|handle| handle.try_into().ok())
-                    .map(u64::from_be_bytes),
-            );
-        } else if !found.own.is_empty() && !is_of_an_engine(rule.get(7)) {
-            found.overtaken = true;
+            found.own.extend(handle);
+            found.is_misplaced |= found.policy_start.is_some();
+        } else if carries_out_policy(rule.get(4).unwrap_or(&[])) {
+            found.policy_start = found.policy_start.or(handle);
+        } else if !is_of_an_engine(rule.get(7)) {
+            found.is_misplaced |= !found.own.is_empty();
+            found.policy_start = None;
         }
     })?;
     Ok(found)
@@ -153,7 +169,7 @@ pub(crate) fn pass_rules(names: &Names) -> Vec<Rule> {
         .collect()
 }
 
-/// Overrides the policy of chains that drop by default: accepts our packets after all other rules, so that each explicit
+/// Overrides the policy of chains that drop by default: accepts our packets just before the policy, so that each explicit
 /// `drop` of the administrator applies. Returns how many chains were changed.
 pub(crate) fn pass_through(socket: &mut Socket, names: &Names) -> crate::Result<usize> {
     let list = |source| crate::Error::system("list the packet filter's chains", source);
@@ -165,7 +181,7 @@ pub(crate) fn pass_through(socket: &mut Socket, names: &Names) -> crate::Result<
     {
         let found = rules(socket, chain, names).map_err(list)?;
         let wanted = pass_rules(names);
-        if found.own.len() == wanted.len() && !found.overtaken {
+        if found.own.len() == wanted.len() && !found.is_misplaced {
             continue;
         }
         let mut transaction = Transaction::new();
@@ -173,13 +189,7 @@ pub(crate) fn pass_through(socket: &mut Socket, names: &Names) -> crate::Result<
             transaction.remove_rule(chain.family, &chain.table, &chain.chain, handle);
         }
         for rule in &wanted {
-            transaction.append_rule(
-                chain.family,
-                &chain.table,
-                &chain.chain,
-                rule,
-                &names.table(),
-            );
+            transaction.add_foreign_rule(chain, found.policy_start, rule, &names.table());
         }
         transaction.commit(socket)?;
         changed += 1;

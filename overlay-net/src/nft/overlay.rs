@@ -186,13 +186,28 @@ pub(super) fn chains(names: &Names) -> Vec<Chain> {
         in_set(&[V4.saddr], V4.node),
         goto("refuse"),
     ]);
+    // A forwarded probe is refused only after the chains of all other programs have let it pass.
+    let probe = |verdict| {
+        rule([
+            name(names, Iifname),
+            name(names, Oifname),
+            IsFamily(V4.family),
+            in_set(&[V4.daddr], V4.node),
+            verdict,
+        ])
+    };
     let chains = vec![
         chain("from-underlay", vec![from(&V4), from(&V6), rule([Drop])]),
         chain("from-origin", vec![forged, rule([Accept])]),
         chain("overlay-to-host", vec![answer(), from_node, rule([Drop])]),
         chain(
             "from-overlay",
-            [vec![answer()], by_family(FROM_OVERLAY)].concat(),
+            [vec![answer(), probe(Accept)], by_family(FROM_OVERLAY)].concat(),
+        ),
+        base(
+            "probe",
+            ("filter", Hook::Forward, 10_000),
+            vec![probe(goto("refuse"))],
         ),
     ];
     [chains, mark_chains(names)].concat()

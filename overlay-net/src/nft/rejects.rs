@@ -8,13 +8,14 @@ use std::io;
 use super::foreign::{ForeignChain, forward_chains, is_of_an_engine};
 use super::names::Names;
 use super::transaction::GET_RULE;
+use crate::Firewall;
 use crate::netlink::{DUMP, Message, REQUEST, Socket, attrs};
 
 /// `NF_DROP`.
 const DROP: u32 = 0;
 
-/// Returns a message that says how to let the packets of containers pass, if such a chain exists.
-pub(crate) fn advice(socket: &mut Socket, names: &Names) -> io::Result<Option<String>> {
+/// Returns the first such chain, with the command that lets the packets of containers pass.
+pub(crate) fn find(socket: &mut Socket, names: &Names) -> io::Result<Option<Firewall>> {
     let prefix = names.prefix();
     for chain in forward_chains(socket, names)? {
         if !rejects(socket, &chain, &prefix)? {
@@ -27,10 +28,12 @@ pub(crate) fn advice(socket: &mut Socket, names: &Names) -> io::Result<Option<St
             ..
         } = chain;
         if table == "firewalld" {
-            return Ok(Some(format!(
-                "firewalld keeps containers from reaching other hosts; to allow that, run \
-                 `firewall-cmd --permanent --zone=trusted --add-interface={prefix}+ && firewall-cmd --reload`"
-            )));
+            return Ok(Some(Firewall {
+                name: table,
+                command: format!(
+                    "firewall-cmd --permanent --zone=trusted --add-interface={prefix}+ && firewall-cmd --reload"
+                ),
+            }));
         }
         let family = match family {
             2 => "ip",
@@ -40,11 +43,10 @@ pub(crate) fn advice(socket: &mut Socket, names: &Names) -> io::Result<Option<St
         let rules = ["iifname", "oifname"].map(|side| {
             format!("insert rule {family} {table} {chain} {side} \"{prefix}*\" accept")
         });
-        return Ok(Some(format!(
-            "chain `{chain}` of this host's firewall rejects packets that no rule accepts; to accept those of containers, \
-             run `nft '{}'`",
-            rules.join("; ")
-        )));
+        return Ok(Some(Firewall {
+            name: format!("the firewall chain `{chain}`"),
+            command: format!("nft '{}'", rules.join("; ").replace('\'', r"'\''")),
+        }));
     }
     Ok(None)
 }

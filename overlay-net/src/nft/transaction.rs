@@ -118,20 +118,24 @@ impl Transaction {
         self.push(message, "remove elements");
     }
 
-    /// Puts a rule at the end of a foreign chain, marked with a comment.
-    pub(crate) fn append_rule(
+    /// Adds a rule to a foreign chain, marked with a comment: before the rule with a handle, or else at the end.
+    pub(crate) fn add_foreign_rule(
         &mut self,
-        family: u8,
-        table: &str,
-        chain: &str,
+        foreign: &super::foreign::ForeignChain,
+        before: Option<u64>,
         rule: &Rule,
         comment: &str,
     ) {
-        let mut message = rule_message(NEW_RULE, CREATE | APPEND, family, table, chain);
+        let (table, chain) = (&foreign.table, &foreign.chain);
+        let flags = before.map_or(CREATE | APPEND, |_| CREATE);
+        let mut message = rule_message(NEW_RULE, flags, foreign.family, table, chain);
+        if let Some(handle) = before {
+            message.attr(6, &handle.to_be_bytes());
+        }
         message
             .nest(4, |m| encode::rule(m, rule))
             .attr(7, &comment_bytes(comment));
-        self.push(message, format!("append `{rule}` to {table} {chain}"));
+        self.push(message, format!("add `{rule}` to {table} {chain}"));
     }
 
     /// Removes a rule of somebody else's chain by its handle.

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::plan::{mark, node_v6};
+use super::probe::forwarded_address;
 use crate::balance::balancer::Bridges;
 use crate::nft::names::{DATA_PORT, FamilyNames, V4, V6};
 use crate::nft::{Datum, Element, Value};
@@ -27,7 +28,7 @@ pub(crate) enum Fact {
     Direct(IpAddr),
     /// The packets of a task never travel in the clear.
     Encrypted(IpAddr),
-    /// The address of another node inside the overlay.
+    /// An address that stands for a node inside the overlay or inside WireGuard.
     Node(IpAddr),
     /// A task on another node is a member of this network.
     Member(Arc<str>, IpAddr),
@@ -58,6 +59,7 @@ impl Fact {
                 Fact::Underlay(node.underlay),
                 Fact::Node((*address).into()),
                 Fact::Node(v6),
+                Fact::Node(forwarded_address(*address).into()),
             ]
         });
         let members = spec.tasks.iter().filter_map(|(ip, task)| {
@@ -68,7 +70,8 @@ impl Fact {
         let targets = (spec.targets.iter().copied().chain(routed))
             .filter(|(_, own)| !spec.tasks.contains_key(&own.ip()))
             .map(|(protocol, own)| Fact::Target(own.ip(), protocol, own.port()));
-        [Fact::DataPort(spec.port)]
+        let probed = Fact::Node(forwarded_address(spec.address).into());
+        [Fact::DataPort(spec.port), probed]
             .into_iter()
             .chain(nodes)
             .chain(Fact::about_ways(wanted, spec, marks))
@@ -208,6 +211,8 @@ mod tests {
             "direct4 { 10.1.0.11 }",
             "host4 { 192.0.2.2 }",
             "node4 { 10.255.0.2 }",
+            "node4 { 251.255.0.1 }",
+            "node4 { 251.255.0.2 }",
             "node6 { fd6f:7263::aff:2 }",
             "origin4 { 192.0.2.2 : 4 }",
             "remote4 { \"o1b\" . 10.1.0.11 }",

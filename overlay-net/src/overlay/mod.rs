@@ -166,7 +166,7 @@ impl Host {
         };
         let result = self
             .raise_tunnels(&tunnels)
-            .and_then(|_| self.raise_encryption(&tunnels));
+            .and_then(|_| self.restore_encryption(&tunnels));
         self.overlay.tunnels = Some(tunnels);
         self.overlay.is_complete = result.is_ok();
         result
@@ -205,6 +205,16 @@ impl Host {
             Some(config) => self.raise_wireguard(config, tunnels.device.underlay),
             None => Ok(()),
         }
+    }
+
+    /// Unlike [`Host::raise_encryption`], this does not assume that an unchanged device still has its routes.
+    fn restore_encryption(&mut self, tunnels: &Tunnels) -> Result<()> {
+        let Some(config) = &tunnels.wireguard else {
+            return Ok(());
+        };
+        self.raise_wireguard(config, tunnels.device.underlay)?;
+        let index = self.links.get(&self.names.wireguard())?.index;
+        self.route_wireguard(index, config, tunnels.device.underlay)
     }
 
     /// Returns the device if it is complete and has these settings.
@@ -275,6 +285,9 @@ impl Host {
         // Other engines on this host let packets of the group pass.
         requests.group(index, BRIDGE_GROUP);
         requests.up(index);
+        // The packet filter answers forwarded probes, but the kernel only forwards what it has a route for.
+        let probed = IpAddr::V4(probe::forwarded_address(device.address));
+        requests.route(probed.into(), None, index, None);
         if let Err(error) = self.links.apply(requests) {
             self.links.remove(&[&name], self.names.group())?;
             return Err(explain(error, device.port));
@@ -284,7 +297,7 @@ impl Host {
         self.links.apply(requests)?;
         let link = self.links.get(&name)?;
         self.observed.links.insert(name, link);
-        self.tables.accept_in_foreign_chains()?;
+        self.check_firewall()?;
         Ok(index)
     }
 

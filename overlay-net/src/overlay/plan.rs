@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::probe::forwarded_address;
 use crate::limits::ANSWERED_NODES;
 use crate::link::policy::Policy;
 use crate::link::tunnel::{Destination, Tunnel};
@@ -118,6 +119,10 @@ impl Tunnels {
                         .map(|tunnel| (Destination::Answer { v6, mark }, tunnel)),
                 );
             }
+        }
+        for node in spec.nodes.keys() {
+            let probed = Destination::Address(forwarded_address(*node).into());
+            routes.extend(spec.tunnel(*node, false).map(|tunnel| (probed, tunnel)));
         }
         let wireguard = spec.wireguard();
         policies.extend(
@@ -284,17 +289,21 @@ pub(super) mod tests {
         };
         let all: Change = |spec| spec.encrypts_all = true;
         for (changes, has_ipv6, expect) in [
-            (&[][..], false, "10.1.0.11 10.255.0.2 #4"),
+            (&[][..], false, "10.1.0.11 10.255.0.2 251.255.0.2 #4"),
             (
                 &[],
                 true,
-                "10.1.0.11 10.255.0.2 fd10:2::12 fd6f:7263::aff:2 #4 #4",
+                "10.1.0.11 10.255.0.2 251.255.0.2 fd10:2::12 fd6f:7263::aff:2 #4 #4",
             ),
-            (&[task], false, "10.1.0.11* 10.255.0.2 #4 #5*"),
-            (&[all], false, "10.1.0.11* 10.255.0.2* #4* #5*"),
-            (&[large], false, "10.1.0.11 10.255.0.2"),
-            (&[large, task], false, "10.1.0.11* 10.255.0.2 #5*"),
-            (&[large, all], false, "10.1.0.11* 10.255.0.2*"),
+            (&[task], false, "10.1.0.11* 10.255.0.2 251.255.0.2 #4 #5*"),
+            (&[all], false, "10.1.0.11* 10.255.0.2* 251.255.0.2* #4* #5*"),
+            (&[large], false, "10.1.0.11 10.255.0.2 251.255.0.2"),
+            (
+                &[large, task],
+                false,
+                "10.1.0.11* 10.255.0.2 251.255.0.2 #5*",
+            ),
+            (&[large, all], false, "10.1.0.11* 10.255.0.2* 251.255.0.2*"),
         ] {
             let mut wanted = wanted();
             changes
@@ -313,7 +322,7 @@ pub(super) mod tests {
                 }
             });
             let of_second = |text: &String| {
-                !text.starts_with("10.255.1.") && (text.len() < 4 || !text.starts_with('#'))
+                !text.contains(".255.1.") && (text.len() < 4 || !text.starts_with('#'))
             };
             assert_eq!(Vec::from_iter(texts.filter(of_second)).join(" "), expect);
         }

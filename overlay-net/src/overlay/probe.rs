@@ -2,6 +2,9 @@
 //!
 //! A probe is the first packet of a TCP connection, filled to a size. The other node's packet filter answers it with a reset.
 //! Unlike ICMP, that has no rate limit, and hosts do not turn it off.
+//!
+//! A probe must fail exactly if container traffic does. So the other node answers before its firewall's rules for the host
+//! itself apply, and forwards one kind of probe through the same chains as the packets for its containers.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -25,15 +28,36 @@ const PORT: u16 = 9;
 /// The attempts from this one on try the sizes between the smallest and the largest, too.
 const FIRST_SEARCH: usize = 6;
 
-/// A way to another node that fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PathProblem {
-    /// The UDP port that the way uses.
+/// The node that a check probes.
+#[derive(Debug, Clone, Copy)]
+pub struct ProbeTarget {
+    /// Its address in the overlay.
+    pub node: Ipv4Addr,
+    /// The UDP port for packets in the clear.
     pub port: u16,
-    /// The size of the packets that should arrive.
-    pub mtu: u16,
-    /// The largest size that does; 0 if none does.
-    pub largest: u16,
+    /// Whether it answers forwarded probes, which releases before 0.5 do not.
+    pub forwards_probes: bool,
+}
+
+/// The reason why container traffic does not reach another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PathProblem {
+    /// No packet arrives at this UDP port.
+    Unreachable { port: u16 },
+    /// Packets arrive at this UDP port only if they are `excess` bytes below the MTU.
+    LosesLargePackets { port: u16, excess: u16 },
+    /// Packets arrive, but the node does not forward them.
+    NotForwarded,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// To the node's address in the overlay.
+    Direct,
+    /// The same, and on through the node's forward chains.
+    Forwarded,
+    /// Through WireGuard, if only some tasks of the node use it.
+    Encrypted,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -44,44 +68,53 @@ struct Path {
     mtu: u16,
 }
 
+/// Returns an address that is routed to a node, but does not belong to its host. It is next to [`inner_address`] in the
+/// reserved range.
+pub(super) fn forwarded_address(node: Ipv4Addr) -> Ipv4Addr {
+    Ipv4Addr::from_bits(inner_address(node).to_bits() ^ 1 << 24)
+}
+
 impl Host {
-    /// Returns the way to a node's own address, and the encrypted one if that is another and leads to a task.
-    fn paths(&self, node: Ipv4Addr) -> Vec<Path> {
-        let Some(tunnels) = &self.overlay.tunnels else {
-            return Vec::new();
-        };
+    /// Returns a path to a node, or `None` if no traffic takes that way.
+    fn path(&self, node: Ipv4Addr, way: Way) -> Option<Path> {
+        let tunnels = self.overlay.tunnels.as_ref()?;
         let mtu = |name| {
             self.observed
                 .links
                 .get(&name)
                 .map_or(SMALLEST, |link| u16::try_from(link.mtu).unwrap_or(u16::MAX))
         };
-        let (device, inner) = (tunnels.device, inner_address(node));
-        let port = tunnels
-            .wireguard
-            .as_ref()
-            .filter(|_| device.encrypts_all)
-            .map_or(device.port, |own| own.port);
-        let first = Path {
+        let device = tunnels.device;
+        let wireguard = tunnels.wireguard.as_ref();
+        let direct = Path {
             from: device.address,
             to: node,
-            port,
+            port: wireguard
+                .filter(|_| device.encrypts_all)
+                .map_or(device.port, |config| config.port),
             mtu: mtu(self.names.overlay()),
         };
-        let mut routes = tunnels.routes.iter();
-        let has_task = routes
-            .any(|(to, tunnel)| !to.example().is_unspecified() && tunnel.to == IpAddr::V4(inner));
-        let second = tunnels
-            .wireguard
-            .iter()
-            .filter(|_| has_task && !device.encrypts_all);
-        let second = second.map(|own| Path {
-            from: own.address,
-            to: inner,
-            port: own.port,
-            mtu: mtu(self.names.wireguard()),
-        });
-        [first].into_iter().chain(second).collect()
+        match way {
+            Way::Direct => Some(direct),
+            Way::Forwarded => Some(Path {
+                to: forwarded_address(node),
+                mtu: SMALLEST,
+                ..direct
+            }),
+            Way::Encrypted => {
+                let config = wireguard.filter(|_| !device.encrypts_all)?;
+                let inner = inner_address(node);
+                let has_task = tunnels.routes.iter().any(|(to, tunnel)| {
+                    !to.example().is_unspecified() && tunnel.to == IpAddr::V4(inner)
+                });
+                has_task.then(|| Path {
+                    from: config.address,
+                    to: inner,
+                    port: config.port,
+                    mtu: mtu(self.names.wireguard()),
+                })
+            }
+        }
     }
 
     /// Sends an empty packet through WireGuard, which begins a handshake if the session is dead. The other node cannot do
@@ -99,45 +132,56 @@ impl Host {
     }
 }
 
-/// Returns the first way to a node that fails. `port` is the one for packets in the clear.
-pub(crate) async fn check(worker: &Worker, node: Ipv4Addr, port: u16) -> Option<PathProblem> {
-    let (mut problem, mut passed) = (
-        PathProblem {
-            port,
-            mtu: SMALLEST,
-            largest: 0,
-        },
-        0,
+/// Checks all ways to a node, and returns the most basic problem.
+pub(crate) async fn check(worker: &Worker, target: ProbeTarget) -> Option<PathProblem> {
+    worker.post(move |host| {
+        host.greet(target.node);
+        Ok(())
+    });
+    let (direct, encrypted) = tokio::join!(
+        check_way(worker, target, Way::Direct),
+        check_way(worker, target, Way::Encrypted),
     );
+    match direct.or(encrypted) {
+        None if target.forwards_probes => {
+            check_way(worker, target, Way::Forwarded).await?;
+            // The whole node may have failed since the first probes.
+            let problem = check_way(worker, target, Way::Direct).await;
+            problem.or(Some(PathProblem::NotForwarded))
+        }
+        problem => problem,
+    }
+}
+
+async fn check_way(worker: &Worker, target: ProbeTarget, way: Way) -> Option<PathProblem> {
+    let mut problem = PathProblem::Unreachable { port: target.port };
     for (attempt, time) in PATH_ATTEMPTS_MS.into_iter().enumerate() {
         let end = Instant::now() + Duration::from_millis(time);
-        let look = move |host: &mut Host| {
-            if attempt == 0 {
-                host.greet(node);
-            }
-            Ok(host.paths(node))
-        };
-        let paths = worker.run(look).await.ok()?;
-        while let Some(path) = paths.get(passed) {
-            let between = (SMALLEST..path.mtu)
-                .step_by(8)
-                .filter(|_| attempt >= FIRST_SEARCH);
-            let sizes = between.chain([path.mtu]);
-            let mut largest = 0;
-            // An error of the socket means that no packet arrives.
-            let _ = timeout_at(end, exchange(*path, sizes, &mut largest)).await;
-            if largest < path.mtu {
-                problem = PathProblem {
-                    port: path.port,
-                    mtu: path.mtu,
-                    largest,
+        let find = move |host: &mut Host| Ok(host.path(target.node, way));
+        match worker.run(find).await.ok()? {
+            Some(path @ Path { port, mtu, .. }) => {
+                let between = (SMALLEST..mtu)
+                    .step_by(8)
+                    .filter(|_| attempt >= FIRST_SEARCH);
+                let mut largest = 0;
+                let sent = timeout_at(end, exchange(path, between.chain([mtu]), &mut largest));
+                // If this host's firewall forbids the probe, nothing is known about the traffic that it forwards. Any
+                // other error of the socket means that no packet arrives.
+                let is_forbidden = matches!(sent.await, Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied);
+                if is_forbidden || largest >= mtu {
+                    return None;
+                }
+                problem = match largest {
+                    0 => PathProblem::Unreachable { port },
+                    _ => PathProblem::LosesLargePackets {
+                        port,
+                        excess: mtu - largest,
+                    },
                 };
-                break;
             }
-            passed += 1;
-        }
-        if passed > 0 && passed >= paths.len() {
-            return None;
+            None if way == Way::Encrypted => return None,
+            // The overlay is still being set up.
+            None => {}
         }
         sleep_until(end).await;
     }

@@ -309,13 +309,14 @@ fn drop_lan(family: u8, table: &str, chain: &str) {
         not: false,
     };
     let mut transaction = Transaction::new();
-    transaction.append_rule(
+    let chain = crate::nft::foreign::ForeignChain {
         family,
-        table,
-        chain,
-        &Rule(vec![from_lan, Statement::Drop]),
-        "by hand",
-    );
+        table: table.to_owned(),
+        chain: chain.to_owned(),
+        drops: false,
+    };
+    let rule = Rule(vec![from_lan, Statement::Drop]);
+    transaction.add_foreign_rule(&chain, None, &rule, "by hand");
     transaction
         .commit(&mut Socket::open(Netlink::Netfilter, 0).unwrap())
         .unwrap();

@@ -159,6 +159,19 @@ fn a_removed_bridge_is_recreated() {
 }
 
 #[test]
+fn the_removed_route_of_a_bridge_returns() {
+    skip::unless_installed(&["ip"]);
+    on_a_machine(async |machine| {
+        published(machine).await;
+        let removal = Command::new("ip")
+            .args(["route", "del", "10.1.0.0/24"])
+            .status();
+        assert!(removal.unwrap().success());
+        recovers(machine).await;
+    });
+}
+
+#[test]
 fn a_forward_chain_that_drops_lets_us_pass() {
     on_a_machine(async |machine| {
         forward_drop();
@@ -193,7 +206,7 @@ fn iptables_legacy(arguments: &str) -> bool {
 fn a_legacy_filter_that_drops_packets_is_reported() {
     skip::unless_installed(&["iptables-legacy"]);
     on_a_machine(async |machine| {
-        let is_told = async || machine.net.forwarding_blocker().await.unwrap().is_some();
+        let is_told = async || machine.net.blocking_firewall().await.unwrap().is_some();
         assert!(!is_told().await, "there is no such filter");
         assert!(iptables_legacy("-P FORWARD DROP"));
         assert!(is_told().await);

@@ -1,7 +1,11 @@
 //! Encrypts the packets of the VXLAN device with WireGuard: the kernel's, or else a library in a process of its own.
 //!
-//! Each node has an address inside WireGuard. Routes for encrypted traffic use these as their outer addresses. A routing rule
-//! sends all packets from such an address into the device, and the next one drops them. So without the device, nothing leaves.
+//! Each node has an address inside WireGuard. Routes for encrypted traffic use these as their outer addresses. Other programs
+//! may remove rules, routes and tables while no engine runs, so each of the three keeps these packets from the default route:
+//!
+//! - A routing rule sends all packets from such an address into the device, and the next one drops them.
+//! - The main routing table leads to the addresses of the other nodes through the device.
+//! - The packet filter drops packets for these addresses on any other device.
 
 mod kernel;
 mod process;
@@ -14,6 +18,7 @@ use std::{fmt, io};
 
 use boringtun::x25519;
 use data_encoding::BASE64;
+use ipnet::Ipv4Net;
 
 pub use process::serve;
 
@@ -24,6 +29,9 @@ use crate::link::requests::Requests;
 use crate::plan::NetOp;
 use crate::spec::NetConfig;
 use crate::{Error, Result};
+
+/// The prefix length of the largest subnet that the nodes can have.
+const SHORTEST_NODE_PREFIX: u8 = 18;
 
 /// The secret key of a node.
 #[derive(Clone, PartialEq, Eq)]
@@ -238,7 +246,24 @@ impl Host {
         underlay: IpAddr,
         alias: &str,
     ) -> Result<()> {
-        let (mut requests, address) = (Requests::default(), IpAddr::V4(wanted.address));
+        self.route_wireguard(index, wanted, underlay)?;
+        let mut requests = Requests::default();
+        requests.alias(index, alias);
+        self.links.apply(requests)?;
+        let link = self.links.get(&self.names.wireguard())?;
+        self.observed.links.insert(link.name.clone(), link);
+        Ok(())
+    }
+
+    /// Sets the device's MTU, address and routes.
+    pub(crate) fn route_wireguard(
+        &mut self,
+        index: u32,
+        wanted: &Config,
+        underlay: IpAddr,
+    ) -> Result<()> {
+        let address = IpAddr::V4(wanted.address);
+        let mut requests = Requests::default();
         requests.mtu(index, mtu(self.underlay_mtu(underlay)?));
         requests.address(index, address.into(), false);
         requests.up(index);
@@ -248,11 +273,9 @@ impl Host {
             index,
             Some(wireguard_table(&self.names)),
         );
-        requests.alias(index, alias);
-        self.links.apply(requests)?;
-        let link = self.links.get(&self.names.wireguard())?;
-        self.observed.links.insert(link.name.clone(), link);
-        Ok(())
+        let nodes = Ipv4Net::new_assert(wanted.address, SHORTEST_NODE_PREFIX).trunc();
+        requests.fallback_route(nodes.into(), address, index);
+        self.links.apply(requests)
     }
 
     /// Removes the device, and ends its process.

@@ -224,21 +224,44 @@ fn traffic_stops_while_encryption_fails() {
     cluster.leaves_nothing();
 }
 
-/// systemd-networkd removes the routing rules of other programs when it restarts.
+/// Network services and firewalls remove what other programs have set up. No engine may be running to repair that.
 #[test]
 #[ignore = "slow"]
-fn encrypted_traffic_stops_without_its_routing_rules() {
+fn encrypted_traffic_never_leaves_in_the_clear_without_its_rules_routes_or_tables() {
+    const RULES: &str = "ip rule flush && ip rule add priority 32766 table main";
+    const TABLES: &str = "nft flush ruleset";
+    const ROUTES: &str = "for link in $(ip -o link | grep -o 'o[0-9a-f]*x[01]'); do \
+                          ip route flush table all type unicast dev $link; done";
+    const WIREGUARD_ROUTES: &str =
+        "ip route flush table all type unicast dev $(ip -o link | grep -o 'o[0-9a-f]*x1')";
+    skip::unless_installed(&["nft"]);
     let cluster = Cluster::new("encrypted-rules", 2);
-    let (capture, safe, plain) = start(&cluster);
+    let (capture, safe, _) = start(&cluster);
     let n2 = cluster.on(2);
     n2.shell("ip route add default via 10.0.0.11").ok();
-    n2.kill_engine();
-    n2.shell("ip rule flush && ip rule add priority 32766 table main")
-        .ok();
-    assert!(!safe.talks() && plain.talks());
-    n2.run("ls").ok();
-    eventually("the next engine repairs it", || safe.talks());
-    assert_eq!(capture.saw(TEXTS), [TEXTS[1]]);
+    for (removals, still_works) in [
+        (&[RULES, TABLES][..], true),
+        (&[RULES, WIREGUARD_ROUTES], false),
+        (&[TABLES, WIREGUARD_ROUTES], false),
+        (&[RULES, TABLES, ROUTES], false),
+    ] {
+        n2.kill_engine();
+        for removal in removals {
+            n2.shell(removal).ok();
+        }
+        assert_eq!(safe.talks(), still_works, "{removals:?}");
+        n2.run("ls").ok();
+        eventually("the next engine repairs it", || {
+            safe.talks()
+                && n2
+                    .shell("ip rule && nft list ruleset")
+                    .ok()
+                    .contains("chain leave")
+        });
+        assert_eq!(capture.saw([TEXTS[0]; 2]), [""; 0], "{removals:?}");
+    }
+    n2.shell(WIREGUARD_ROUTES).ok();
+    eventually("a running engine repairs it", || safe.talks());
     cluster.leaves_nothing();
 }
 

@@ -9,6 +9,7 @@ mod encryption;
 mod examples;
 mod failures;
 mod first_stack;
+mod host_network;
 mod hosts;
 mod images;
 mod joining;

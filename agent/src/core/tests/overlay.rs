@@ -20,6 +20,7 @@ fn node(number: u8) -> NodeAddresses {
         control: ([192, 0, 2, number], 4790).into(),
         data: ([192, 0, 2, number], 4791).into(),
         link: None,
+        forwards_probes: true,
     }
 }
 

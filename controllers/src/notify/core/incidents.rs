@@ -291,6 +291,11 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
             {
                 Resolution::Pending
             }
+            Some(node)
+                if problem.kind == Kind::NetworkBroken && state.network_fault(node.id).is_some() =>
+            {
+                Resolution::Pending
+            }
             Some(node) if node.state == NodeState::Ready => Resolution::Recovered,
             Some(_) => Resolution::Pending,
             None if problem.kind == Kind::NodeDown => Resolution::Removed {
