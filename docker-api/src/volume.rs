@@ -105,8 +105,11 @@ impl Call {
 }
 
 /// Returns the space that a volume takes on this node.
-async fn size(call: &Call, name: &VolumeName) -> u64 {
-    let directory = call.mount_point(name);
+async fn size(call: &Call, volume: &cluster::VolumeSpec) -> u64 {
+    if volume.is_remote() {
+        return 0;
+    }
+    let directory = call.mount_point(&volume.name);
     host_ops::task::spawn_blocking(move || host_ops::file::disk_usage(&directory))
         .await
         .unwrap_or(0)
@@ -119,7 +122,7 @@ pub(crate) async fn usage(call: &Call) -> Vec<Value> {
     for volume in volumes {
         let (mut described, size) = (
             call.describe_volume(&volume),
-            size(call, &volume.spec.name).await,
+            size(call, &volume.spec).await,
         );
         described["UsageData"] =
             json!({"Size": size, "RefCount": users(&call.view(), &volume.spec.name).len()});
@@ -209,14 +212,14 @@ pub(crate) async fn prune(call: Call) -> Answer {
         });
         Vec::from_iter(
             own.filter(|volume| is_dangling(&view, volume) && filters.labels(&labels(volume)))
-                .map(|volume| volume.spec.name.clone()),
+                .map(|volume| volume.spec.clone()),
         )
     };
     let (mut deleted, mut bytes) = (Vec::new(), 0);
-    for name in unused {
-        let size = size(&call, &name).await;
-        if call.remove_volume(&name).await.is_ok() {
-            deleted.push(name);
+    for volume in unused {
+        let size = size(&call, &volume).await;
+        if call.remove_volume(&volume.name).await.is_ok() {
+            deleted.push(volume.name);
             bytes += size;
         }
     }

@@ -90,12 +90,24 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the space that the files below a directory take, without those that cannot be read. Blocking.
+///
+/// Never enters a mount: its files are on another disk, and its server may hang.
 #[must_use]
 pub fn disk_usage(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
+    let directory = directory.canonicalize().unwrap_or_default();
+    let mounts = crate::mounts::list().into_iter().flatten();
+    let mount_points = Vec::from_iter(
+        mounts
+            .map(|mount| mount.mount_point)
+            .filter(|path| path.starts_with(&directory)),
+    );
+    let (mut bytes, mut directories) = (0, vec![directory]);
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if mount_points.iter().any(|path| *path == entry.path()) {
+                continue;
+            }
             let Ok(found) = entry.metadata() else {
                 continue;
             };

@@ -305,3 +305,22 @@ fn containers_follow_a_data_directory_that_was_copied_after_a_shutdown() {
         .ok();
     machine.leaves_nothing();
 }
+
+#[test]
+fn df_does_not_enter_the_file_system_of_a_volume() {
+    let machine = Machine::new("df-mounts");
+    machine.compose(
+        "services: {db: {image: orc/demo, command: demo sleep, volumes: ['local:/local', 'other:/other']}}
+volumes: {local: {}, other: {driver_opts: {type: tmpfs, device: tmpfs}}}",
+    );
+    machine.run("up -d").ok();
+    for (volume, expect_mib) in [("other", 0), ("local", 1)] {
+        let directory = format!("{}/volumes/*_{volume}/_data", machine.data().display());
+        let write = format!("cd {directory} && head -c 1M /dev/urandom >file");
+        machine.shell(&write).ok();
+        let usage = machine.run("df --format {{.VolumeBytes}}");
+        let bytes: u64 = usage.ok().trim().parse().expect("a number");
+        assert_eq!(bytes >> 20, expect_mib, "{volume}");
+    }
+    machine.leaves_nothing();
+}
