@@ -180,6 +180,7 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
     }
     if scope == Scope::All {
         checks.extend(system::rootless_limits(&Abilities::detect()));
+        checks.extend(system::selinux().filter(|_| !uses_docker(dirs)));
         checks.extend(programs::check_all().await);
     }
     checks
@@ -203,7 +204,7 @@ fn quick_checks(dirs: &Dirs) -> Vec<Check> {
     let mut checks = vec![privileges, system::sysctls()];
     checks.extend(storage::engine_files(dirs));
     // With the Docker back end, orc only provides the networks.
-    if matches!(backend::docker_socket(dirs), Ok(Some(_))) {
+    if uses_docker(dirs) {
         return checks;
     }
     checks.push(system::kernel());
@@ -223,6 +224,10 @@ pub(crate) fn require_data_directory(dirs: &Dirs) -> Outcome {
 }
 
 /// Unlike [`Abilities::detect`], this does not look up subordinate ids, which can involve a directory service.
+fn uses_docker(dirs: &Dirs) -> bool {
+    matches!(backend::docker_socket(dirs), Ok(Some(_)))
+}
+
 fn is_rootless() -> bool {
     !rustix::process::geteuid().is_root() || Ids::of_process().is_some()
 }

@@ -48,6 +48,17 @@ pub(super) fn privileges() -> Check {
     }
 }
 
+/// Warns about SELinux, because its users expect it to separate containers, as it does with Docker and Podman.
+pub(super) fn selinux() -> Option<Check> {
+    std::path::Path::new("/sys/fs/selinux/enforce").exists().then(|| {
+        Check::warning(
+            "selinux",
+            "SELinux does not separate containers from each other or from the host, because they run in the engine's domain",
+            "to confine a service further, give it `userns_mode: auto`",
+        )
+    })
+}
+
 pub(super) fn sysctls() -> Check {
     const NAME: &str = "sysctls";
     match is_read_only("/proc/sys/net") {
