@@ -145,11 +145,16 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
         pool: args.pool.clone(),
     };
     let stacks = join::stack_names(client).await;
-    let created = client.create_cluster(request).await?;
+    let create = async |client: &mut Client| client.create_cluster(request).await;
+    let created = args
+        .node
+        .become_node(client, create, global, output)
+        .await?;
     let address = short_address(&created.address);
     let text = format!("{} created", created.cluster);
     let note = format!("{} is its manager, at {address}", created.name);
     join::show_done("cluster", &text, &note, output);
+    args.node.install_service(client, global, output).await?;
     if args.encrypted {
         settings::set_encrypted(client, true, output).await?;
     } else if created
@@ -163,7 +168,6 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     }
     join::show_stacks(&stacks, &[], output);
     join::show_warnings(&created, output);
-    args.node.install_service(client, global, output).await?;
     let ttl = tokens::parse_duration(tokens::TOKEN_TTL).map_err(Failure::new)?;
     let token = client.add_token(Role::Worker, ttl, 1).await?;
     tokens::print_join(&address, &token.to_string(), ttl, 1, output);

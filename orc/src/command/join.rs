@@ -112,6 +112,25 @@ impl NodeFlags {
         *client = global.connect().await?;
         Ok(())
     }
+
+    /// Runs a request that makes this machine a node. A slow engine may become one although the request times out, and
+    /// then needs its system service all the same.
+    pub(super) async fn become_node(
+        &self,
+        client: &mut Client,
+        request: impl AsyncFnOnce(&mut Client) -> Outcome<MembershipReply>,
+        global: &Global,
+        output: &Output,
+    ) -> Outcome<MembershipReply> {
+        let was_node = global.site()?.is_node();
+        let result = request(client).await;
+        if result.is_err() && !was_node && global.site()?.is_node() {
+            output.note("this machine has become a node, but its engine is not ready yet");
+            // The first error is the one to report.
+            let _ = self.install_service(client, global, output).await;
+        }
+        result
+    }
 }
 
 /// Joins a cluster.
@@ -140,7 +159,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .hint(hint));
     }
     let stacks = stack_names(&mut client).await;
-    let joined = client.join_cluster(request).await?;
+    let join = async |client: &mut Client| client.join_cluster(request).await;
+    let joined = args
+        .node
+        .become_node(&mut client, join, global, output)
+        .await?;
     let text = format!("joined {}", joined.cluster);
     show_done(&joined.name, &text, &elapsed(start), output);
     show_stacks(&stacks, &args.recreate, output);
