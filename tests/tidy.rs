@@ -49,7 +49,7 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 26] = [
+const UNSAFE: [&str; 27] = [
     "backup/src/program.rs",
     "host-ops/src/file.rs",
     "host-ops/src/id_range.rs",
@@ -72,6 +72,7 @@ const UNSAFE: [&str; 26] = [
     "runtime/src/confine/mod.rs",
     "runtime/src/init.rs",
     "runtime/src/shim/exec.rs",
+    "runtime/src/shim/fence.rs",
     "runtime/src/shim/mod.rs",
     "runtime/src/shim/prepare.rs",
     "runtime/src/user_namespace.rs",

@@ -74,3 +74,7 @@ pub(crate) const TEXT_BYTES: u64 = 16 << 10;
 
 /// The largest `/etc/hosts` or `/etc/resolv.conf` of a container that follows the host's file.
 pub(crate) const HOST_FILE_BYTES: u64 = 16 << 20;
+/// The time between two checks of whether the buffered NFS writes of a container are gone.
+pub(crate) const FENCE_CHECK: Duration = Duration::from_millis(20);
+/// The longest time for discarding them.
+pub(crate) const FENCE_LONGEST: Duration = Duration::from_secs(60);

@@ -11,6 +11,7 @@ mod cgroup_mounts;
 mod connection;
 mod errors;
 mod exec;
+mod fence;
 mod join;
 mod late_mounts;
 mod mapping;
@@ -18,6 +19,7 @@ mod prepare;
 mod process_config;
 mod serve;
 mod targets;
+mod tcp;
 
 pub(crate) use prepare::create_directories;
 pub(crate) use process_config::{check_process, path_variable};

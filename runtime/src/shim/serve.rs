@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use super::ShimEnds;
 use super::attach::{Attachment, BufferedPipe};
 use super::connection::{Connection, InitialRequest, Read};
+use super::fence::Fence;
 use crate::bundle::{Bundle, Failure};
 use crate::cgroup::Cgroup;
 use crate::confine::Process;
@@ -56,6 +57,8 @@ pub(super) struct Running {
     lease_check: Option<Instant>,
     /// When to kill the container, once it got its stop signal because its lease is ending. See [`crate::uptime_ms`].
     lease_kill_ms: Option<u64>,
+    /// Closed when the lease ends.
+    fence: Fence,
     /// The connection that has frozen the container, and when that ends.
     frozen: Option<(u64, Instant)>,
     /// Children that exited before it was known which exec they belong to: pid and exit code.
@@ -113,6 +116,10 @@ impl Running {
             main_exit: None,
             lease_check: bundle.config.leased.map(|_| Instant::now()),
             lease_kill_ms: None,
+            // A container that has exited already has no mounts to list.
+            fence: (bundle.config.leased)
+                .and_then(|_| Fence::around(started.pid).ok())
+                .unwrap_or_default(),
             frozen: None,
             early_exits: Vec::new(),
         })

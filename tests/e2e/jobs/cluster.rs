@@ -50,7 +50,9 @@ fn the_data_of_a_restricted_source_returns_on_another_node_after_its_leader_is_l
     let restore = || own.run(&format!("-p shop backup restore store --node n{left}"));
     restore().exits(1).says("cannot run on");
     own.run(&format!("node set n{left} --label disk=yes")).ok();
-    restore().ok();
+    restore()
+        .exits(0)
+        .says(&format!("make sure that n{lost} is powered off"));
     has(own, "safe");
     put(own, "undone");
     own.run("-p shop rollback --with-data --yes r1").ok();

@@ -28,6 +28,7 @@ impl LocalTask {
         self.report.phase = Phase::Started;
         self.report.docker_api = (!found.config.api_sockets.is_empty()).then(Default::default);
         self.join_state = JoinState::of(&found.config);
+        self.is_exclusive = found.config.leased.is_some();
         match found.state {
             FoundState::Created => {
                 self.report.phase = Phase::Preparing;
@@ -79,6 +80,7 @@ impl LocalTask {
             self.data.is_checked = false;
             self.lane.retry = None;
         }
+        self.is_exclusive |= task.as_ref().is_some_and(|task| task.exclusive);
         if let Some(spec) = task.as_ref().map(|task| &task.spec) {
             let is_secret = |target: &str| {
                 let mut files = spec.files.iter();

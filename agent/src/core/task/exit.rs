@@ -66,9 +66,13 @@ impl LocalTask {
             false if routed_ms > 0 => DRAIN_MS,
             false => 0,
         };
+        let is_replaced = self.is_replaced_writer(context.synced);
         let stop = self
             .stop
             .get_or_insert_with(|| Stop::new(context.next_update, drain_ms, routed_ms));
+        if is_replaced {
+            stop.hurry();
+        }
         // A firewall that rejects updates must not block a shutdown.
         let applied = context
             .shutdown

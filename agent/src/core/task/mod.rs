@@ -46,6 +46,8 @@ pub(crate) struct LocalTask {
     pub(super) id: TaskId,
     /// The last assignment, or `None` if the task is not assigned.
     pub(super) task: Option<Task>,
+    /// Whether the container needs a lease. Unlike `task`, this stays when the assignment ends.
+    is_exclusive: bool,
     /// The facts that the container was created from, or will be.
     pub(super) origin: Option<Origin>,
     pub(super) container: Container,
@@ -181,6 +183,7 @@ impl LocalTask {
         LocalTask {
             id,
             task: None,
+            is_exclusive: false,
             origin: None,
             container: Container::Absent,
             netns: NetnsState::Absent,
@@ -218,7 +221,12 @@ impl LocalTask {
     pub(super) fn goal(&self, synced: bool) -> Goal {
         let Some(task) = &self.task else {
             return if synced {
-                Goal::Removed(StopOptions::default())
+                Goal::Removed(StopOptions {
+                    signal: self
+                        .is_replaced_writer(synced)
+                        .then(|| "SIGKILL".to_owned()),
+                    grace_ms: None,
+                })
             } else {
                 Goal::Unknown
             };
@@ -232,6 +240,12 @@ impl LocalTask {
             }
             (DesiredState::Run, Gate::Open) => Goal::Running,
         }
+    }
+
+    /// Returns whether the managers have given up an exclusive task. Its replacement may be running, so it must not write
+    /// anything more, not even while it shuts down.
+    pub(super) fn is_replaced_writer(&self, synced: bool) -> bool {
+        self.is_exclusive && synced && self.task.is_none()
     }
 
     /// Returns whether names and ports may lead to the container.

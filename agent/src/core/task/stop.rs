@@ -64,6 +64,13 @@ impl Stop {
         }
     }
 
+    /// Skips the waits for the load balancer, and the rest of a grace period that has begun.
+    pub(crate) fn hurry(&mut self) {
+        self.update = 0;
+        self.drain_ms = 0;
+        self.signalled.take_if(|_| self.killed.is_none());
+    }
+
     /// Returns whether the container waits for this update of names and ports, or a later one.
     #[must_use]
     pub(crate) fn waits_for(&self, update: u64) -> bool {

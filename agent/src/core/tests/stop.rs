@@ -218,3 +218,17 @@ fn a_routed_replica_leaves_the_proxy_and_finishes_its_requests_before_its_signal
         bench.check(expect);
     }
 }
+
+#[test]
+fn an_exclusive_task_that_was_replaced_is_killed_at_once() {
+    for (is_exclusive, expect) in [(true, "do kill 1"), (false, "do signal 1 15")] {
+        let mut bench = Bench::new();
+        bench.task("db", 1, plain()).exclusive = is_exclusive;
+        bench.up();
+        bench.clear();
+        bench.assigned.tasks.clear();
+        bench.up();
+        assert!(bench.has_seen(expect), "{is_exclusive}");
+        assert_eq!(bench.has_seen("do signal"), !is_exclusive);
+    }
+}

@@ -4,7 +4,10 @@ use client::Client;
 use client::cluster::jobs::{
     Action, BACKUP, JobKey, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
 };
-use client::cluster::{ApplyStack, ResourceAction, Revision, RunAction, ServiceKey, StackName};
+use client::cluster::view::{ClusterView, StackView};
+use client::cluster::{
+    ApplyStack, NodeState, ResourceAction, Revision, RunAction, ServiceKey, StackName,
+};
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::ops::restore::{self, await_health, await_idle, running_services};
@@ -52,6 +55,16 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     for warning in restore::warnings(stack_view.as_ref(), key, &snapshot) {
         output.warning(&warning);
     }
+    if args.node.is_some()
+        && let Ok(cluster) = client.cluster().await
+    {
+        for node in silent_hosts(&cluster, stack_view.as_ref(), &key.service) {
+            output.warning(&format!(
+                "{node} does not respond, so `{}` may still be running there and accepting writes that the restored copy will lack; make sure that {node} is powered off",
+                args.service
+            ));
+        }
+    }
     global.confirm_on_terminal(&format!(
         "Stop `{}` and replace its data with backup {} from {}?",
         args.service,
@@ -60,6 +73,22 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     ))?;
     service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
     await_health(&mut client, key, output).await
+}
+
+/// Returns the names of the nodes that cannot confirm the stop of a service's containers.
+fn silent_hosts<'c>(
+    cluster: &'c ClusterView,
+    stack: Option<&StackView>,
+    service: &str,
+) -> Vec<&'c str> {
+    let service = stack.and_then(|stack| stack.services.get(service));
+    let tasks = || service.iter().flat_map(|service| service.tasks.values());
+    let nodes = cluster.nodes.iter().map(|view| &view.node);
+    nodes
+        .filter(|node| node.state != NodeState::Ready)
+        .filter(|node| tasks().any(|view| view.task.node == node.id && view.task.is_alive()))
+        .map(|node| node.name())
+        .collect()
 }
 
 /// Restores a backup on a node. The default is the node with the data, or else the only one.

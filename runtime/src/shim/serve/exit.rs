@@ -93,15 +93,27 @@ impl Running {
             && let Some((0, kill_ms)) = lease::time_left(&self.bundle)
         {
             self.lease_kill_ms = Some(lease::uptime_ms() + kill_ms);
-            // SIGKILL follows in any case.
-            let _ = self.signal(leased.stop_signal);
+            // A container without a lease must not even write what it saves at a shutdown. SIGKILL follows in any case.
+            if kill_ms > 0 {
+                let _ = self.signal(leased.stop_signal);
+            }
         }
         if self
             .lease_kill_ms
             .is_some_and(|at| at <= lease::uptime_ms())
-            && let Err(error) = self.cgroup.kill()
         {
-            tracing::error!("cannot kill the container at the end of its lease: {error}");
+            if let Err(error) = self.cgroup.kill() {
+                tracing::error!("cannot kill the container at the end of its lease: {error}");
+            }
+            self.close_fence();
+        }
+    }
+
+    /// Discards the writes that cannot reach their server before the lease ends, if it is ending.
+    fn close_fence(&mut self) {
+        if let Some(kill_ms) = self.lease_kill_ms {
+            let left_ms = (kill_ms + limits::LEASE_KILL_MS).saturating_sub(lease::uptime_ms());
+            std::mem::take(&mut self.fence).close(Instant::now() + Duration::from_millis(left_ms));
         }
     }
 
@@ -118,6 +130,7 @@ impl Running {
         let Some(exited) = self.main_exit.take() else {
             return 1;
         };
+        self.close_fence();
         let exit = Exit {
             code: exited.code,
             signal: exited.signal,
