@@ -2,7 +2,6 @@
 //! else.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::{NodeId, TaskId, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -71,7 +70,7 @@ impl Loop {
     /// Runs until the agent stops. Actions in progress are then completed, and the next agent finds
     /// their results.
     pub(crate) async fn run(mut self) {
-        let clock = Clock::start();
+        let mut clock = api::SteadyClock::start();
         let mut stopped = self.stopped.clone();
         let mut core = AgentCore::new(self.node);
         let mut wake = None;
@@ -83,12 +82,12 @@ impl Loop {
         let outputs = core.step_all(std::mem::take(&mut self.found), clock.now());
         self.perform(outputs, &mut wake);
         let (mut events, mut viewers) = (Vec::new(), Vec::new());
-        let soon = || Some(clock.now().plus_ms(QUIET_MS));
+        let soon = move || Some(clock.now().plus_ms(QUIET_MS));
         let mut quiet_at = soon();
         let mut parents = self.executor.tools().net.parent_changes();
         loop {
             let mut complete = false;
-            let inputs = tokio::select! {
+            let mut inputs = tokio::select! {
                 count = self.inbox.recv_many(&mut events, EVENTS_AT_ONCE) => {
                     if count == 0 {
                         return;
@@ -99,12 +98,12 @@ impl Loop {
                     }
                     self.inputs(&mut events, &mut viewers)
                 }
-                () = clock.wait_until(wake) => {
+                () = clock.sleep_until(wake) => {
                     wake = None;
                     vec![Input::Wake]
                 }
                 Ok(()) = parents.changed() => vec![Input::ParentAppeared],
-                () = clock.wait_until(quiet_at) => {
+                () = clock.sleep_until(quiet_at) => {
                     quiet_at = None;
                     host_ops::memory::release();
                     continue;
@@ -112,6 +111,7 @@ impl Loop {
                 // An error means that the agent was dropped.
                 _ = stopped.wait_for(|stopped| *stopped) => return,
             };
+            inputs.splice(..0, clock.new_offset().map(Input::ClockSet));
             let outputs = core.step_all(inputs, clock.now());
             if complete {
                 self.outbox
@@ -177,31 +177,6 @@ impl Loop {
                 Output::WakeAt(at) => *wake = Some(at),
                 Output::Resync => self.outbox.resync(),
             }
-        }
-    }
-}
-
-/// A clock that starts with the time of day, and ignores later changes to it. It continues while the machine is suspended.
-struct Clock {
-    booted_at: Timestamp,
-}
-
-impl Clock {
-    fn start() -> Clock {
-        Clock {
-            booted_at: Timestamp(api::now_ms().saturating_sub(runtime::uptime_ms())),
-        }
-    }
-
-    fn now(&self) -> Timestamp {
-        self.booted_at.plus_ms(runtime::uptime_ms())
-    }
-
-    /// Waits until this time, or forever if there is none.
-    async fn wait_until(&self, at: Option<Timestamp>) {
-        match at {
-            Some(at) => tokio::time::sleep(Duration::from_millis(at.ms_since(self.now()))).await,
-            None => std::future::pending().await,
         }
     }
 }

@@ -38,6 +38,8 @@ mod usage;
 pub mod views;
 pub mod x509;
 
+#[doc(hidden)] // Only for orc's own crates.
+pub use clock::SteadyClock;
 pub use clock::{now, now_ms};
 pub use identity::{Identity, SharedIdentity};
 pub use router::Router;

@@ -60,3 +60,5 @@ pub(crate) const AUDIT_WAIT: Duration = Duration::from_secs(10);
 pub(crate) const ACCESS_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The longest such time.
 pub(crate) const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The smallest change of the system clock that an engine follows, in milliseconds.
+pub(crate) const CLOCK_STEP_MS: u64 = 2_000;

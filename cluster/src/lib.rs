@@ -18,6 +18,7 @@ mod brought;
 mod bundle;
 mod certificates;
 mod change;
+mod clock;
 mod compose_labels;
 mod data;
 mod deploy;
@@ -80,6 +81,8 @@ pub use apply_stack::ApplyStack;
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
+#[doc(hidden)] // Only for orc's own crates.
+pub use clock::ClockOffset;
 pub use compose_labels::{ComposeContainer, ComposeLabels};
 pub use compose_spec::{OnUnhealthy, Probe};
 pub use data::*;

@@ -20,7 +20,7 @@ use crate::dispatch::DispatchService;
 use crate::group::{Group, GroupConfig};
 use crate::handle::StateHandle;
 use crate::limits::{HAND_OVER_WAIT, MAX_ADMISSION_BYTES, MAX_EVENTS};
-use crate::run::{Clock, Event, Loop, ManagerStatus, write_all};
+use crate::run::{Event, Loop, ManagerStatus, write_all};
 use crate::whole_state::WholeState;
 
 /// The configuration of a manager.
@@ -121,17 +121,9 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
         .name("log".to_owned())
         .spawn(move || write_all(disk, persists, &from_disk))
         .map_err(directory_error(directory))?;
-    let clock = Clock::start();
     let group = config.group.clone();
-    let group = group.map(|group| Group::new(group, events.clone(), blobs.clone(), clock));
-    let main_loop = Loop::new(
-        core,
-        to_disk,
-        blobs.clone(),
-        status_sender,
-        clock,
-        group.clone(),
-    );
+    let group = group.map(|group| Group::new(group, events.clone(), blobs.clone()));
+    let main_loop = Loop::new(core, to_disk, blobs.clone(), status_sender, group.clone());
     let (_running, dropped) = oneshot::channel();
     let members = main_loop.members.subscribe();
     host_ops::task::spawn(main_loop.run(received, written, dropped));
@@ -147,13 +139,12 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
     }
     Ok(Manager {
         config,
-        started_at_ms: clock.now().0,
+        started_at_ms: api::now_ms(),
         dispatch: DispatchService::new(events.clone(), blobs.clone(), group.clone()),
         whole_state: WholeState {
             events: events.clone(),
             blobs: blobs.clone(),
             group,
-            clock,
             number,
         },
         _running,

@@ -10,7 +10,7 @@ use crate::blobs::{Blobs, referenced_digests};
 use crate::control::failure_status;
 use crate::core::Input;
 use crate::group::Group;
-use crate::run::{Clock, Event};
+use crate::run::Event;
 
 /// Access to the whole state. All functions fail if the manager has stopped.
 #[derive(Clone)]
@@ -18,7 +18,6 @@ pub struct WholeState {
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) blobs: Blobs,
     pub(crate) group: Option<Group>,
-    pub(crate) clock: Clock,
     /// The member number of the manager.
     pub number: u64,
 }
@@ -82,7 +81,7 @@ impl WholeState {
             self.blobs.store_copy(content).await?;
         }
         self.begin_series(&mut state);
-        state.leave_machine(self.clock.now());
+        state.leave_machine(api::now());
         self.replace(state).await
     }
 
@@ -91,7 +90,7 @@ impl WholeState {
     fn begin_series(&self, state: &mut State) {
         let can_record = state.cluster_version >= cluster::ClusterVersion::CHECKED_BACKUPS;
         if can_record && !state.targets.is_empty() {
-            state.begin_series(self.number ^ self.clock.now().0);
+            state.begin_series(self.number ^ api::now().0);
         }
     }
 
@@ -108,13 +107,13 @@ impl WholeState {
 
     async fn restart_alone(&self, mut state: State, action: ManagersAction) -> Result<u64, Status> {
         let change = Change {
-            at: self.clock.now(),
+            at: api::now(),
             kind: ChangeKind::Managers(action),
         };
         state
             .apply(change)
             .map_err(|refusal| api::refusal::to_status(&refusal))?;
-        let epoch = state.make_epoch_unique(self.clock.now(), NodeId::of_member(self.number));
+        let epoch = state.make_epoch_unique(api::now(), NodeId::of_member(self.number));
         self.replace(state).await.map(|()| epoch)
     }
 }

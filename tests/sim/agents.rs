@@ -20,7 +20,7 @@ pub(crate) struct AgentHost {
     pub(crate) stops: u64,
     pub(crate) machine: Machine,
     pub(crate) store: cluster::Store,
-    /// The error of the machine's clock when the engine started. Later jumps do not affect an engine.
+    /// The error of the machine's clock when the engine started. Later jumps do not affect its timers.
     clock_error_ms: i64,
     /// Until when the machine has no network.
     pub(crate) offline_until: Timestamp,
@@ -35,8 +35,28 @@ pub(crate) struct AgentHost {
 }
 
 impl World {
-    /// Returns the time according to an engine.
+    /// Returns the time of day according to the manager of an engine.
     pub(crate) fn clock(&self, host: usize) -> Timestamp {
+        let now = self.steady_clock(host);
+        let core = self
+            .managers
+            .get(host)
+            .and_then(|manager| manager.core.as_ref());
+        core.map_or(now, |core| core.time_of_day(now))
+    }
+
+    /// Tells a running engine that the clock of its machine was set.
+    pub(crate) fn announce_clock(&mut self, host: usize) {
+        let agent = &self.agents[host];
+        let offset = cluster::ClockOffset(agent.machine.clock_error_ms - agent.clock_error_ms);
+        self.step_agent(host, Input::ClockSet(offset));
+        if host < self.managers.len() {
+            self.step_manager(host, manager::core::Input::ClockSet(offset));
+        }
+    }
+
+    /// Returns the time for the timers of an engine.
+    pub(crate) fn steady_clock(&self, host: usize) -> Timestamp {
         Timestamp(
             self.now
                 .0
@@ -127,7 +147,7 @@ impl World {
     }
 
     pub(crate) fn step_agent(&mut self, host: usize, input: Input) {
-        let now = self.clock(host);
+        let now = self.steady_clock(host);
         let Some(core) = &mut self.agents[host].core else {
             return;
         };

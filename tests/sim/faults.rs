@@ -283,11 +283,12 @@ fn f23_old_reports_arrive(world: &mut World) {
     }
 }
 
-/// The clock of a machine jumps forward or back, by an hour or a year. Its next engine starts with the wrong time.
+/// The clock of a machine jumps forward or back, by an hour or a year.
 fn f25_clock_jumps(world: &mut World) {
     let host = world.choose_host();
     world.agents[host].machine.clock_error_ms +=
         HOUR_MS * world.rng.choose(&[1, -1, 365 * 24, -365 * 24]);
+    world.announce_clock(host);
 }
 
 /// For some seconds, every container exits as soon as it starts: the log stays short.

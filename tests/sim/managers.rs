@@ -171,7 +171,7 @@ impl World {
             self.stop_manager(host);
             self.managers[host].disk = roster.0.map(Stored::joining);
         }
-        let (now, manager) = (self.clock(host), &mut self.managers[host]);
+        let (now, manager) = (self.steady_clock(host), &mut self.managers[host]);
         match (&manager.disk, manager.roster.0) {
             (Some(disk), _) if manager.core.is_none() => {
                 match ManagerCore::new(disk.member, disk.member, disk) {
@@ -213,7 +213,7 @@ impl World {
     }
 
     pub(crate) fn step_manager(&mut self, host: usize, input: Input) {
-        let now = self.clock(host);
+        let now = self.steady_clock(host);
         if let Some(core) = &mut self.managers[host].core {
             let outputs = core.step(input, now);
             self.perform(host, outputs);
@@ -232,15 +232,19 @@ impl World {
                 Output::WakeAt(at) => {
                     self.managers[host].wake = at;
                     let Some(at) = at else { continue };
-                    self.later_in_manager(host, at.ms_since(self.clock(host)), move |world| {
-                        if world.managers[host]
-                            .wake
-                            .take_if(|wake| *wake == at)
-                            .is_some()
-                        {
-                            world.step_manager(host, Input::Wake);
-                        }
-                    });
+                    self.later_in_manager(
+                        host,
+                        at.ms_since(self.steady_clock(host)),
+                        move |world| {
+                            if world.managers[host]
+                                .wake
+                                .take_if(|wake| *wake == at)
+                                .is_some()
+                            {
+                                world.step_manager(host, Input::Wake);
+                            }
+                        },
+                    );
                 }
                 Output::Stop(why) => self.require(Err(format!("a manager stopped: {why}"))),
                 // The simulation has no watchers.

@@ -46,6 +46,8 @@ pub enum Input {
     Leased(BTreeSet<TaskId>, u64),
     /// No manager is in reach, and these nodes do not answer either.
     Unreachable(BTreeSet<cluster::NodeId>),
+    /// The system clock was set. Timers ignore that, but statuses have the time of day.
+    ClockSet(cluster::ClockOffset),
     /// The leader has new weights, or the last ones are stale.
     Weights(cluster::load::Weights),
     /// The parent interface of a `macvlan` or `ipvlan` network has appeared.

@@ -56,6 +56,12 @@ impl AgentCore {
                 self.touched.tasks.extend(&tasks);
                 self.leased = (tasks, now.plus_ms(ms));
             }
+            Input::ClockSet(offset) => {
+                self.clock = offset;
+                for local in self.tasks.values_mut() {
+                    local.clock = offset;
+                }
+            }
             Input::Unreachable(nodes) => {
                 self.unreachable = nodes;
                 self.endpoint_sync.request_full_update();
@@ -225,6 +231,7 @@ impl AgentCore {
             return;
         }
         let local = self.tasks.entry(id).or_insert_with(|| LocalTask::new(id));
+        local.clock = self.clock;
         local.assign(task, now);
         if local.has_new_endpoints {
             // The networks that it still needs get it back below.

@@ -62,6 +62,8 @@ pub struct AgentCore {
     synced: bool,
     /// The exclusive tasks with a lease, and until when they may start.
     leased: (BTreeSet<TaskId>, Timestamp),
+    /// See [`Input::ClockSet`].
+    clock: cluster::ClockOffset,
     /// See [`Input::Unreachable`].
     unreachable: BTreeSet<NodeId>,
     weights: cluster::load::Weights,
@@ -143,6 +145,7 @@ impl AgentCore {
             assigned: None,
             synced: false,
             leased: Default::default(),
+            clock: Default::default(),
             unreachable: BTreeSet::new(),
             weights: BTreeMap::new(),
             tasks: BTreeMap::new(),

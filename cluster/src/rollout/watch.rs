@@ -119,6 +119,17 @@ impl State {
         self.histories.get(stack)?.assessment.watch.as_ref()
     }
 
+    /// Returns whether the time limit of a rollout, an update or a watch is running.
+    #[doc(hidden)] // Only for the manager.
+    #[must_use]
+    pub fn has_timed_rollout(&self) -> bool {
+        let is_judged = |stack| self.guard_of(stack).is_some() || self.watch_of(stack).is_some();
+        let mut updates = self
+            .services()
+            .filter_map(|(_, service)| service.update.as_ref());
+        self.stacks.keys().any(is_judged) || updates.any(crate::Update::is_active)
+    }
+
     /// Returns the state of the watch over a stack's newest revision, if there is one.
     #[must_use]
     pub fn watch_progress(&self, stack: &StackName, now: Timestamp) -> Option<WatchProgress> {

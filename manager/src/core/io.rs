@@ -71,6 +71,8 @@ pub enum Input {
     },
     /// Everything up to this [`Persist::sequence`] is on disk.
     Persisted(u64),
+    /// The system clock was set.
+    ClockSet(cluster::ClockOffset),
     /// The time of the last [`Output::WakeAt`] has come.
     Wake,
 }

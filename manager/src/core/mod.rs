@@ -7,6 +7,7 @@
 
 mod batch;
 mod checksums;
+mod clock;
 mod group;
 mod images;
 mod io;
@@ -23,7 +24,7 @@ mod stored;
 
 use cluster::rows::{KnownRows, RowsError};
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, ClusterVersion, Refusal, State, Timestamp};
+use cluster::{Change, ChangeKind, ClockOffset, ClusterVersion, Refusal, State, Timestamp};
 
 use self::batch::{InFlight, Origin, Queue};
 pub use self::io::{
@@ -65,7 +66,7 @@ pub struct ManagerCore {
     liveness: liveness::Liveness,
     /// Whether this manager leads and has applied all entries of earlier leaders. Only then does it make decisions.
     is_leading: bool,
-    /// When the scheduler must run next, even if nothing changes.
+    /// The time of day at which the scheduler must run next, even if nothing changes.
     next_check: Option<Timestamp>,
     /// Set after the state refused all decisions: the scheduler does not run again before this time.
     decide_after: Option<Timestamp>,
@@ -73,6 +74,8 @@ pub struct ManagerCore {
     wake_at: Option<Timestamp>,
     /// The time of the last change that was applied since the start.
     changed_at: Timestamp,
+    /// The offset of the system clock, until it applies.
+    new_clock: Option<ClockOffset>,
     /// See [`Input::Superseded`].
     is_superseded: bool,
     stopped: bool,
@@ -102,6 +105,7 @@ impl ManagerCore {
             decide_after: None,
             wake_at: None,
             changed_at: Timestamp::default(),
+            new_clock: None,
             is_superseded: false,
             stopped: false,
         })
@@ -157,8 +161,10 @@ impl ManagerCore {
                 let outputs = self.group.persisted(sequence);
                 self.handle_raft_outputs(outputs, &mut out);
             }
+            Input::ClockSet(offset) => self.new_clock = Some(offset),
             Input::Wake => {}
         }
+        self.follow_clock();
         if let Err(e) = self.group.finish_start(now) {
             self.stop(format!("cannot become leader: {e}"), &mut out);
         }
@@ -189,7 +195,8 @@ impl ManagerCore {
     /// # Errors
     /// The change would be refused.
     pub fn plan(&self, kind: ChangeKind, now: Timestamp) -> Result<scheduler::Plan, Refusal> {
-        scheduler::dry_run(&self.state, Change { at: now, kind })
+        let at = self.time_of_day(now);
+        scheduler::dry_run(&self.state, Change { at, kind })
     }
 
     fn queue_request(&mut self, id: RequestId, kind: ChangeKind, out: &mut Vec<Output>) {

@@ -17,7 +17,7 @@ impl ManagerCore {
         if !self.queue.has_decisions() {
             self.decide(now, out);
         }
-        let Some((entry, origins)) = self.queue.next_batch(now) else {
+        let Some((entry, origins)) = self.queue.next_batch(self.time_of_day(now)) else {
             return false;
         };
         match self.group.propose(entry) {
@@ -73,6 +73,7 @@ impl ManagerCore {
 
     /// Updates the reasons for waiting, and returns the scheduler's decisions.
     fn run_scheduler(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Vec<ChangeKind> {
+        let now = self.time_of_day(now);
         let due = self.next_check.take_if(|at| *at <= now).is_some();
         let nodes = std::mem::take(&mut self.state.touched.nodes);
         if self.state.touched.is_empty() && !due {
@@ -115,7 +116,8 @@ impl ManagerCore {
 
     pub(super) fn schedule_wake(&mut self, out: &mut Vec<Output>) {
         let due = [
-            self.next_check,
+            self.next_check
+                .map(|at| self.liveness.clock.steady_time(at)),
             self.decide_after,
             self.sessions.flush_at,
             self.sessions.images.due_at(),

@@ -107,7 +107,7 @@ impl Group {
     /// Delivers messages to a manager, one batch at a time. Returns when that manager has left the group.
     async fn run_link(self, node: NodeId, mut queue: mpsc::Receiver<PeerMessage>) {
         let mut client = api::replication_client(self.connect(node));
-        let mut answered_at = self.0.clock.now();
+        let mut answered_at = api::now();
         loop {
             let (messages, bytes) = next_batch(&mut queue).await;
             let receiver = messages.last().map(|message| message.to);
@@ -122,7 +122,7 @@ impl Group {
                 messages,
             };
             if let Ok(Ok(reply)) = timeout(time_for(bytes), client.deliver(batch)).await {
-                answered_at = self.0.clock.now();
+                answered_at = api::now();
                 self.record_answer(node, reply.into_inner()).await;
                 continue;
             }

@@ -32,7 +32,7 @@ use self::roster::Roster;
 use crate::blobs::Blobs;
 use crate::core::{Input, ManagerCore};
 use crate::limits::FORWARDING_CONNECTIONS;
-use crate::run::{Clock, Event};
+use crate::run::Event;
 
 /// The part of a manager's configuration that it needs in a cluster.
 #[derive(Clone, Debug)]
@@ -55,7 +55,6 @@ struct Shared {
     config: GroupConfig,
     events: mpsc::Sender<Event>,
     blobs: Blobs,
-    clock: Clock,
     view: watch::Sender<GroupView>,
     roster: watch::Sender<Roster>,
     /// The version of this manager's state.
@@ -70,17 +69,11 @@ struct Shared {
 }
 
 impl Group {
-    pub(crate) fn new(
-        config: GroupConfig,
-        events: mpsc::Sender<Event>,
-        blobs: Blobs,
-        clock: Clock,
-    ) -> Self {
+    pub(crate) fn new(config: GroupConfig, events: mpsc::Sender<Event>, blobs: Blobs) -> Self {
         Self(Arc::new(Shared {
             config,
             events,
             blobs,
-            clock,
             view: watch::Sender::default(),
             roster: watch::Sender::default(),
             version: watch::Sender::default(),
@@ -154,7 +147,7 @@ impl Group {
         self.0.view.send_if_modified(|view| {
             let is_new_leader = set(&mut view.leader, leader);
             if is_new_leader {
-                view.leader_since = self.0.clock.now();
+                view.leader_since = api::now();
                 match leader.map(|node| state.name_of_node(node).unwrap_or("another manager")) {
                     Some(name) => tracing::info!("{name} was elected leader"),
                     None => tracing::warn!("this manager has lost its leader"),
@@ -165,7 +158,7 @@ impl Group {
             for (node, member) in &members {
                 let is_new = !view.members.is_empty() && !view.members.contains_key(node);
                 if is_new && !member.is_voter && *node != self.node() {
-                    view.silent.insert(*node, self.0.clock.now());
+                    view.silent.insert(*node, api::now());
                 }
             }
             is_new_leader | set(&mut view.epoch, epoch) | set(&mut view.members, members)

@@ -84,7 +84,7 @@ impl Group {
         if since == Default::default() {
             return format!("this information may be outdated: {reason}");
         }
-        let seconds = self.0.clock.now().ms_since(since).div_ceil(1_000);
+        let seconds = api::now().ms_since(since).div_ceil(1_000);
         format!("this information is at least {seconds}s old: {reason}")
     }
 

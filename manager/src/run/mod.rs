@@ -1,20 +1,18 @@
 //! The main loop of the manager. Every event passes through [`Loop::handle`], and every output of the core is carried
 //! out with one call.
 
-mod clock;
 mod event;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use api::refusal;
+use api::{SteadyClock, refusal};
 use cluster::view::{ClusterView, StackView};
 use cluster::{ChangeKind, NodeId, StackName, Timestamp, Version};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
-pub(crate) use self::clock::Clock;
 pub(crate) use self::event::Event;
 pub(crate) use self::writer::{Job, write_all};
 use crate::blobs::{self, Blobs};
@@ -58,7 +56,7 @@ pub(crate) struct Loop {
     next_request: u64,
     wake_at: Option<Timestamp>,
     tick_at: Option<Timestamp>,
-    clock: Clock,
+    clock: SteadyClock,
     /// `None` on a single machine.
     links: Option<Links>,
     stop: Option<Option<String>>,
@@ -70,7 +68,6 @@ impl Loop {
         disk: mpsc::UnboundedSender<Job>,
         blobs: Blobs,
         status: watch::Sender<ManagerStatus>,
-        clock: Clock,
         group: Option<Group>,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
@@ -90,7 +87,7 @@ impl Loop {
             next_request: 0,
             wake_at: None,
             tick_at: None,
-            clock,
+            clock: SteadyClock::start(),
             links: group.map(Links::new),
             stop: None,
         }
@@ -125,6 +122,9 @@ impl Loop {
                 event = events.recv() => event.unwrap_or(Event::Stop),
                 () = self.clock.sleep_until(self.wake_at) => Event::Wake,
             };
+            if let Some(offset) = self.clock.new_offset() {
+                self.handle(Event::Core(Box::new(Input::ClockSet(offset))));
+            }
             self.handle(event);
             self.remove_unused_blobs();
         }
@@ -153,7 +153,7 @@ impl Loop {
             }
             Event::List { stack, answer } => return drop(answer.send(self.list(stack.as_ref()))),
             Event::History { stack, answer } => {
-                let now = self.clock.now();
+                let now = self.core.time_of_day(self.clock.now());
                 let _ = answer.send(self.core.state().history(&stack, now));
                 return;
             }

@@ -71,6 +71,8 @@ pub(crate) struct LocalTask {
     pub(super) health: HealthChecks,
     pub(super) stop: Option<Stop>,
     pub(super) report: Report,
+    /// Turns the times of the core into those of a status.
+    pub(super) clock: cluster::ClockOffset,
 }
 
 /// The action that a task performs, or the time of its next attempt.
@@ -201,6 +203,7 @@ impl LocalTask {
             health: HealthChecks::default(),
             stop: None,
             report: Report::default(),
+            clock: Default::default(),
         }
     }
 

@@ -162,7 +162,7 @@ impl LocalTask {
                     oom: false,
                     error: Some(failure.message),
                     unhealthy: false,
-                    at: now,
+                    at: self.clock.time_of_day(now),
                 };
                 self.starts.found_stopped_at = None;
                 self.container = Container::Ended(FinishedRun {
@@ -231,6 +231,7 @@ impl LocalTask {
 
     /// Notes that a signal was sent to the main process.
     pub(crate) fn signalled(&mut self, number: i32, at: Timestamp) {
+        let at = self.clock.time_of_day(at);
         self.report.signal = Some(SentSignal { number, at });
     }
 
@@ -249,15 +250,23 @@ impl LocalTask {
             return;
         };
         let stopped = self.stop.is_some() && !self.health.is_restarting;
+        let unknown = |error| FinishedRun {
+            exit: Exit {
+                code: UNKNOWN_CODE,
+                oom: false,
+                error: Some(error),
+                unhealthy: false,
+                at: self.clock.time_of_day(now),
+            },
+            at: now,
+            ran_ms: self.clock.time_of_day(now).ms_since(started),
+            stopped,
+            decision: None,
+        };
         let end = match result {
             Ok(Outcome::Exited(exit)) => ended(&exit, stopped, now),
-            Ok(other) => unknown_end(
-                started,
-                now,
-                format!("unexpected outcome: {other:?}"),
-                stopped,
-            ),
-            Err(failure) => unknown_end(started, now, failure.message, stopped),
+            Ok(other) => unknown(format!("unexpected outcome: {other:?}")),
+            Err(failure) => unknown(failure.message),
         };
         let exit = Exit {
             unhealthy: self.health.is_restarting,
@@ -272,20 +281,3 @@ impl LocalTask {
 
 /// The exit code of a container whose real one is unknown, as in Docker.
 const UNKNOWN_CODE: i32 = 255;
-
-fn unknown_end(started: Timestamp, now: Timestamp, error: String, stopped: bool) -> FinishedRun {
-    let exit = Exit {
-        code: UNKNOWN_CODE,
-        oom: false,
-        error: Some(error),
-        unhealthy: false,
-        at: now,
-    };
-    FinishedRun {
-        exit,
-        at: now,
-        ran_ms: now.ms_since(started),
-        stopped,
-        decision: None,
-    }
-}

@@ -24,7 +24,8 @@ impl LocalTask {
         if status == self.report.sent {
             return None;
         }
-        self.report.sent = TaskStatus { at: now, ..status };
+        let at = self.clock.time_of_day(now);
+        self.report.sent = TaskStatus { at, ..status };
         Some(self.report.sent.clone())
     }
 
@@ -39,7 +40,11 @@ impl LocalTask {
         let generation = task.generation;
         let problem = self
             .problem(now)
-            .or_else(|| conflict.filter(|_| !self.is_gone()).cloned());
+            .or_else(|| conflict.filter(|_| !self.is_gone()).cloned())
+            .map(|problem| Problem {
+                retry_at: problem.retry_at.map(|at| self.clock.time_of_day(at)),
+                ..problem
+            });
         let sent = &self.report.sent;
         let mut pre_stop = self.hooks.pre_stop.to_text();
         if let Some(text) = &mut pre_stop {
@@ -227,7 +232,11 @@ impl LocalTask {
         let checks = monitor.map(Monitor::checks).unwrap_or_default();
         match (checks, &self.report.sent.container) {
             ([], Some(before)) => before.checks.clone(),
-            (checks, _) => checks.to_vec(),
+            (checks, _) => Vec::from_iter(checks.iter().map(|check| CheckResult {
+                began_at: self.clock.time_of_day(check.began_at),
+                ended_at: self.clock.time_of_day(check.ended_at),
+                ..check.clone()
+            })),
         }
     }
 
@@ -241,6 +250,7 @@ impl LocalTask {
             Container::Running { .. } => ContainerState::Running,
             Container::Ended(ended) => match ended.decision {
                 Some(RestartDecision::Again { at, .. }) if self.goal(synced) == Goal::Running => {
+                    let at = self.clock.time_of_day(at);
                     ContainerState::Restarting { at }
                 }
                 _ => ContainerState::Exited,

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::limits::REJOIN_MS;
 use cluster::{
-    ChangeKind, Heartbeat, Lease, MembershipAction, Node, NodeId, NodeState, Notice, State,
-    Timestamp,
+    ChangeKind, ClockOffset, Heartbeat, Lease, MembershipAction, Node, NodeId, NodeState, Notice,
+    State, Timestamp,
 };
 
 use super::ManagerCore;
@@ -42,6 +42,8 @@ pub(super) struct Liveness {
     /// The end of the current batch of probes, and the number of nodes that were probed in it.
     probe_batch: (Timestamp, usize),
     stops: Vec<leases::PlannedStop>,
+    /// Turns this module's times into those for the state.
+    pub(super) clock: ClockOffset,
     needs: needs::Needs,
     changes: Vec<ChangeKind>,
     notices: Vec<(SessionId, Notice)>,
@@ -115,6 +117,7 @@ impl Liveness {
     pub(super) fn clear(&mut self) {
         *self = Self {
             own: self.own,
+            clock: self.clock,
             ..Self::default()
         };
     }
@@ -257,13 +260,13 @@ impl Liveness {
                 contact.heard_at = self.last_arrival;
                 return Some(queue_end);
             }
-            NodeState::Ready => contact.heard_at,
+            NodeState::Ready => self.clock.time_of_day(contact.heard_at),
         };
         let end = contact.heard_at.plus_ms(NODE_DOWN_AFTER_MS);
         let next = now.plus_ms(PROBE_MS);
         // The node cannot know the new address of the managers until a user names it.
         let moved_at = state.managers().and_then(|managers| managers.moved_at);
-        let rejoin_end = moved_at.map(|at| at.plus_ms(REJOIN_MS));
+        let rejoin_end = moved_at.map(|at| self.clock.steady_time(at).plus_ms(REJOIN_MS));
         let rejoin_end = rejoin_end.filter(|end| now < *end && !contact.has_reported);
         if rejoin_end.is_none() && (is_unreachable || now >= end) {
             self.set(node.id, Some(NodeState::Down { since }), None);

@@ -1,5 +1,6 @@
 //! Tests of a single manager, with its outputs as text.
 
+mod clock;
 mod group;
 mod lost_log;
 mod membership;
