@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::convert::{self, Wire};
-use cluster::{Grant, Heartbeat, HostNeed, NodeId, Notice};
+use cluster::{Grant, Heartbeat, HostNeed, NodeId, NodeTimeout, Notice};
 use runtime::Runtime;
 use runtime::limits::{LEASE_GRACE_MS, LEASE_KILL_MS};
 use tokio::sync::{Notify, mpsc, watch};
@@ -29,7 +29,8 @@ struct Link {
     period_ms: Option<u64>,
     /// The last lease in this session.
     lease: Option<Grant>,
-    unanswered: u32,
+    unanswered: u64,
+    timeout: NodeTimeout,
 }
 
 impl Link {
@@ -38,7 +39,7 @@ impl Link {
     }
 
     fn is_silent(&self) -> bool {
-        self.unanswered > UNANSWERED_HEARTBEATS
+        self.unanswered > self.timeout.scale(UNANSWERED_HEARTBEATS)
     }
 
     /// Sends a heartbeat. Returns whether a session has taken it. If its queue is full, those reports count as heartbeats.
@@ -110,8 +111,10 @@ impl Heartbeats {
         ));
         let (is_alone, alone) = watch::channel(false);
         tasks.spawn(watch_leader(link.subscribe(), is_alone));
+        let answered = link.subscribe();
         tasks.spawn(reach::watch_nodes(
             alone,
+            move || answered.borrow().timeout,
             peers.clone(),
             net.clone(),
             events.clone(),
@@ -138,9 +141,16 @@ impl Heartbeats {
     /// Acts on a notice of the leader.
     pub(crate) async fn receive(&self, notice: Notice) {
         match notice {
-            Notice::Heard { period_ms, lease } => {
-                self.link
-                    .send_modify(|link| (link.period_ms, link.unanswered) = (Some(period_ms), 0));
+            Notice::Heard {
+                period_ms,
+                lease,
+                timeout,
+            } => {
+                self.link.send_modify(|link| {
+                    link.period_ms = Some(period_ms);
+                    link.unanswered = 0;
+                    link.timeout = timeout;
+                });
                 if let Some(grant) = lease
                     && let Err(error) = self.renew(grant).await
                 {
@@ -153,7 +163,8 @@ impl Heartbeats {
             Notice::Probe(suspect, address) => {
                 let (link, node) = (self.link.clone(), self.node);
                 host_ops::task::spawn(async move {
-                    let probed = Some((suspect, reach::port_answers(address).await));
+                    let timeout = link.borrow().timeout;
+                    let probed = Some((suspect, reach::port_answers(address, timeout).await));
                     link.borrow().send(
                         node,
                         Heartbeat {

@@ -92,7 +92,7 @@ pub const SESSION: Backoff = Backoff {
 /// The time between heartbeats until the leader names one.
 pub const HEARTBEAT_MS: u64 = 1_000;
 /// Heartbeats without an answer after which the agent checks the other nodes itself.
-pub const UNANSWERED_HEARTBEATS: u32 = 2;
+pub const UNANSWERED_HEARTBEATS: u64 = 2;
 /// How long the port of a node may take to answer a probe.
 pub const PORT_PROBE_MS: u64 = 500;
 /// The connections that a probe begins in that time, because packets may get lost.
@@ -216,6 +216,8 @@ pub(crate) const MAKE_ROOM_MS: u64 = 10 * 60 * 1_000;
 pub(crate) const REGISTRY_CHECK: Duration = Duration::from_secs(10);
 /// The pause between two checks of the paths to other nodes, while all work.
 pub(crate) const PATH_CHECK_MS: u64 = 2_000;
+/// Failed checks in a row after which a node gets no new connections.
+pub(crate) const PATH_FAILURES: u64 = 2;
 /// Bytes of a secret whose lines are masked in the output of checks and hooks.
 pub const MASKED_SECRET_BYTES: usize = 16 << 10;
 /// Bytes in each of the two files with the newest output of a run.

@@ -1,14 +1,14 @@
 //! Checks whether other nodes are in reach, and keeps new connections away from those that are not. A firewall may block
 //! the packets of containers (UDP), the connections of engines (TCP), or both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::node::CheckPathsReply;
-use cluster::NodeId;
 use cluster::view::NodeAddresses;
+use cluster::{NodeId, NodeTimeout};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use overlay_net::{Net, PathProblem, ProbeTarget};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::core::Input;
 use crate::limits::{
-    HEARTBEAT_MS, PATH_CHECK_MS, PEERS_AT_ONCE, PORT_PROBE_ATTEMPTS, PORT_PROBE_MS,
+    HEARTBEAT_MS, PATH_CHECK_MS, PATH_FAILURES, PEERS_AT_ONCE, PORT_PROBE_ATTEMPTS, PORT_PROBE_MS,
 };
 use crate::peers::Peers;
 use crate::run::Event;
@@ -26,7 +26,10 @@ use crate::run::Event;
 /// Checks the ways to all other nodes once.
 pub(crate) async fn check_all(peers: &Peers, net: &Net) -> CheckPathsReply {
     let check = async |(id, node): (NodeId, NodeAddresses)| {
-        let (problem, port) = tokio::join!(check_path(net, &node), try_port(node.control));
+        let (problem, port) = tokio::join!(
+            check_path(net, &node),
+            try_port(node.control, PORT_PROBE_MS)
+        );
         // A node without an engine may not have its routes yet.
         let problem = problem.filter(|_| port == Some(true));
         (
@@ -69,13 +72,15 @@ async fn check_path(net: &Net, node: &NodeAddresses) -> Option<PathProblem> {
 }
 
 /// Returns whether a machine is alive. A refused connection proves that, too.
-pub(crate) async fn port_answers(address: SocketAddr) -> bool {
-    try_port(address).await.is_some()
+pub(crate) async fn port_answers(address: SocketAddr, timeout: NodeTimeout) -> bool {
+    try_port(address, timeout.scale(PORT_PROBE_MS))
+        .await
+        .is_some()
 }
 
 /// Returns whether a port is open, or `None` if its machine does not answer.
-async fn try_port(address: SocketAddr) -> Option<bool> {
-    let (start, limit) = (Instant::now(), Duration::from_millis(PORT_PROBE_MS));
+async fn try_port(address: SocketAddr, limit_ms: u64) -> Option<bool> {
+    let (start, limit) = (Instant::now(), Duration::from_millis(limit_ms));
     let attempt = |number| async move {
         sleep_until(start + limit * number / PORT_PROBE_ATTEMPTS).await;
         // Each attempt has its own limit, so that a pause of this process does not count against the other node.
@@ -91,6 +96,7 @@ async fn try_port(address: SocketAddr) -> Option<bool> {
 /// Tells the core which nodes must get no new connections. `is_alone` is true while no leader judges the nodes.
 pub(crate) async fn watch_nodes(
     mut is_alone: watch::Receiver<bool>,
+    timeout: impl Fn() -> NodeTimeout,
     peers: Peers,
     net: Net,
     events: mpsc::Sender<Event>,
@@ -99,7 +105,7 @@ pub(crate) async fn watch_nodes(
     let stand_in = async {
         while is_alone.wait_for(|is_alone| *is_alone).await.is_ok() {
             tokio::select! {
-                () = probe_ports(&peers, &silent) => {}
+                () = probe_ports(&peers, &timeout, &silent) => {}
                 _ = is_alone.wait_for(|is_alone| !is_alone) => {}
             }
             update(&silent, BTreeSet::new());
@@ -117,7 +123,7 @@ pub(crate) async fn watch_nodes(
             let _ = events.send(Event::News(Input::Unreachable(all))).await;
         }
     };
-    tokio::join!(biased; report, stand_in, probe_paths(&peers, &net, &blocked));
+    tokio::join!(biased; report, stand_in, probe_paths(&peers, &net, &timeout, &blocked));
 }
 
 type Nodes = watch::Sender<BTreeSet<NodeId>>;
@@ -138,13 +144,17 @@ fn next_batch(
 }
 
 /// Probes the ports of the other nodes forever.
-async fn probe_ports(peers: &Peers, silent: &Nodes) {
+async fn probe_ports(peers: &Peers, timeout: impl Fn() -> NodeTimeout, silent: &Nodes) {
     let (mut found, mut queue) = (BTreeSet::new(), Vec::new());
     loop {
         // These probes replace the heartbeats, which no leader reads now.
         sleep(Duration::from_millis(HEARTBEAT_MS / 2)).await;
         let next = next_batch(&mut queue, peers);
-        let answers = join_all(next.iter().map(|(_, node)| port_answers(node.control))).await;
+        let answers = join_all(
+            next.iter()
+                .map(|(_, node)| port_answers(node.control, timeout())),
+        )
+        .await;
         for ((node, _), answers) in next.into_iter().zip(answers) {
             match answers {
                 true => found.remove(&node),
@@ -156,29 +166,26 @@ async fn probe_ports(peers: &Peers, silent: &Nodes) {
 }
 
 /// Sends probes on the ways of containers' packets forever. Heartbeats take another way, so the leader cannot judge these.
-/// A node is blocked after two failures in a row, and is then probed without a pause.
-async fn probe_paths(peers: &Peers, net: &Net, blocked: &Nodes) {
-    let (mut failing, mut queue) = (BTreeSet::new(), Vec::new());
+/// A node that has failed is probed without a pause, and is blocked after several failures in a row.
+async fn probe_paths(peers: &Peers, net: &Net, timeout: impl Fn() -> NodeTimeout, blocked: &Nodes) {
+    let mut failures = BTreeMap::<NodeId, u64>::new();
+    let mut queue = Vec::new();
     loop {
-        if failing.is_empty() {
+        if failures.is_empty() {
             // A firewall closes without an event.
             sleep(Duration::from_millis(PATH_CHECK_MS)).await;
         }
         let mut next = next_batch(&mut queue, peers);
-        next.retain(|(id, _)| !failing.contains(id));
-        if !failing.is_empty() {
-            let again = Vec::from_iter(
-                peers
-                    .all()
-                    .into_iter()
-                    .filter(|(id, _)| failing.contains(id)),
-            );
-            failing = again.iter().map(|(id, _)| *id).collect();
-            update(blocked, {
-                let known = blocked.borrow();
-                &*known & &failing
-            });
-            next.extend(again.into_iter().take(PEERS_AT_ONCE));
+        next.retain(|(id, _)| !failures.contains_key(id));
+        if !failures.is_empty() {
+            let mut failing = peers.all();
+            failing.retain(|(id, _)| failures.contains_key(id));
+            // Some may have left the cluster.
+            let members = BTreeSet::from_iter(failing.iter().map(|(id, _)| *id));
+            failures.retain(|id, _| members.contains(id));
+            let still_blocked = &*blocked.borrow() & &members;
+            update(blocked, still_blocked);
+            next.extend(failing.into_iter().take(PEERS_AT_ONCE));
         }
         let check = async |(id, node): (NodeId, NodeAddresses)| {
             let is_cut_off = |problem| !matches!(problem, PathProblem::LosesLargePackets { .. });
@@ -186,10 +193,15 @@ async fn probe_paths(peers: &Peers, net: &Net, blocked: &Nodes) {
         };
         let mut checks = FuturesUnordered::from_iter(next.into_iter().map(check));
         while let Some((id, has_failed)) = checks.next().await {
-            blocked.send_if_modified(|blocked| match has_failed {
-                true => !failing.insert(id) && blocked.insert(id),
-                false => failing.remove(&id) && blocked.remove(&id),
-            });
+            if has_failed {
+                let count = failures.entry(id).or_default();
+                *count += 1;
+                let is_lasting = *count >= timeout().scale(PATH_FAILURES);
+                blocked.send_if_modified(|blocked| is_lasting && blocked.insert(id));
+            } else {
+                failures.remove(&id);
+                blocked.send_if_modified(|blocked| blocked.remove(&id));
+            }
         }
     }
 }

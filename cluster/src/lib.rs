@@ -22,6 +22,7 @@ mod clock;
 mod compose_labels;
 mod data;
 mod deploy;
+mod detection;
 mod devices;
 pub mod diff;
 mod docker_access;
@@ -87,6 +88,7 @@ pub use compose_labels::{ComposeContainer, ComposeLabels};
 pub use compose_spec::{OnUnhealthy, Probe};
 pub use data::*;
 pub use deploy::Constraint;
+pub use detection::{FormerTimeout, NodeTimeout};
 pub use devices::{device_names, device_requests};
 pub use docker_access::{
     Access, ApiUse, DOCKER_SOCKETS, HIDDEN_TEXT, OWN_SOCKET, is_api_socket, mounts_api_socket,

@@ -36,6 +36,15 @@ pub(crate) const PREVIEW_BRANCHES: usize = 1_000;
 pub const ELECTION_MS: u64 = 1_000;
 /// The values that users can set for [`ELECTION_MS`].
 pub const ELECTION_RANGE_MS: std::ops::RangeInclusive<u64> = 200..=60_000;
+/// The node timeout of a new cluster. It outlasts the live migration of a virtual machine.
+pub(crate) const NEW_NODE_TIMEOUT_MS: u64 = 10_000;
+/// The node timeout of a cluster that was created before release 0.5.
+pub(crate) const RELEASED_NODE_TIMEOUT_MS: u64 = 2_000;
+/// The node timeouts that users can set. With the highest, a lease is still shorter than that for a planned stop.
+pub(crate) const NODE_TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u64> = 2_000..=180_000;
+/// A node is flapping if it has returned from this many outages within [`FLAPPING_MS`].
+pub(crate) const FLAPPING_OUTAGES: usize = 3;
+pub(crate) const FLAPPING_MS: u64 = 3_600_000;
 /// Voters among the managers. More would slow down every decision, and five survive two failures.
 pub const VOTERS: usize = 5;
 /// Requests whose ids the state keeps, to recognize them if they are repeated after a change of leader.

@@ -45,6 +45,10 @@ pub enum ManagersAction {
     Restore(Box<Candidate>, u64),
     /// Changes the certificates of the cluster.
     Certificates(CertificatesAction),
+    /// `orc cluster set --node-timeout`.
+    SetNodeTimeout(crate::NodeTimeout),
+    /// The leader has waited for the longest lease of this timeout.
+    EndFormerTimeout(crate::FormerTimeout),
 }
 
 impl Default for Managers {

@@ -34,6 +34,8 @@ pub struct State {
     pub(crate) facts: Table<TaskId, crate::health::Facts>,
     /// The cluster; `None` on a single machine.
     pub cluster: Option<Cluster>,
+    /// How the cluster detects failed nodes.
+    pub(crate) detection: crate::detection::Detection,
     /// The labels that tokens give to their nodes, by the id of the token.
     pub token_labels: Table<String, BTreeMap<String, String>>,
     /// The nodes of the cluster.
@@ -110,6 +112,7 @@ impl PartialEq for State {
             && self.tasks == other.tasks
             && (!self.has_facts() || self.facts == other.facts)
             && self.cluster == other.cluster
+            && self.detection == other.detection
             && self.token_labels == other.token_labels
             && self.nodes == other.nodes
             && self.stores == other.stores

@@ -90,7 +90,8 @@ impl ClusterVersion {
     #[doc(hidden)]
     pub const DATA_CHECKS: Self = Self(0, 5);
     /// Adds [`crate::NetworkFault`], forwarded probes and the node timeout. Keeps a replica on a node that returns.
-    pub(crate) const HOSTS: Self = Self(0, 5);
+    #[doc(hidden)]
+    pub const HOSTS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 
@@ -261,6 +262,9 @@ impl ChangeKind {
     pub fn needed_version(&self) -> ClusterVersion {
         match self {
             Self::Once(_, kind) => kind.needed_version(),
+            Self::Managers(
+                ManagersAction::SetNodeTimeout(_) | ManagersAction::EndFormerTimeout(_),
+            ) => ClusterVersion::HOSTS,
             Self::Managers(ManagersAction::Certificates(_)) => ClusterVersion::CERTIFICATES,
             Self::Membership(MembershipAction::SetEncrypted(_)) => ClusterVersion::ENCRYPTION,
             Self::SetResource(ResourceAction::CreateNetwork(spec)) => spec.needed_version(),

@@ -10,7 +10,7 @@ use api::Identity;
 use api::managers::RosterReply;
 use client::engine::dirs::NODE_FILE;
 use client::failure::{Context, Failure, Outcome};
-use cluster::{ClusterVersion, Generation, NodeId};
+use cluster::{ClusterVersion, Generation, NodeId, NodeTimeout};
 use serde::{Deserialize, Serialize};
 
 /// Everything that an engine needs to know to take part in its cluster.
@@ -65,6 +65,8 @@ pub(crate) struct Roster {
     #[serde(default)]
     pub(crate) heartbeat_seconds: u32,
     #[serde(default, skip_serializing_if = "cluster::is_default")]
+    pub(crate) node_timeout: NodeTimeout,
+    #[serde(default, skip_serializing_if = "cluster::is_default")]
     pub(crate) cluster_version: ClusterVersion,
     /// The generation of new certificates.
     #[serde(default, skip_serializing_if = "cluster::is_default")]
@@ -96,6 +98,7 @@ impl From<RosterReply> for Roster {
                 .collect(),
             number: reply.number,
             heartbeat_seconds: reply.heartbeat_seconds,
+            node_timeout: NodeTimeout(reply.node_timeout_ms).max(NodeTimeout::default()),
         }
     }
 }

@@ -173,12 +173,11 @@ impl Uplink {
             _ if roster.managers.len() > 1 => MANAGER_KEEP_ALIVE,
             _ => ONLY_MANAGER_KEEP_ALIVE,
         };
-
         tls::connect_with_keep_alive(
             &self.identity,
             self.addresses(),
             Expected::Manager,
-            keep_alive,
+            Duration::from_millis(roster.node_timeout.scale(keep_alive.as_millis() as u64)),
         )
     }
 
@@ -186,6 +185,8 @@ impl Uplink {
     async fn follow(&self, channel: Channel) -> Result<std::convert::Infallible, Status> {
         let mut request = tonic::Request::new(RosterRequest {});
         let epoch = self.roster.borrow().epoch;
+        let scale = || self.roster.borrow().node_timeout.scale(100);
+        let scale_of_channel = scale();
         request.metadata_mut().insert(EPOCH_HEADER, epoch.into());
         let opened = timeout(
             ROUTE_WAIT,
@@ -205,6 +206,10 @@ impl Uplink {
                 self.route.send_modify(|route| *route = Ok(channel));
             }
             self.receive(roster);
+            // Only a new channel gets another keep-alive time.
+            if scale() != scale_of_channel {
+                return Err(silent());
+            }
         }
     }
 

@@ -33,6 +33,8 @@ pub(crate) const MAX_PROBES: usize = 50;
 pub(crate) const PROBE_BATCH_MS: u64 = 100;
 /// Milliseconds that the leader waits for the results of a probe.
 pub(crate) const PROBE_MS: u64 = 1_500;
+/// The shortest time between two probes of a node that does not answer.
+pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
 /// Milliseconds of silence after which a node is down, although its machine may be alive.
 pub(crate) const NODE_DOWN_AFTER_MS: u64 = 30_000;
 /// Milliseconds by which the leader may miss a deadline. If it is later, the silence was its own fault.

@@ -25,7 +25,7 @@ pub(crate) const MANAGER_FAULTS: [Fault; 6] = named![
 ];
 
 /// All other faults. Some are listed twice, so that they occur more often.
-pub(crate) const FAULTS: [Fault; 24] = named![
+pub(crate) const FAULTS: [Fault; 25] = named![
     f03_engine_is_killed,
     f04_container_is_killed,
     f04_container_is_killed,
@@ -49,7 +49,8 @@ pub(crate) const FAULTS: [Fault; 24] = named![
     f25_clock_jumps,
     f36_containers_crash,
     node_is_set,
-    node_is_set
+    node_is_set,
+    node_timeout_is_set
 ];
 
 /// Injects faults until they are switched off.
@@ -313,6 +314,13 @@ fn node_is_set(world: &mut World) {
         Availability::Active,
     ]);
     world.set_availability(host, availability);
+}
+
+/// A user raises or lowers the node timeout, which changes the length of leases.
+fn node_timeout_is_set(world: &mut World) {
+    let timeout = cluster::NodeTimeout(world.rng.choose(&[2_000, 10_000, 15_000]));
+    let action = cluster::ManagersAction::SetNodeTimeout(timeout);
+    world.submit(&ChangeKind::Managers(action));
 }
 
 impl World {

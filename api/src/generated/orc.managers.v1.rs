@@ -147,6 +147,9 @@ pub struct RosterReply {
     /// (cluster::ClusterVersion, cluster::Generation); empty from orc 0.1
     #[prost(bytes = "vec", tag = "6")]
     pub settings_json: ::prost::alloc::vec::Vec<u8>,
+    /// 0 before orc 0.5
+    #[prost(uint64, tag = "7")]
+    pub node_timeout_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerAddress {

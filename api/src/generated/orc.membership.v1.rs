@@ -111,6 +111,9 @@ pub struct MembershipReply {
     /// of other managers, as far as this node knows them
     #[prost(string, repeated, tag = "8")]
     pub manager_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// 0 from a worker, and before orc 0.5
+    #[prost(uint64, tag = "9")]
+    pub node_timeout_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveRequest {

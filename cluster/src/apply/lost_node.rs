@@ -130,6 +130,7 @@ impl Step<'_> {
         if let Some(node) = self.state.nodes.remove(&id) {
             self.remember_name(&node);
         }
+        self.state.detection.outages.remove(&id);
         self.shrink_former_stores();
         let networks: Vec<_> = self
             .state

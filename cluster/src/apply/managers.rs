@@ -44,6 +44,11 @@ impl Step<'_> {
                 let range = format!("between {least}ms and {}s", most / 1_000);
                 return Err(conflict(format!("the election timeout must be {range}")));
             }
+            ManagersAction::SetNodeTimeout(timeout) => self.set_node_timeout(timeout)?,
+            ManagersAction::EndFormerTimeout(ended) => {
+                let former = &mut self.state.detection.former;
+                former.take_if(|former| *former == ended);
+            }
             ManagersAction::Recover(node) => {
                 let number = managers.numbers.get(&node).copied();
                 let missing = || conflict(format!("node {node} is not a manager"));

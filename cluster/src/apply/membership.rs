@@ -87,6 +87,9 @@ impl Step<'_> {
         };
         self.node(id)?.member = member;
         self.state.cluster = Some(cluster);
+        if self.state.cluster_version >= crate::ClusterVersion::HOSTS {
+            self.state.detection.timeout = crate::NodeTimeout(crate::limits::NEW_NODE_TIMEOUT_MS);
+        }
         self.touch_member(id);
         Ok(())
     }
@@ -210,6 +213,7 @@ impl Step<'_> {
             return Err(conflict("other nodes are still in the cluster".to_owned()));
         }
         self.state.cluster = None;
+        self.state.detection = Default::default();
         self.forget_token_labels();
         let version = self.version;
         let only = self.state.nodes.values_mut().next();

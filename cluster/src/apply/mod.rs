@@ -15,6 +15,7 @@ mod connect;
 mod data_check;
 mod data_revision;
 mod decision;
+mod detection;
 mod facts;
 mod followed;
 mod forget;

@@ -176,6 +176,9 @@ impl Step<'_> {
         state: NodeState,
         lease: Lease,
     ) -> Result<(), Refusal> {
+        if state == NodeState::Ready {
+            self.record_return(id);
+        }
         let version = self.version;
         let node = self.node(id)?;
         if (node.state, node.lease) != (state, lease) {

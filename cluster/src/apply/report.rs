@@ -44,6 +44,7 @@ impl Step<'_> {
         if has_moved {
             self.record_move(id);
         }
+        self.record_return(id);
         self.state.nodes.insert(id, new);
         self.touch_node(id);
         self.touch_tasks_on(id);

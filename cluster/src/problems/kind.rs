@@ -16,6 +16,7 @@ pub enum Kind {
     ManagerCannotWrite,
     NodeDown,
     NodeSilent,
+    NodeFlapping,
     NetworkBroken,
     NodeUnreachable,
     ClockWrong,
@@ -77,6 +78,7 @@ impl Kind {
         match self {
             Self::NoLeader
             | Self::NodeSilent
+            | Self::NodeFlapping
             | Self::ClockWrong
             | Self::DiskLow
             | Self::DataDiskLow
@@ -109,7 +111,9 @@ impl Kind {
         let (begin, end, delay_seconds, end_text) = match self {
             Self::QuorumLost => ("quorum_lost", "quorum_restored", 15, "The managers have a quorum again"),
             Self::ManagerCannotWrite => ("manager_failing", "manager_recovered", 2, "Manager {} can write its log again"),
-            Self::NodeDown => ("node_lost", "node_back", 0, "Node {} is back"),
+            // A node that is back within the delay needs no attention, unless that keeps happening.
+            Self::NodeDown => ("node_lost", "node_back", 15, "Node {} is back"),
+            Self::NodeFlapping => ("node_flapping", "node_stable", 0, "Node {} is no longer flapping"),
             Self::NetworkBroken => ("network_broken", "network_repaired", 15, "The network of {} works again"),
             // The delay leaves time for a second check, because the first may have met a restarting node.
             Self::NodeUnreachable => ("node_unreachable", "node_reachable", 8, "All nodes that are up reach each other again"),

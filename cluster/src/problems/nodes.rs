@@ -3,10 +3,13 @@
 use std::net::IpAddr;
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::limits::{CERTIFICATE_LIFE_MS, FIRST_CONTACT_MS};
+use crate::limits::{
+    CERTIFICATE_LIFE_MS, FIRST_CONTACT_MS, FLAPPING_MS, FLAPPING_OUTAGES, NODE_TIMEOUT_RANGE_MS,
+};
 use crate::view::GroupView;
 use crate::{
-    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeState, Timestamp, age,
+    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeState,
+    Timestamp, age,
 };
 
 const PORT_CONFLICT: &str = "cannot publish port ";
@@ -134,6 +137,39 @@ impl Survey {
                 .hint(hint)
                 .only_warn_if(is_in_maintenance),
         );
+    }
+
+    /// Checks for nodes whose replicas keep moving because of outages that a higher node timeout would outlast.
+    pub(super) fn check_flapping(&mut self, state: &crate::State) {
+        let highest_ms = *NODE_TIMEOUT_RANGE_MS.end();
+        for (id, outages) in &state.detection.outages {
+            let lengths = outages
+                .iter()
+                .map(|outage| outage.until.ms_since(outage.since));
+            let longest_ms = lengths.max().unwrap_or_default();
+            let Some(node) = state.nodes.get(id) else {
+                continue;
+            };
+            if outages.len() < FLAPPING_OUTAGES
+                || !(state.node_timeout().0..highest_ms).contains(&longest_ms)
+                || node.member.availability == Availability::Drained
+                || self.has_passed(outages[0].until.end_after(FLAPPING_MS, self.now))
+            {
+                continue;
+            }
+            let message = format!(
+                "{} was down {FLAPPING_OUTAGES} times within an hour, for up to {}s",
+                node.name(),
+                longest_ms.div_ceil(1_000)
+            );
+            let suggested_ms = (2 * longest_ms).next_multiple_of(10_000).min(highest_ms);
+            self.add(
+                node_problem(Kind::NodeFlapping, node, outages[0].since, message).hint(format!(
+                    "check its network and load, or keep replicas in place during such outages with `orc cluster set --node-timeout {}s`",
+                    suggested_ms / 1_000
+                )),
+            );
+        }
     }
 
     /// Checks the nodes' certificates. Generations below `authority_since` come from a replaced certificate authority.

@@ -30,6 +30,7 @@ impl Survey {
             let nodes = Vec::from_iter(state.nodes.values());
             self.check_managers(&observed.group);
             self.check_nodes(&nodes);
+            self.check_flapping(state);
             self.check_node_certificates(
                 &nodes,
                 managers.certificates.authority_since(),

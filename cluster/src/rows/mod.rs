@@ -135,6 +135,7 @@ enum Key {
     Dashboard,
     AuditEntry(u64),
     Facts(TaskId),
+    Detection,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -122,6 +122,7 @@ impl Reader {
             Key::AuditEntry(number) => state.audit_log.read(number, value)?,
             Key::Facts(id) => state.facts.read(id, value)?,
             Key::RestoredSite => state.restored_site = from_slice(value)?,
+            Key::Detection => state.detection = from_slice(value)?,
             Key::Routing => state.routing = from_slice(value)?,
             Key::Dashboard => state.dashboard = from_slice(value)?,
             Key::Service(key) => {

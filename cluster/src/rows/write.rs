@@ -58,6 +58,8 @@ impl KnownRows {
         writer.write_table(&mut state.volume_ids, Key::VolumeIds);
         let site = Some(&state.restored_site).filter(|site| !crate::is_default(*site));
         writer.write(&Key::RestoredSite, site, Vec::new());
+        let detection = Some(&state.detection).filter(|detection| !crate::is_default(*detection));
+        writer.write(&Key::Detection, detection, Vec::new());
         writer.write_table(&mut state.users, Key::User);
         writer.write_table(&mut state.logins, Key::Login);
         writer.write(&Key::Dashboard, state.dashboard.as_ref(), Vec::new());

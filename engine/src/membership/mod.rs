@@ -184,6 +184,7 @@ fn reply(file: &NodeFile, warnings: Vec<String>) -> Response<MembershipReply> {
         managers: file.managers.iter().map(ToString::to_string).collect(),
         warnings,
         manager_names: Vec::new(),
+        node_timeout_ms: 0,
     })
 }
 
@@ -259,6 +260,8 @@ impl Membership for MembershipService {
             Some(file) => {
                 let mut reply = reply(file, Vec::new());
                 reply.get_mut().manager_names = self.agent.names_of(&file.managers);
+                let timeout = self.group.as_ref().map(manager::Group::node_timeout);
+                reply.get_mut().node_timeout_ms = timeout.map_or(0, |timeout| timeout.0);
                 reply
             }
             None => Response::new(MembershipReply::default()),

@@ -102,6 +102,12 @@ impl Group {
         self.0.view.borrow().reachable_leader()
     }
 
+    /// Returns the cluster's node timeout.
+    #[must_use]
+    pub fn node_timeout(&self) -> cluster::NodeTimeout {
+        self.0.roster.borrow().node_timeout
+    }
+
     /// Returns whether this manager is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {

@@ -34,6 +34,7 @@ pub(super) struct Roster {
     numbers: BTreeMap<NodeId, u64>,
     addresses: Vec<ManagerAddress>,
     heartbeat_seconds: u32,
+    pub(super) node_timeout: cluster::NodeTimeout,
     settings: (ClusterVersion, Generation),
 }
 
@@ -64,6 +65,7 @@ impl Roster {
                 &mut self.settings,
                 (state.cluster_version, managers.generation()),
             )
+            | set(&mut self.node_timeout, state.node_timeout())
             | set(&mut self.numbers, managers.numbers.clone())
             | set(&mut self.addresses, addresses.collect())
     }
@@ -75,6 +77,7 @@ impl Roster {
             managers: self.addresses.clone(),
             number: self.numbers.get(&node).copied(),
             heartbeat_seconds: self.heartbeat_seconds,
+            node_timeout_ms: self.node_timeout.0,
             settings_json: to_json(&self.settings),
         }
     }

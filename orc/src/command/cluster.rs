@@ -207,7 +207,10 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             .iter()
             .map(|view| node::row(view, &cluster.group))
             .collect();
+        // An engine before 0.5 does not know the setting.
+        let node_timeout_ms = Some(client.describe().await?.node_timeout_ms).filter(|ms| *ms > 0);
         let object = json!({
+            "NodeTimeoutSeconds": node_timeout_ms.map(|ms| ms / 1_000),
             "ID": cluster.id, "CreatedAt": super::ps::time(cluster.created_at), "Nodes": nodes, "Problems": Vec::from_iter(problems.iter().map(ToString::to_string)),
             "ProblemDetails": Vec::from_iter(problems.iter().map(super::status::problem_json)),
             "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),

@@ -19,7 +19,7 @@ kinds! {
     CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container ConnectTask GrantDockerApi Trust Routes Jobs
     Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune Previews
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
-    SetRole Renumber SetElection Certificates Access
+    SetRole Renumber SetElection SetNodeTimeout Certificates Access
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -132,9 +132,11 @@ impl Kind {
             ManagersAction::SetRole(..) => Self::SetRole,
             ManagersAction::Renumber(_) => Self::Renumber,
             ManagersAction::SetElection(_) => Self::SetElection,
+            ManagersAction::SetNodeTimeout(_) => Self::SetNodeTimeout,
             ManagersAction::Certificates(_) => Self::Certificates,
-            // The leader releases numbers itself, and a recovery starts a group of one.
+            // The leader makes the first two itself, and a recovery starts a group of one.
             ManagersAction::Release(_)
+            | ManagersAction::EndFormerTimeout(_)
             | ManagersAction::Recover(_)
             | ManagersAction::Restore(..) => return None,
         })

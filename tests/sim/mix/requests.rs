@@ -91,6 +91,10 @@ impl Requests<'_> {
             Kind::MoveTasks => Membership(self.move_task(node)?),
             Kind::NodeDown => self.node_down([node, spare])?,
             Kind::SetEncrypted => Membership(MembershipAction::SetEncrypted(self.rng.percent(30))),
+            Kind::SetNodeTimeout => {
+                let timeout = cluster::NodeTimeout(self.rng.range(1_000, 30_000));
+                Managers(ManagersAction::SetNodeTimeout(timeout))
+            }
             Kind::SetElection => Managers(ManagersAction::SetElection(self.rng.range(900, 1_200))),
             Kind::Certificates => Managers(ManagersAction::Certificates(
                 CertificatesAction::SetLife(self.rng.range(1, 9) * 86_400_000),

@@ -292,7 +292,8 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
                 Resolution::Pending
             }
             Some(node)
-                if problem.kind == Kind::NetworkBroken && state.network_fault(node.id).is_some() =>
+                if problem.kind == Kind::NetworkBroken
+                    && state.network_fault(node.id).is_some() =>
             {
                 Resolution::Pending
             }

@@ -369,13 +369,44 @@ fn a_message_is_retried_for_a_day_and_keeps_its_place_in_the_queue() {
         let mut bench = Bench::new();
         bench.refusals = usize::MAX;
         bench.node().state = NodeState::Down { since: bench.now };
-        bench.pass(1);
+        bench.pass(20);
         bench.node().state = NodeState::Ready;
         assert_eq!(bench.pass(300), NOTHING);
         bench.now = bench.now.plus_ms(hours * 3_600_000);
         bench.refusals = 0;
         assert_eq!(bench.pass(70), expected);
     }
+}
+
+#[test]
+fn short_outages_of_a_node_are_reported_only_if_they_keep_happening() {
+    let mut bench = Bench::new();
+    let outage = |bench: &mut Bench, seconds| {
+        let set = |state| {
+            let (node, lease) = (NodeId(1), cluster::Lease::Normal);
+            ChangeKind::Membership(cluster::MembershipAction::SetLiveness { node, state, lease })
+        };
+        bench.apply(set(NodeState::Down { since: bench.now }));
+        let mut events = bench.pass(seconds);
+        bench.apply(set(NodeState::Ready));
+        events.extend(bench.pass(60));
+        events
+    };
+    assert_eq!(outage(&mut bench, 7), NOTHING);
+    assert_eq!(outage(&mut bench, 12), NOTHING);
+    assert_eq!(outage(&mut bench, 4), ["node_flapping n1"]);
+    let list = bench.controller.list.clone().unwrap();
+    let hint = &list.problems[0].hint;
+    assert!(
+        hint.ends_with("`orc cluster set --node-timeout 30s`"),
+        "{hint}"
+    );
+
+    let raise = cluster::ManagersAction::SetNodeTimeout(cluster::NodeTimeout(30_000));
+    bench.apply(ChangeKind::Managers(raise));
+    assert_eq!(bench.pass(5), ["node_stable n1"]);
+    // No timeout would outlast a long outage.
+    assert_eq!(outage(&mut bench, 600), ["node_lost n1", "node_back n1"]);
 }
 
 #[test]
@@ -469,7 +500,7 @@ fn a_node_that_returns_with_a_full_disk_has_not_recovered() {
     bench.fill_disk();
     assert_eq!(bench.pass(1), ["disk_low n1"]);
     bench.node().state = NodeState::Down { since: bench.now };
-    assert_eq!(bench.pass(1), ["node_lost n1"]);
+    assert_eq!(bench.pass(20), ["node_lost n1"]);
     bench.node().state = NodeState::Ready;
     // The same change wakes both controllers, so this one may still see the previous list.
     bench.notify();
@@ -498,7 +529,7 @@ fn a_manager_that_was_cut_off_does_not_report_its_lost_quorum_afterwards() {
     assert_eq!(bench.pass(30), NOTHING);
     bench.silence_managers(4, 0);
     bench.node().state = NodeState::Down { since: bench.now };
-    assert_eq!(bench.pass(2), ["node_lost n1"]);
+    assert_eq!(bench.pass(20), ["node_lost n1"]);
     assert_eq!(bench.pass(100), NOTHING);
 }
 

@@ -1,9 +1,13 @@
 //! Renews, extends and ends the leases of exclusive tasks.
 //!
 //! Invariant: a node gets a lease only while the log shows it as ready, and a long one only after the log says so. Any
-//! leader therefore knows the latest time at which a lease ends, by its own clock.
+//! leader therefore knows the latest time at which a lease ends, by its own clock. For the same reason, the log keeps a
+//! lowered node timeout until its leases have ended.
 
-use cluster::{Grant, Heartbeat, Lease, NodeId, NodeState, Notice, State, Timestamp};
+use cluster::{
+    ChangeKind, Grant, Heartbeat, Lease, ManagersAction, NodeId, NodeState, Notice, State,
+    Timestamp,
+};
 
 use super::{Contact, Liveness, SessionId, period_ms};
 use crate::limits::{EXTENDED_LEASE_MS, LEASE_MARGIN_MS, LEASE_MS};
@@ -88,7 +92,7 @@ impl Liveness {
         let length = if is_extended {
             EXTENDED_LEASE_MS
         } else {
-            LEASE_MS
+            state.node_timeout().scale(LEASE_MS)
         };
         // After a stall, another manager may lead already.
         let is_allowed = node.state == NodeState::Ready && now >= self.recovers_at;
@@ -97,8 +101,11 @@ impl Liveness {
             until_ms: contact.uptime_ms.saturating_add(length),
             is_extended,
         });
-        let period_ms = period_ms(state);
-        let notice = Notice::Heard { period_ms, lease };
+        let notice = Notice::Heard {
+            period_ms: period_ms(state),
+            lease,
+            timeout: state.node_timeout(),
+        };
         self.notices
             .extend(contact.session.map(|session| (session, notice)));
     }
@@ -113,21 +120,47 @@ impl Liveness {
         state.exclusive_tasks(node).first()?;
         let contact = self.contacts.get(&node)?;
         let length = match contact.lease {
-            Lease::Normal => LEASE_MS,
+            Lease::Normal => longest_lease_ms(state),
             Lease::Extended => EXTENDED_LEASE_MS,
             Lease::Expired => return None,
         };
-        let election_ms = state
-            .cluster
-            .as_ref()
-            .map_or(0, |cluster| cluster.managers.election_ms);
-        let end = contact
-            .heard_at
-            .plus_ms(length + LEASE_MARGIN_MS.max(2 * election_ms));
+        let end = contact.heard_at.plus_ms(length + margin_ms(state));
         if now < end {
             return Some(end);
         }
         self.set(node, None, Some(Lease::Expired));
         None
     }
+
+    /// Drops a lowered node timeout from the state once no node can hold one of its leases. Heartbeats keep calling this.
+    pub(super) fn end_former_timeout(&mut self, state: &State, now: Timestamp) {
+        let Some(former) = state.former_node_timeout() else {
+            return;
+        };
+        match self.former_timeout {
+            Some((known, end)) if known == former && now < end => {}
+            Some((known, _)) if known == former => {
+                self.former_timeout = None;
+                let action = ManagersAction::EndFormerTimeout(former);
+                self.changes.push(ChangeKind::Managers(action));
+            }
+            _ => {
+                let end = now.plus_ms(longest_lease_ms(state) + margin_ms(state));
+                self.former_timeout = Some((former, end));
+            }
+        }
+    }
+}
+
+/// Returns the length of the longest normal lease that a node may hold.
+fn longest_lease_ms(state: &State) -> u64 {
+    let former = state.former_node_timeout().map(|former| former.timeout);
+    let longest = state.node_timeout().max(former.unwrap_or_default());
+    longest.scale(LEASE_MS)
+}
+
+/// Returns the time in which a former leader may still have renewed leases.
+fn margin_ms(state: &State) -> u64 {
+    let election_ms = state.managers().map_or(0, |managers| managers.election_ms);
+    LEASE_MARGIN_MS.max(2 * election_ms)
 }

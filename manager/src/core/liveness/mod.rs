@@ -1,10 +1,13 @@
 //! Decides from heartbeats whether nodes are ready, suspect or down. Only changes of these states reach the log.
 //!
 //! ```text
-//! ready ── 2 missed heartbeats ──► suspect ── its port does not answer, or 30 s of silence ──► down
-//!   ▲                                 │                                                          │
-//!   └──────────── any report ─────────┴──────────────────────────────────────────────────────────┘
+//! ready ── 2 missed heartbeats ──► suspect ── unreachable after the node timeout, or 30 s of silence ──► down
+//!   ▲                                 │                                                                   │
+//!   └──────────── any report ─────────┴───────────────────────────────────────────────────────────────────┘
 //! ```
+//!
+//! A high node timeout scales all these limits. The period of the heartbeats stays the same, so that nodes and the leader
+//! cannot disagree about it while the timeout changes.
 
 mod leases;
 mod needs;
@@ -16,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::limits::REJOIN_MS;
 use cluster::{
-    ChangeKind, ClockOffset, Heartbeat, Lease, MembershipAction, Node, NodeId, NodeState, Notice,
-    State, Timestamp,
+    ChangeKind, ClockOffset, FormerTimeout, Heartbeat, Lease, MembershipAction, Node, NodeId,
+    NodeState, Notice, State, Timestamp,
 };
 
 use super::ManagerCore;
@@ -42,6 +45,8 @@ pub(super) struct Liveness {
     /// The end of the current batch of probes, and the number of nodes that were probed in it.
     probe_batch: (Timestamp, usize),
     stops: Vec<leases::PlannedStop>,
+    /// A lowered node timeout, and when its last lease has ended by this leader's clock.
+    former_timeout: Option<(FormerTimeout, Timestamp)>,
     /// Turns this module's times into those for the state.
     pub(super) clock: ClockOffset,
     needs: needs::Needs,
@@ -66,6 +71,7 @@ struct Contact {
     got_extension: bool,
     /// The nodes that probe its port now, and whether each has reported that it does not answer.
     probers: BTreeMap<NodeId, bool>,
+    probed_at: Timestamp,
 }
 
 impl Contact {
@@ -80,6 +86,7 @@ impl Contact {
             lease: node.map_or(Lease::Normal, |node| node.lease),
             got_extension: false,
             probers: BTreeMap::new(),
+            probed_at: Timestamp::default(),
         }
     }
 }
@@ -87,6 +94,12 @@ impl Contact {
 /// Returns the time between two heartbeats of a node.
 pub(crate) fn period_ms(state: &State) -> u64 {
     HEARTBEAT_MS.max(HEARTBEAT_MS * state.nodes.len() as u64 / MAX_HEARTBEATS)
+}
+
+/// Returns the silence after which a node is suspect.
+fn suspect_after_ms(state: &State) -> u64 {
+    let silence_ms = state.node_timeout().scale(MISSED_HEARTBEATS * HEARTBEAT_MS);
+    silence_ms.max(MISSED_HEARTBEATS * period_ms(state))
 }
 
 impl ManagerCore {
@@ -130,7 +143,7 @@ impl Liveness {
             }
             self.contacts.insert(node.id, Contact::new(Some(node), now));
             let grace = match node.description.control {
-                Some(_) => (MISSED_HEARTBEATS + 1) * period_ms(state),
+                Some(_) => suspect_after_ms(state) + period_ms(state),
                 None => NODE_DOWN_AFTER_MS,
             };
             self.check_at(node.id, Some(now.plus_ms(grace)));
@@ -183,13 +196,13 @@ impl Liveness {
                 .nodes
                 .get(&node)
                 .is_some_and(|node| node.description.control.and(node.member.overlay).is_some());
-        let deadline = has_heartbeats.then(|| now.plus_ms(MISSED_HEARTBEATS * period_ms(state)));
+        let deadline = has_heartbeats.then(|| now.plus_ms(suspect_after_ms(state)));
         let lease = contact.lease_after(heartbeat.as_ref());
         self.check_at(node, deadline);
         self.set(node, Some(NodeState::Ready), Some(lease));
         let Some(heartbeat) = heartbeat else { return };
         if let Some((suspect, answers)) = heartbeat.probed {
-            self.note_probe(node, suspect, answers, now);
+            self.note_probe(node, suspect, answers, state.node_timeout(), now);
         }
         self.answer(state, node, &heartbeat, now);
     }
@@ -207,6 +220,7 @@ impl Liveness {
     pub(super) fn decide(&mut self, state: &State, now: Timestamp) -> Vec<ChangeKind> {
         self.notice_stall(state, now);
         self.watch_new_nodes(state, now);
+        self.end_former_timeout(state, now);
         while self.next_deadline().is_some_and(|at| at <= now)
             && let Some((_, id)) = self.deadlines.pop_first()
         {
@@ -262,13 +276,15 @@ impl Liveness {
             }
             NodeState::Ready => self.clock.time_of_day(contact.heard_at),
         };
-        let end = contact.heard_at.plus_ms(NODE_DOWN_AFTER_MS);
-        let next = now.plus_ms(PROBE_MS);
+        let timeout = state.node_timeout();
+        let is_lost = is_unreachable && now >= contact.heard_at.plus_ms(timeout.0);
+        let end = contact.heard_at.plus_ms(timeout.scale(NODE_DOWN_AFTER_MS));
+        let next = now.plus_ms(timeout.scale(PROBE_MS));
         // The node cannot know the new address of the managers until a user names it.
         let moved_at = state.managers().and_then(|managers| managers.moved_at);
         let rejoin_end = moved_at.map(|at| self.clock.steady_time(at).plus_ms(REJOIN_MS));
         let rejoin_end = rejoin_end.filter(|end| now < *end && !contact.has_reported);
-        if rejoin_end.is_none() && (is_unreachable || now >= end) {
+        if rejoin_end.is_none() && (is_lost || now >= end) {
             self.set(node.id, Some(NodeState::Down { since }), None);
             return Some(next);
         }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Node, NodeId, NodeState, Notice, Timestamp};
+use cluster::{Node, NodeId, NodeState, NodeTimeout, Notice, Timestamp};
 
 use super::{Contact, Liveness};
-use crate::limits::{OTHER_PROBERS, PROBE_BATCH_MS};
+use crate::limits::{OTHER_PROBERS, PROBE_BATCH_MS, PROBE_PAUSE_MS};
 
 impl Liveness {
     /// Asks the leader's own node and some others to connect to the port of a node.
@@ -40,6 +40,7 @@ impl Liveness {
         }
         if let Some(contact) = self.contacts.get_mut(&node.id) {
             contact.probers = probers;
+            contact.probed_at = now;
         }
     }
 
@@ -49,6 +50,7 @@ impl Liveness {
         prober: NodeId,
         suspect: NodeId,
         port_answers: bool,
+        timeout: NodeTimeout,
         now: Timestamp,
     ) {
         let Some(contact) = self.contacts.get_mut(&suspect) else {
@@ -71,7 +73,14 @@ impl Liveness {
                 None,
             );
         } else if contact.probers.values().all(|failed| *failed) {
-            self.check_at(suspect, Some(now));
+            // A probe fails at once if there is no route, and is repeated until the node timeout.
+            let again = contact.probed_at.plus_ms(PROBE_PAUSE_MS);
+            let at = if now >= contact.heard_at.plus_ms(timeout.0) {
+                now
+            } else {
+                now.max(again)
+            };
+            self.check_at(suspect, Some(at));
         }
     }
 }

@@ -58,6 +58,33 @@ impl Bench {
         bench
     }
 
+    /// Turns the nodes into a cluster, as `orc cluster init` does.
+    fn new_cluster() -> Self {
+        let mut bench = Self::new();
+        bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
+        let cluster = serde_json::json!({
+            "id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24",
+            "tokens": {}, "created_at": 0,
+        });
+        bench.apply(ChangeKind::Membership(MembershipAction::Create {
+            cluster: serde_json::from_value(cluster).unwrap(),
+            node: NodeId(1),
+            name: "n1".to_owned(),
+            key: String::new(),
+        }));
+        bench
+    }
+
+    fn apply(&mut self, kind: ChangeKind) {
+        self.state.apply(Change { at: self.now, kind }).unwrap();
+    }
+
+    fn set_timeout(&mut self, seconds: u64) {
+        let timeout = cluster::NodeTimeout(seconds * 1_000);
+        let action = cluster::ManagersAction::SetNodeTimeout(timeout);
+        self.apply(ChangeKind::Managers(action));
+    }
+
     fn elect(&mut self) {
         self.liveness = Liveness::new(NodeId(1));
         self.liveness.start_grace_period(&self.state, self.now);
@@ -131,6 +158,52 @@ fn a_node_that_nobody_reaches_is_down_at_once() {
     let mut bench = Bench::new();
     assert_eq!(bench.run(60, &[1, 2, 3]), "3 suspect, 3 down");
     assert_eq!(bench.run(1, &[1, 2, 3, 4]), "61 ready");
+}
+
+#[test]
+fn a_new_cluster_outlasts_a_short_outage() {
+    let mut bench = Bench::new_cluster();
+    assert_eq!(bench.run(9, &[1, 2, 3]), "3 suspect");
+    assert_eq!(bench.run(1, &[1, 2, 3, 4]), "10 ready");
+    assert_eq!(bench.run(60, &[1, 2, 3]), "13 suspect, 21 down");
+}
+
+#[test]
+fn the_node_timeout_scales_all_limits() {
+    for (seconds, reaching, expect) in [
+        (2, vec![], "4 suspect, 4 down, 34 down Expired"),
+        (30, vec![], "8 suspect, 32 down, 94 down Expired"),
+        (
+            30,
+            vec![3],
+            "8 suspect, 8 answers, 92 down, 96 down Expired",
+        ),
+    ] {
+        let mut bench = Bench::new_cluster();
+        bench.set_timeout(seconds);
+        bench.reaching = reaching;
+        bench.run(1, &[1, 2, 3, 4]);
+        assert_eq!(bench.run(200, &[1, 3, 4]), expect);
+        assert_eq!(bench.lease_ms, 2_000 + seconds.max(10) * 3_000);
+    }
+}
+
+#[test]
+fn a_lowered_timeout_waits_for_the_leases_of_the_higher_one() {
+    let mut bench = Bench::new_cluster();
+    bench.set_timeout(60);
+    bench.run(1, &[1, 2, 3, 4]);
+    assert_eq!(bench.lease_ms, 182_000);
+    bench.set_timeout(30);
+    bench.set_timeout(10);
+    bench.elect();
+    let log = bench.run(200, &[1, 3, 4]);
+    assert_eq!(log, "5 suspect, 12 down, 184 down Expired");
+
+    // By now, no node can have a long lease.
+    bench.run(1, &[1, 2, 3, 4]);
+    let log = bench.run(200, &[1, 3, 4]);
+    assert_eq!(log, "205 suspect, 213 down, 235 down Expired");
 }
 
 #[test]

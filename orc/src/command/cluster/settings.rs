@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::cluster::{ManagersAction, MembershipAction, Timestamp};
+use client::cluster::{ManagersAction, MembershipAction, NodeTimeout, Timestamp};
 use client::failure::Outcome;
 use client::{Client, certificates, now_ms};
 
@@ -14,6 +14,12 @@ use crate::output::Output;
 #[derive(Debug, clap::Args)]
 #[group(required = true)]
 pub(crate) struct SetArgs {
+    /// Set how long a node may be unreachable before its replicas move (10s in a new cluster)
+    ///
+    /// Raise it, up to 3m, if slow machines or networks cause needless failovers. Above 10s, the
+    /// limits for heartbeats, probes and the leases of exclusive tasks grow with it.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    node_timeout: Option<Duration>,
     /// Set the election timeout (1s in a new cluster)
     ///
     /// This is the longest time that the managers wait without a leader before they start an
@@ -48,6 +54,15 @@ pub(super) async fn set(client: &mut Client, args: &SetArgs, output: &Output) ->
     }
     if let Some(is_encrypted) = args.encrypted {
         set_encrypted(client, is_encrypted, output).await?;
+    }
+    if let Some(timeout) = args.node_timeout {
+        let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        let action = ManagersAction::SetNodeTimeout(NodeTimeout(ms));
+        client
+            .set_managers(&action, "cannot change the cluster")
+            .await?;
+        let note = format!("replicas move after their node has been unreachable for {timeout:?}");
+        show_done("cluster", "changed", &note, output);
     }
     if let Some(election) = args.election {
         let ms = u64::try_from(election.as_millis()).unwrap_or(u64::MAX);

@@ -1,0 +1,81 @@
+//! How long the cluster waits for a silent node, and which nodes it has given up on too early.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{NEW_NODE_TIMEOUT_MS, RELEASED_NODE_TIMEOUT_MS};
+use crate::{NodeId, State, Timestamp};
+
+/// The milliseconds of silence after which an unreachable node is down, so that its replicas move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NodeTimeout(pub u64);
+
+/// The timeout of clusters that were created before it could be set.
+impl Default for NodeTimeout {
+    fn default() -> Self {
+        Self(RELEASED_NODE_TIMEOUT_MS)
+    }
+}
+
+impl NodeTimeout {
+    /// Scales one of the other limits of failure detection. They grow in proportion to a timeout above the default of
+    /// a new cluster, and never shrink.
+    #[must_use]
+    pub fn scale(self, limit: u64) -> u64 {
+        limit.saturating_mul(self.0.max(NEW_NODE_TIMEOUT_MS)) / NEW_NODE_TIMEOUT_MS
+    }
+}
+
+/// The settings and the recent past of failure detection. It stays empty below [`crate::ClusterVersion::HOSTS`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Detection {
+    pub(crate) timeout: NodeTimeout,
+    pub(crate) former: Option<FormerTimeout>,
+    /// The last outages of each node, oldest first.
+    pub(crate) outages: BTreeMap<NodeId, Vec<Outage>>,
+}
+
+/// A longer timeout that a user has lowered. Nodes may still hold leases of its length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FormerTimeout {
+    pub timeout: NodeTimeout,
+    /// The change that has lowered it last.
+    pub lowered: crate::Version,
+}
+
+/// A silence after which a node was down, and then returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outage {
+    pub(crate) since: Timestamp,
+    pub(crate) until: Timestamp,
+}
+
+impl State {
+    /// Returns the setting of `orc cluster set --node-timeout`.
+    #[must_use]
+    pub fn node_timeout(&self) -> NodeTimeout {
+        self.detection.timeout
+    }
+
+    /// Returns the longer timeout whose leases may not have ended yet.
+    #[doc(hidden)] // Only for the manager.
+    #[must_use]
+    pub fn former_node_timeout(&self) -> Option<FormerTimeout> {
+        self.detection.former
+    }
+
+    /// Returns the nodes that have a [`State::returned_at`].
+    #[doc(hidden)] // Only for the scheduler.
+    pub fn returned_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.detection.outages.keys().copied()
+    }
+
+    /// Returns when a node last came back after it was down.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn returned_at(&self, node: NodeId) -> Option<Timestamp> {
+        Some(self.detection.outages.get(&node)?.last()?.until)
+    }
+}
