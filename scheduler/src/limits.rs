@@ -35,3 +35,5 @@ pub(crate) const IMAGE_COPIES: usize = 2;
 pub const ON_TIME_MS: u64 = 10_000;
 /// Milliseconds after the deadline of a rollout from which it gets its time again instead of failing.
 pub(crate) const MISSED_DEADLINE_MS: u64 = 30_000;
+/// Milliseconds in which a node that has returned reports what has happened to its containers.
+pub(crate) const RETURN_REPORT_MS: u64 = 2_000;

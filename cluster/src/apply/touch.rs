@@ -40,6 +40,11 @@ impl Step<'_> {
             task.spec.clone()
         });
         self.touch_users_of_changed_networks(spec.as_deref());
+        // Its endpoint depends on this task.
+        let task = self.state.tasks.get(&id);
+        let rival = task.and_then(|task| self.state.rival_of(task));
+        self.events
+            .extend(rival.map(|rival| Event::Task(rival.id, service.clone())));
         self.events.insert(match spec {
             Some(_) => Event::Task(id, service.clone()),
             None => Event::TaskGone(id, service.clone()),

@@ -174,7 +174,7 @@ impl State {
             endpoint.ready &= node.is_some_and(|node| node.state == NodeState::Ready);
             endpoint.is_doubted = task.is_ready() && !endpoint.ready && !is_down;
             let is_leaving = matches!(task.desired, DesiredState::Remove(_));
-            if task.is_successor() || is_leaving && is_down {
+            if task.is_successor() || is_leaving && is_down || self.yields_addresses(task) {
                 endpoint.addresses.clear();
             }
             let is_encrypted = |name: &&NetworkName| {
@@ -190,6 +190,26 @@ impl State {
                 .collect();
         }
         endpoint
+    }
+
+    /// Returns the other task of a slot in which a successor has started while the task of a lost node stays assigned.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn rival_of(&self, task: &Task) -> Option<&Task> {
+        let has_taken_over =
+            |new: &Task, old: &Task| new.replaces == Some(old.id) && !new.is_successor();
+        self.tasks_in_slot(&task.service, task.slot).find(|other| {
+            other.holds_slot() && (has_taken_over(task, other) || has_taken_over(other, task))
+        })
+    }
+
+    /// Returns whether the addresses of a task lead to its rival. The newer of the two has them, unless it is given up.
+    fn yields_addresses(&self, task: &Task) -> bool {
+        self.rival_of(task)
+            .is_some_and(|rival| match task.replaces == Some(rival.id) {
+                true => !task.is_wanted() && rival.is_wanted(),
+                false => !task.is_wanted() || rival.is_wanted(),
+            })
     }
 
     /// Returns the endpoints of a service: its tasks that have a container or will have one.

@@ -76,6 +76,11 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
     if is_due || touched.capacity_freed {
         services.extend(state.services_updating().cloned());
     }
+    if is_due {
+        let returned = state.returned_nodes().flat_map(|node| state.tasks_on(node));
+        let replaced = returned.filter(|task| task.outdated);
+        services.extend(replaced.map(|task| task.service.clone()));
+    }
     // A stack may create its network once another stack's network of the same name is gone, or once
     // the last container has left an outdated one.
     let due = |name: &&NetworkName| {

@@ -1,10 +1,11 @@
 //! Replaces the tasks of nodes that are down. A node that returns removes every task that is not among its assignments, so
-//! a running task stays assigned until its successor can start.
+//! a working task stays assigned until its successor works. Both have the same addresses, so only one of them can serve.
 
-use cluster::{ChangeKind, Forgotten, RunState, Task};
+use cluster::{ChangeKind, ClusterVersion, Forgotten, NodeId, RunState, Task};
 
 use super::{ServicePass, Vacancy, replace, set_outdated};
 use crate::decide::Round;
+use crate::limits::RETURN_REPORT_MS;
 use crate::wait::WaitReason;
 use crate::{gate, place};
 
@@ -18,6 +19,11 @@ pub(super) fn must_reschedule(round: &Round<'_>, run: &RunState, task: &Task) ->
         RunState::Stopped(_) => !round.state.nodes.contains_key(&task.node),
         RunState::Absent => false,
     }
+}
+
+/// Returns whether a successor has the same version as the task that it replaces.
+pub(super) fn is_copy(task: &Task, next: &Task) -> bool {
+    next.spec.hash == task.spec.hash && next.force_update == task.force_update
 }
 
 impl ServicePass<'_> {
@@ -71,13 +77,46 @@ impl ServicePass<'_> {
             None => _ = self.create_task(round, task.slot, Vacancy::Replacing(task)),
             Some(next)
                 if next.is_successor()
-                    && (!next.is_prepared() || self.gate(round, task.slot).is_some()) =>
+                    && (!next.is_prepared() || self.gate(round, task.slot).is_some())
+                    || self.outlasts_start_of(round, task, next) =>
             {
                 let text = format!("its node `{}` is down", round.name_of(task.node));
                 self.add_task_wait(round, task, WaitReason::transient(text));
             }
             Some(_) => self.remove(round, task),
         }
+    }
+
+    /// Returns whether a task stays while its successor starts, so that it can serve again if its node returns.
+    pub(super) fn outlasts_start_of(&self, round: &Round<'_>, task: &Task, next: &Task) -> bool {
+        let state = round.state;
+        let works = |task| state.replica(task).present().works();
+        state.cluster_version >= ClusterVersion::HOSTS
+            && next.replaces == Some(task.id)
+            && is_copy(task, next)
+            && self.service.is_current(next)
+            && !next.is_rehearsal()
+            && !works(next)
+            && task.is_ready()
+            && !task.exclusive
+            && !state.is_on_lan(self.service)
+    }
+
+    /// Returns whether a successor may start, although the task that it replaces still has the slot.
+    pub(super) fn starts_beside_lost(&self, round: &Round<'_>, old: &Task, next: &Task) -> bool {
+        round.is_lost(old.node)
+            && self.may_return(round, old)
+            && !round.state.is_exclusive(self.service)
+            && self.outlasts_start_of(round, old, next)
+    }
+
+    /// Returns whether a node has been back long enough to have reported a reboot or a crash of its tasks.
+    pub(super) fn has_current_statuses(round: &mut Round<'_>, node: NodeId) -> bool {
+        let returned_at = round.state.returned_at(node);
+        let settled_at = returned_at.map(|at| at.end_after(RETURN_REPORT_MS, round.now));
+        let pending = settled_at.filter(|at| *at > round.now);
+        round.wake_at(pending);
+        pending.is_none()
     }
 
     /// Returns whether the old version can run on its successor's node, while the new one waits for a migration.

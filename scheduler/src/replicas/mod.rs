@@ -283,7 +283,9 @@ impl ServicePass<'_> {
             let reason = blocker.start_reason();
             return self.add_wait(round, task.slot, Some(task), task.created_at, reason);
         }
-        match task_to_replace(round, task) {
+        let blocking = task_to_replace(round, task)
+            .filter(|old| !(task.is_prepared() && self.starts_beside_lost(round, old, task)));
+        match blocking {
             Some(old) if task.is_prepared() => {
                 let reason = if matches!(old.desired, DesiredState::Remove(_)) {
                     "stopping the old container"

@@ -2,6 +2,7 @@
 
 use cluster::{ChangeKind, DesiredState, MembershipAction, NodeId, Task};
 
+use super::lost::is_copy;
 use super::{ServicePass, replace, set_outdated};
 use crate::decide::Round;
 use crate::place;
@@ -34,17 +35,19 @@ impl ServicePass<'_> {
             .is_some_and(|node| self.begin_move(round, task, node))
     }
 
-    /// Keeps a task whose node has returned or is active again, unless its successor was started. Returns whether it does.
+    /// Keeps a task whose node has returned or is active again, unless its successor has replaced it. Returns whether it does.
     fn cancel_replacement(&self, round: &mut Round<'_>, task: &Task) -> bool {
-        let is_copy = |next: &Task| {
-            next.spec.hash == task.spec.hash && next.force_update == task.force_update
-        };
         match self
             .other_in_slot(round, task)
             .filter(|next| next.is_wanted())
         {
             None => set_outdated(round, task, false),
-            Some(next) if next.is_successor() && is_copy(next) && self.only_waits(round, next) => {
+            Some(next) if !is_copy(task, next) || !self.only_waits(round, next) => return false,
+            Some(next) if next.is_successor() => self.set_removed(round, next),
+            Some(next)
+                if self.outlasts_start_of(round, task, next)
+                    && Self::has_current_statuses(round, task.node) =>
+            {
                 self.set_removed(round, next)
             }
             Some(_) => return false,

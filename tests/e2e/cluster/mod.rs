@@ -17,6 +17,7 @@ mod leaving;
 mod links;
 mod managers;
 mod moves;
+mod outages;
 mod refusals;
 mod renewal;
 mod returning;

@@ -6,6 +6,7 @@ mod lan;
 mod moves;
 mod nodes;
 mod one_off;
+mod returns;
 mod several_nodes;
 mod shared_networks;
 mod start;

@@ -1,0 +1,125 @@
+//! A node returns while the replacements of its replicas start.
+
+use cluster::{Availability, ClusterVersion, ContainerState, Health, Lease, NodeId, Task};
+use serde_json::json;
+
+use crate::limits::RETURN_REPORT_MS;
+use crate::testing::{Bench, found_cluster, key, lose, one, places};
+
+/// Loses node `a` with its replica. The replacement on `b` has started, and is not healthy yet.
+fn failover() -> Bench {
+    let mut bench = Bench::with_nodes(2);
+    found_cluster(&mut bench);
+    bench.state.cluster_version = ClusterVersion::CURRENT;
+    let web = json!({"image": "x", "healthcheck": {"test": ["CMD", "true"]}});
+    bench.up(one(web)).unwrap();
+    bench.converge();
+    let running = on(&bench, 1).status.clone();
+    lose(&mut bench, 1);
+    bench.decide();
+    for report in crate::simulated_reports(&bench.state, bench.now) {
+        bench.apply(report).unwrap();
+    }
+    bench.decide();
+    assert_eq!(on(&bench, 2).gate, cluster::Gate::Open);
+    bench.send_status(on(&bench, 2).id, NodeId(2), running);
+    set_container(&mut bench, 2, ContainerState::Running, Health::Starting);
+    assert_eq!(serving_nodes(&bench), [2]);
+    bench
+}
+
+fn on(bench: &Bench, node: u64) -> &Task {
+    bench.state.tasks_on(NodeId(node)).next().expect("a task")
+}
+
+fn set_container(bench: &mut Bench, node: u64, state: ContainerState, health: Health) {
+    let task = on(bench, node);
+    let mut status = task.status.clone();
+    let container = status.container.as_mut().unwrap();
+    container.state = state;
+    container.health = health;
+    bench.send_status(task.id, NodeId(node), status);
+    bench.decide();
+}
+
+/// Returns the nodes to which the address of the replica leads.
+fn serving_nodes(bench: &Bench) -> Vec<u64> {
+    let key = key("web");
+    let endpoints = bench
+        .state
+        .endpoints(&key, bench.state.service(&key).unwrap());
+    let tasks = endpoints.tasks.values();
+    let addressed = tasks.filter(|task| !task.addresses.is_empty());
+    addressed.map(|task| task.node.0).collect()
+}
+
+fn pass(bench: &mut Bench, ms: u64) {
+    bench.now = bench.now.plus_ms(ms);
+    bench.decide();
+}
+
+#[test]
+fn a_working_replica_takes_its_slot_back() {
+    let mut bench = failover();
+    let id = on(&bench, 1).id;
+    bench.node(1, |_| {});
+    pass(&mut bench, 100);
+    assert_eq!(serving_nodes(&bench), [2], "the node may have rebooted");
+    pass(&mut bench, RETURN_REPORT_MS);
+    assert_eq!(serving_nodes(&bench), [1]);
+    bench.converge();
+    assert_eq!(Vec::from_iter(bench.state.tasks.keys()), [&id]);
+    assert!(!on(&bench, 1).outdated);
+}
+
+#[test]
+fn a_replica_that_starts_again_after_a_reboot_does_not_displace_its_replacement() {
+    let mut bench = failover();
+    bench.node(1, |_| {});
+    pass(&mut bench, 100);
+    set_container(&mut bench, 1, ContainerState::Running, Health::Starting);
+    pass(&mut bench, RETURN_REPORT_MS);
+    assert_eq!(serving_nodes(&bench), [2]);
+    set_container(&mut bench, 2, ContainerState::Running, Health::Healthy);
+    assert_eq!(serving_nodes(&bench), [2]);
+    bench.converge();
+    assert_eq!(places(&bench), ["web-1 on b"]);
+}
+
+#[test]
+fn a_replacement_that_works_ends_the_wait_for_the_node() {
+    let mut bench = failover();
+    set_container(&mut bench, 2, ContainerState::Running, Health::Healthy);
+    assert_eq!(places(&bench), ["web-1 on b"]);
+    bench.node(1, |_| {});
+    pass(&mut bench, RETURN_REPORT_MS);
+    assert_eq!(places(&bench), ["web-1 on b"]);
+}
+
+#[test]
+fn a_label_makes_the_failover_of_an_exclusive_task_manual() {
+    let mut bench = Bench::with_nodes(2);
+    found_cluster(&mut bench);
+    bench.state.cluster_version = ClusterVersion::CURRENT;
+    bench.set_node(1, Availability::Active, &[("db", "active")]);
+    let placement = json!({"constraints": ["node.labels.db==active"]});
+    let deploy = json!({"labels": {"orc.exclusive": "true"}, "placement": placement});
+    bench
+        .up(one(json!({"image": "x", "deploy": deploy})))
+        .unwrap();
+    bench.converge();
+    lose(&mut bench, 1);
+    let expire = cluster::MembershipAction::SetLiveness {
+        node: NodeId(1),
+        state: bench.state.nodes[&NodeId(1)].state,
+        lease: Lease::Expired,
+    };
+    bench
+        .apply(cluster::ChangeKind::Membership(expire))
+        .unwrap();
+    bench.converge();
+    assert_eq!(places(&bench), ["web-1 on a"]);
+    bench.set_node(2, Availability::Active, &[("db", "active")]);
+    bench.converge();
+    assert_eq!(places(&bench), ["web-1 on b"]);
+}
