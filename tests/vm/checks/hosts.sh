@@ -1,0 +1,51 @@
+# shellcheck shell=bash
+# Host configurations that the other test suites cannot set up.
+
+define_machine single debian12
+define_machine selinux selinux
+
+register crun "debian12 package" "\`runtime: crun\` runs a service with resource limits on cgroup v2"
+check_crun() {
+    local pid cgroup
+    use_machines single
+    assert_equal "cgroup file system" "$(on single stat --file-system --format %T /sys/fs/cgroup)" cgroup2fs
+    install_package single current
+    # A wrapper records the calls, because a running container does not show which runtime created it.
+    on single "printf '#!/bin/sh\necho \"\$*\" >>/run/crun-calls\nexec /usr/bin/crun \"\$@\"\n' >/usr/local/bin/crun
+        chmod +x /usr/local/bin/crun; orc engine install"
+    build_toolbox single
+    deploy crun single
+    wait_until 60 responds_with "started by crun" single 8080
+    on single "grep -wE 'create|run' /run/crun-calls"
+
+    pid=$(on single pgrep --oldest --exact httpd)
+    cgroup=/sys/fs/cgroup$(on single "cut -d: -f3 /proc/$pid/cgroup")
+    assert_equal "limits" "$(on single "cd $cgroup; cat memory.max pids.max cpu.max | xargs")" \
+        "$((64 * 1024 * 1024)) 50 50000 100000"
+    assert_equal "cgroup of exec" "$(on single orc -p crun exec -T web cat /sys/fs/cgroup/pids.max)" 50
+
+    remove_stack crun single
+    wait_until 30 on single "test ! -e /proc/$pid && test ! -e $cgroup"
+}
+
+register selinux "selinux package" "\`orc doctor\` warns that SELinux does not separate containers, which is true"
+check_selinux() {
+    local report engine_context container_context
+    use_machines selinux
+    assert_equal "SELinux mode" "$(on selinux getenforce)" Enforcing
+    install_package selinux current
+    on selinux orc engine install
+    build_toolbox selinux
+    deploy mesh selinux
+    wait_until 60 responds_with 2000 selinux "$MESH_PORT"
+
+    # shellcheck disable=SC2016
+    engine_context=$(on selinux 'ps -o label= -p "$(systemctl show --value -p MainPID orc)"')
+    container_context=$(on selinux 'ps -o label= -C httpd | head -n 1')
+    assert_contains "engine's context" "$engine_context" system_r
+    assert_equal "container's context" "$container_context" "$engine_context"
+
+    report=$(on selinux orc doctor)
+    echo "$report"
+    grep -E '^!.*SELinux' <<<"$report" | grep -E 'separate|confine' || fail "doctor has no warning about SELinux"
+}
