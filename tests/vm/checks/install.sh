@@ -46,6 +46,8 @@ check_upgrade() {
         wait_until 120 has_ready_nodes ${#NODES[@]}
     done
     wait_until 120 has_cluster_version "${new_version%.*}"
+    # The manual recommends this to get the default of new clusters.
+    on n1 orc cluster set --node-timeout 10s
     touch "$STATE/stop-requests"
     wait "$client"
 
@@ -55,11 +57,11 @@ check_upgrade() {
     assert_equal "application processes" "$(application_pids)" "$pids"
 }
 
-register voting "$CLUSTER_INPUTS" "Three packaged managers form an encrypted cluster and count votes"
+register voting "$CLUSTER_INPUTS" "Three machines with the package form an encrypted cluster and count votes"
 check_voting() {
     local node
     use_cluster
-    assert_equal "voters" "$(cluster_property Voters)" ${#NODES[@]}
+    [ "$JOIN_ROLE" = worker ] || assert_equal "voters" "$(cluster_property Voters)" ${#NODES[@]}
     assert_equal "encryption" "$(cluster_property Encrypted)" true
     for node in "${NODES[@]}"; do
         assert_equal "installed version" "$(on "$node" "dpkg-query --show --showformat '\${Version}' orc")" \

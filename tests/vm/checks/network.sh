@@ -106,8 +106,9 @@ check_encryption() {
     tcpdump=$!
     wait_until 30 captures_plain_text "$capture" start-of-capture
 
-    damage_network "$delete_rules" 'nft flush ruleset'
-    damage_network 'nft flush ruleset' "$delete_routes" "$delete_device" "$delete_rules"
+    # Without an engine, either orc's routes or its nftables table must remain, as the manual says.
+    damage_network 'nft flush ruleset' "$delete_rules" "$delete_device"
+    damage_network "$delete_routes" "$delete_rules" "$delete_device"
 
     wait_until 30 captures_plain_text "$capture" end-of-capture
     kill "$tcpdump"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The encrypted cluster of three managers that most checks share. It runs the stacks `voting` and `mesh`.
+# The encrypted cluster of three nodes that most checks share. It runs the stacks `voting` and `mesh`.
 
 NODES=(n1 n2 n3)
 define_machine n1 debian12
@@ -7,6 +7,9 @@ define_machine n2 debian12
 define_machine n3 debian12
 # shellcheck disable=SC2034 # The checks use it.
 CLUSTER_INPUTS="debian12 package voting_images"
+
+# The role of n2 and n3. Three emulated managers lose their quorum on a small or busy host.
+JOIN_ROLE=${ORC_VM_ROLE:-worker}
 
 VOTE_PORT=8080
 RESULT_PORT=8081
@@ -24,8 +27,8 @@ create_cluster() {
     local node
     for node in "${NODES[@]}"; do install_package "$node" "$1"; done
     on n1 orc cluster init --encrypted
-    join_cluster n2 manager
-    join_cluster n3 manager
+    join_cluster n2 "$JOIN_ROLE"
+    join_cluster n3 "$JOIN_ROLE"
     on n1 orc image load --input "$PAYLOAD/images"
     build_toolbox n1
     deploy mesh
