@@ -5,8 +5,8 @@
 //! lowered node timeout until its leases have ended.
 
 use cluster::{
-    ChangeKind, Grant, Heartbeat, Lease, ManagersAction, NodeId, NodeState, Notice, State,
-    Timestamp,
+    ChangeKind, Grant, Heartbeat, Lease, ManagersAction, NodeId, NodeState, NodeTimeout, Notice,
+    State, Timestamp,
 };
 
 use super::{Contact, Liveness, SessionId, period_ms};
@@ -120,7 +120,7 @@ impl Liveness {
         state.exclusive_tasks(node).first()?;
         let contact = self.contacts.get(&node)?;
         let length = match contact.lease {
-            Lease::Normal => longest_lease_ms(state),
+            Lease::Normal => longest_timeout(state).scale(LEASE_MS),
             Lease::Extended => EXTENDED_LEASE_MS,
             Lease::Expired => return None,
         };
@@ -145,22 +145,24 @@ impl Liveness {
                 self.changes.push(ChangeKind::Managers(action));
             }
             _ => {
-                let end = now.plus_ms(longest_lease_ms(state) + margin_ms(state));
+                let length = longest_timeout(state).scale(LEASE_MS);
+                let end = now.plus_ms(length + margin_ms(state));
                 self.former_timeout = Some((former, end));
             }
         }
     }
 }
 
-/// Returns the length of the longest normal lease that a node may hold.
-fn longest_lease_ms(state: &State) -> u64 {
+/// Returns the highest node timeout under which a node may have got its lease.
+fn longest_timeout(state: &State) -> NodeTimeout {
     let former = state.former_node_timeout().map(|former| former.timeout);
-    let longest = state.node_timeout().max(former.unwrap_or_default());
-    longest.scale(LEASE_MS)
+    state.node_timeout().max(former.unwrap_or_default())
 }
 
-/// Returns the time in which a former leader may still have renewed leases.
+/// Returns the time in which a former leader may still have renewed leases. It notices that it was frozen only if it has
+/// missed the moment to suspect a node, so this grows with the node timeout.
 fn margin_ms(state: &State) -> u64 {
     let election_ms = state.managers().map_or(0, |managers| managers.election_ms);
-    LEASE_MARGIN_MS.max(2 * election_ms)
+    let unnoticed_stall_ms = longest_timeout(state).scale(LEASE_MARGIN_MS);
+    unnoticed_stall_ms.max(2 * election_ms)
 }

@@ -172,11 +172,11 @@ fn a_new_cluster_outlasts_a_short_outage() {
 fn the_node_timeout_scales_all_limits() {
     for (seconds, reaching, expect) in [
         (2, vec![], "4 suspect, 4 down, 34 down Expired"),
-        (30, vec![], "8 suspect, 32 down, 94 down Expired"),
+        (30, vec![], "8 suspect, 32 down, 98 down Expired"),
         (
             30,
             vec![3],
-            "8 suspect, 8 answers, 92 down, 96 down Expired",
+            "8 suspect, 8 answers, 92 down, 98 down Expired",
         ),
     ] {
         let mut bench = Bench::new_cluster();
@@ -198,12 +198,35 @@ fn a_lowered_timeout_waits_for_the_leases_of_the_higher_one() {
     bench.set_timeout(10);
     bench.elect();
     let log = bench.run(200, &[1, 3, 4]);
-    assert_eq!(log, "5 suspect, 12 down, 184 down Expired");
+    assert_eq!(log, "5 suspect, 12 down, 194 down Expired");
 
     // By now, no node can have a long lease.
     bench.run(1, &[1, 2, 3, 4]);
     let log = bench.run(200, &[1, 3, 4]);
     assert_eq!(log, "205 suspect, 213 down, 235 down Expired");
+}
+
+#[test]
+fn a_frozen_leader_renews_no_lease_beyond_the_margin_of_its_successor() {
+    for timeout in [10, 60] {
+        for frozen in 1..20 {
+            let mut former = Bench::new_cluster();
+            former.set_timeout(timeout);
+            former.run(1, &[1, 2, 3, 4]);
+            let mut next = Bench::new_cluster();
+            next.set_timeout(timeout);
+            next.run(1, &[1, 2, 3, 4]);
+            // The others elect a leader half a second after the freeze has begun.
+            next.now = next.now.plus_ms(500);
+            next.elect();
+            former.now = former.now.plus_ms(frozen * 1_000);
+            former.beat(2, &|_| {});
+            while next.state.nodes[&NodeId(2)].lease != Lease::Expired {
+                next.run(1, &[1, 3, 4]);
+            }
+            assert!(former.lease_ms <= next.now.0, "{timeout} s, {frozen} s");
+        }
+    }
 }
 
 #[test]
