@@ -193,9 +193,7 @@ impl State {
     }
 
     /// Returns the other task of a slot in which a successor has started while the task of a lost node stays assigned.
-    #[doc(hidden)] // Only for the scheduler.
-    #[must_use]
-    pub fn rival_of(&self, task: &Task) -> Option<&Task> {
+    pub(crate) fn rival_of(&self, task: &Task) -> Option<&Task> {
         let has_taken_over =
             |new: &Task, old: &Task| new.replaces == Some(old.id) && !new.is_successor();
         self.tasks_in_slot(&task.service, task.slot).find(|other| {

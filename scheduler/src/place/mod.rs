@@ -22,7 +22,7 @@ pub(crate) use failover::without_room_elsewhere;
 pub(crate) use filter::Selector;
 pub(crate) use load::Load;
 pub(crate) use needs::Needs;
-pub(crate) use pins::{Cause, Pin, blocker, data_pins, must_leave, slot_pin};
+pub(crate) use pins::{Cause, Pin, blocker, data_pins, group, must_leave, slot_pin};
 pub use rebalance::rebalance;
 pub(crate) use rebalance::spread_again;
 pub use volume_move::plan_volume_move;

@@ -34,7 +34,7 @@ pub(crate) enum Cause {
 
 /// Returns the services that must run on one node, this one first. They share namespaces, mounts, writable paths or local
 /// volumes.
-pub(super) fn group<'a>(
+pub(crate) fn group<'a>(
     state: &'a State,
     key: &ServiceKey,
     service: &'a Service,

@@ -100,6 +100,8 @@ impl ServicePass<'_> {
             && task.is_ready()
             && !task.exclusive
             && !state.is_on_lan(self.service)
+            // The services that must share its node may have moved for good.
+            && place::group(state, self.key, self.service).len() < 2
     }
 
     /// Returns whether a successor may start, although the task that it replaces still has the slot.
@@ -113,7 +115,8 @@ impl ServicePass<'_> {
     /// Returns whether a node has been back long enough to have reported a reboot or a crash of its tasks.
     pub(super) fn has_current_statuses(round: &mut Round<'_>, node: NodeId) -> bool {
         let returned_at = round.state.returned_at(node);
-        let settled_at = returned_at.map(|at| at.end_after(RETURN_REPORT_MS, round.now));
+        let report_ms = round.state.node_timeout().scale(RETURN_REPORT_MS);
+        let settled_at = returned_at.map(|at| at.end_after(report_ms, round.now));
         let pending = settled_at.filter(|at| *at > round.now);
         round.wake_at(pending);
         pending.is_none()

@@ -97,6 +97,36 @@ fn a_replacement_that_works_ends_the_wait_for_the_node() {
 }
 
 #[test]
+fn services_that_share_a_namespace_move_together() {
+    let mut bench = Bench::with_nodes(2);
+    found_cluster(&mut bench);
+    bench.state.cluster_version = ClusterVersion::CURRENT;
+    let web = json!({"image": "x", "network_mode": "service:vpn", "healthcheck": {"test": ["CMD", "true"]}});
+    let services = json!({"vpn": {"image": "x"}, "web": web});
+    let project = json!({"name": "hello", "services": services});
+    bench.up(crate::testing::stack(project)).unwrap();
+    bench.converge();
+    lose(&mut bench, 1);
+    // The new `web` never reports that it has started.
+    for _ in 0..5 {
+        bench.decide();
+        for mut report in crate::simulated_reports(&bench.state, bench.now) {
+            if let cluster::ChangeKind::Report { statuses, .. } = &mut report {
+                statuses.retain(|(id, status)| {
+                    bench.state.tasks[id].service != key("web")
+                        || status.phase < cluster::Phase::Started
+                });
+            }
+            bench.apply(report).unwrap();
+        }
+    }
+    bench.node(1, |_| {});
+    pass(&mut bench, RETURN_REPORT_MS);
+    bench.converge();
+    assert_eq!(places(&bench), ["vpn-1 on b", "web-1 on b"]);
+}
+
+#[test]
 fn a_label_makes_the_failover_of_an_exclusive_task_manual() {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
