@@ -49,7 +49,7 @@ impl AgentCore {
             let status = self.status_of(local, now)?;
             let container = status.container?;
             let pid = container.pid?;
-            let age_ms = now.ms_since(container.started_at?);
+            let age_ms = self.clock.time_of_day(now).ms_since(container.started_at?);
             Some(Vec::from_iter(ports.into_iter().map(|port| ExpectedPort {
                 service: key.clone(),
                 port,

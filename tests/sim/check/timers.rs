@@ -44,12 +44,13 @@ impl World {
             .next_check()
             .filter(|_| !self.has(Sabotage::ForgottenTimers));
         let is_in_time = |timer: Option<Timestamp>| timer.is_some_and(|at| at <= needed);
-        if is_in_time(next_check) && is_in_time(manager.wake) {
+        let wake = manager.wake.map(|at| core.time_of_day(at));
+        if is_in_time(next_check) && is_in_time(wake) {
             return Ok(());
         }
         Err(format!(
-            "a timer is missing: the scheduler must run at {needed:?}, but plans {next_check:?}, and the leader wakes at {:?}; overdue: {:?}",
-            manager.wake, full.changes
+            "a timer is missing: the scheduler must run at {needed:?}, but plans {next_check:?}, and the leader wakes at {wake:?}; overdue: {:?}",
+            full.changes
         ))
     }
 }

@@ -33,6 +33,7 @@ impl LocalTask {
         let Container::Running { pid, started, .. } = self.container else {
             return None;
         };
+        let started = self.clock.steady_time(started);
         let last_scan = match self.health.listening {
             Listening::Unknown => started,
             Listening::Closed(at) => at.max(started),
