@@ -78,3 +78,5 @@ pub(crate) const HOST_FILE_BYTES: u64 = 16 << 20;
 pub(crate) const FENCE_CHECK: Duration = Duration::from_millis(20);
 /// The longest time for discarding them.
 pub(crate) const FENCE_LONGEST: Duration = Duration::from_secs(60);
+/// How often their requests are aborted if the shim cannot tell whether any are left.
+pub(crate) const FENCE_BLIND_ABORTS: usize = 250;

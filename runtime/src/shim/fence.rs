@@ -16,7 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
 use super::tcp;
-use crate::limits::{FENCE_CHECK, FENCE_LONGEST};
+use crate::limits::{FENCE_BLIND_ABORTS, FENCE_CHECK, FENCE_LONGEST};
 
 const NFS_PORT: u16 = 2049;
 
@@ -24,6 +24,8 @@ const NFS_PORT: u16 = 2049;
 #[derive(Default)]
 pub(super) struct Fence {
     shares: Vec<Share>,
+    /// Set once the lease is about to end.
+    deadline: Option<Instant>,
 }
 
 struct Share {
@@ -51,29 +53,44 @@ impl Fence {
                 shares.push(share);
             }
         }
-        Ok(Self { shares })
+        if !devices.is_empty() {
+            tracing::error!("cannot open an NFS mount, so its late writes would not be discarded");
+        }
+        Ok(Self {
+            shares,
+            deadline: None,
+        })
     }
 
-    /// Gives the buffered writes until the deadline to arrive, and then discards the rest.
-    pub(super) fn close(self, deadline: Instant) {
+    /// Sets the time after which no write may arrive.
+    pub(super) fn end_at(&mut self, deadline: Instant) {
+        self.deadline = Some(deadline);
+    }
+
+    /// Gives the buffered writes until the deadline to arrive, and then discards the rest. Does nothing without a deadline,
+    /// or a second time.
+    pub(super) fn close(&mut self) {
+        let Some(deadline) = self.deadline.take() else {
+            return;
+        };
         let flushes = Vec::from_iter(self.shares.iter().map(Share::start_flush));
         for (share, flush) in self.shares.iter().zip(flushes) {
             let has_flushed = || flush.as_ref().is_ok_and(|flush| has_exited(*flush));
-            while !has_flushed() && Instant::now() < deadline + FENCE_LONGEST {
-                // The kernel writes the pages in batches, and drops those whose request is aborted.
-                if Instant::now() >= deadline {
-                    share.abort_requests();
-                }
+            while !has_flushed() && Instant::now() < deadline {
                 std::thread::sleep(FENCE_CHECK);
             }
-            // The kernel connects again, and repeats only the requests that are still pending.
-            if let Some(server) = share.server
-                && let Err(error) = tcp::reset_connections_to(server)
-            {
-                tracing::error!(
-                    "cannot discard the unsent data for the NFS server {server}: {error}"
-                );
+            // Even without buffered writes, the connection may hold a last request of the container.
+            share.reset_connections();
+            if has_flushed() {
+                continue;
             }
+            let end = Instant::now() + FENCE_LONGEST;
+            // The kernel writes the pages in batches, and drops those whose request is aborted.
+            while !has_flushed() && Instant::now() < end {
+                share.abort_requests();
+                std::thread::sleep(FENCE_CHECK);
+            }
+            share.reset_connections();
         }
     }
 }
@@ -95,12 +112,21 @@ impl Share {
         if let ForkResult::Parent { child } = unsafe { fork() }? {
             return Ok(child);
         }
-        // Without access to the mount, an answer of the server has to suffice.
+        // Without access to the mount, an answer of the server has to suffice. Each abort ends one of these calls.
         if rustix::fs::syncfs(&self.root) == Err(rustix::io::Errno::BADF) {
-            let _ = rustix::fs::fstatfs(&self.root);
+            (0..FENCE_BLIND_ABORTS).any(|_| rustix::fs::fstatfs(&self.root).is_ok());
         }
         // SAFETY: this ends the child without running the exit handlers of the shim.
         unsafe { libc::_exit(0) }
+    }
+
+    /// Discards the unsent data. The kernel connects again, and repeats only the requests that are still pending.
+    fn reset_connections(&self) {
+        if let Some(server) = self.server
+            && let Err(error) = tcp::reset_connections_to(server)
+        {
+            tracing::error!("cannot discard the unsent data for the NFS server {server}: {error}");
+        }
     }
 
     fn abort_requests(&self) {

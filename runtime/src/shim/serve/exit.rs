@@ -93,8 +93,15 @@ impl Running {
             && let Some((0, kill_ms)) = lease::time_left(&self.bundle)
         {
             self.lease_kill_ms = Some(lease::uptime_ms() + kill_ms);
-            // A container without a lease must not even write what it saves at a shutdown. SIGKILL follows in any case.
+            // Once the replacement may be running, nothing more may be written: neither a last checkpoint nor a buffer.
+            let flush_ms = match kill_ms {
+                0 => 0,
+                _ => kill_ms + limits::LEASE_KILL_MS,
+            };
+            self.fence
+                .end_at(Instant::now() + Duration::from_millis(flush_ms));
             if kill_ms > 0 {
+                // SIGKILL follows in any case.
                 let _ = self.signal(leased.stop_signal);
             }
         }
@@ -105,15 +112,7 @@ impl Running {
             if let Err(error) = self.cgroup.kill() {
                 tracing::error!("cannot kill the container at the end of its lease: {error}");
             }
-            self.close_fence();
-        }
-    }
-
-    /// Discards the writes that cannot reach their server before the lease ends, if it is ending.
-    fn close_fence(&mut self) {
-        if let Some(kill_ms) = self.lease_kill_ms {
-            let left_ms = (kill_ms + limits::LEASE_KILL_MS).saturating_sub(lease::uptime_ms());
-            std::mem::take(&mut self.fence).close(Instant::now() + Duration::from_millis(left_ms));
+            self.fence.close();
         }
     }
 
@@ -130,7 +129,7 @@ impl Running {
         let Some(exited) = self.main_exit.take() else {
             return 1;
         };
-        self.close_fence();
+        self.fence.close();
         let exit = Exit {
             code: exited.code,
             signal: exited.signal,
