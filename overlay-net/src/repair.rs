@@ -58,7 +58,7 @@ impl Condition {
         match error.map(Error::with_cause) {
             Some(cause) => {
                 if cause != previous {
-                    tracing::warn!("cannot repair the network, and keeps trying: {cause}");
+                    tracing::warn!("cannot repair the network yet: {cause}");
                 }
                 self.repair = Some((failures.saturating_add(1), cause));
             }
@@ -106,7 +106,8 @@ pub(crate) async fn run(
         unrepaired = match worker.run(move |host| host.repair(damage)).await {
             Ok(()) => Damage::None,
             Err(Error::Closed) => return,
-            Err(_) => damage,
+            // The tables remember whether they must still be replaced.
+            Err(_) => damage.min(Damage::Perhaps),
         };
         pause = match must_retry {
             true => REPAIR_RETRY_LONGEST.min(2 * pause),
@@ -141,13 +142,15 @@ impl Host {
     /// Reads the kernel's state again and repairs differences. `has_lost_content` means that another program removed part
     /// of the engine's tables, which cannot be seen from the existence of the tables.
     fn restore_all(&mut self, has_lost_content: bool) -> Result<()> {
-        self.refresh_observed()?;
         if self.wants_nothing() {
+            self.refresh_observed()?;
             return self.restore_order();
         }
         // A step that keeps failing must not hold up the others. The tables come first, because they guard encrypted traffic.
+        let tables = self.restore_tables(has_lost_content);
+        self.refresh_observed()?;
         let results = [
-            self.restore_tables(has_lost_content),
+            tables,
             self.restore_networks(),
             self.restore_overlay(),
             self.check_firewall(),
@@ -156,7 +159,9 @@ impl Host {
     }
 
     fn restore_tables(&mut self, has_lost_content: bool) -> Result<()> {
-        if self.tables.is_installed() && (has_lost_content || !self.tables.are_intact()?) {
+        if self.tables.is_installed()
+            && (has_lost_content || self.tables.needs_install() || !self.tables.are_intact()?)
+        {
             tracing::warn!("another program changed the packet filter; restoring it");
             self.tables.install()?;
         }

@@ -164,7 +164,9 @@ async fn check_way(worker: &Worker, target: ProbeTarget, way: Way) -> Option<Pat
                     .step_by(8)
                     .filter(|_| attempt >= FIRST_SEARCH);
                 let mut largest = 0;
-                let sent = timeout_at(end, exchange(path, between.chain([mtu]), &mut largest));
+                // The full size goes first. Otherwise, a slow node would seem to lose the sizes that it has not answered yet.
+                let sizes = [mtu].into_iter().chain(between);
+                let sent = timeout_at(end, exchange(path, sizes, &mut largest));
                 // If this host's firewall forbids the probe, nothing is known about the traffic that it forwards. Any
                 // other error of the socket means that no packet arrives.
                 let is_forbidden = matches!(sent.await, Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied);
