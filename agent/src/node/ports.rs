@@ -113,8 +113,7 @@ impl NodeService {
                 });
             }
         }
-        let firewall = self.net.blocking_firewall().await;
-        let firewall = firewall.map_err(|error| Status::internal(chain(&error)))?;
+        let firewall = self.blocking_firewall().await;
         let firewall_warning = firewall.map(|overlay_net::Firewall { name, command }| {
             format!("{name} on this host blocks container traffic; to allow it, run `{command}`")
         });
@@ -122,6 +121,11 @@ impl NodeService {
             taken,
             firewall_warning: firewall_warning.unwrap_or_default(),
         }))
+    }
+
+    /// Returns a firewall of this host that blocks the traffic of containers.
+    pub async fn blocking_firewall(&self) -> Option<overlay_net::Firewall> {
+        self.net.blocking_firewall().await.ok()?
     }
 }
 

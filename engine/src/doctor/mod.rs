@@ -10,6 +10,7 @@ mod storage;
 mod system;
 
 pub(crate) use self::storage::data_disks;
+pub(crate) use self::system::firewall;
 use client::Site;
 use client::engine::backend;
 use client::engine::dirs::Dirs;
@@ -223,11 +224,11 @@ pub(crate) fn require_data_directory(dirs: &Dirs) -> Outcome {
     }
 }
 
-/// Unlike [`Abilities::detect`], this does not look up subordinate ids, which can involve a directory service.
 fn uses_docker(dirs: &Dirs) -> bool {
     matches!(backend::docker_socket(dirs), Ok(Some(_)))
 }
 
+/// Unlike [`Abilities::detect`], this does not look up subordinate ids, which can involve a directory service.
 fn is_rootless() -> bool {
     !rustix::process::geteuid().is_root() || Ids::of_process().is_some()
 }

@@ -59,6 +59,16 @@ pub(super) fn selinux() -> Option<Check> {
     })
 }
 
+/// Warns about a firewall of this host that blocks containers.
+pub(crate) async fn firewall(agent: &agent::NodeService) -> Option<Check> {
+    let firewall = agent.blocking_firewall().await?;
+    Some(Check::warning(
+        "firewall",
+        &format!("{} blocks container traffic", firewall.name),
+        &format!("run `{}`", firewall.command),
+    ))
+}
+
 pub(super) fn sysctls() -> Check {
     const NAME: &str = "sysctls";
     match is_read_only("/proc/sys/net") {

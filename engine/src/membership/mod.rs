@@ -243,6 +243,7 @@ impl Membership for MembershipService {
         let mut checks = crate::doctor::check_here(&dirs, scope).await;
         if scope == crate::doctor::Scope::All {
             checks.extend(crate::doctor::data_disks(&self.agent).await);
+            checks.extend(crate::doctor::firewall(&self.agent).await);
         }
         let checks_json = api::convert::to_json(&checks);
         Ok(Response::new(DiagnoseReply { checks_json }))

@@ -93,6 +93,7 @@ fn probes_fail_exactly_if_a_firewall_stops_container_traffic() {
             .then(|| rest.split('`').next().map(str::to_owned))?
     });
     assert!(!has_traffic(n1));
+    n2.run("doctor").says(&command);
     n2.shell(&command).ok();
     works(n1);
     n2.shell("nft delete table ip wall").ok();
