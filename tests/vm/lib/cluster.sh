@@ -50,10 +50,11 @@ remove_stack() { on "${2:-n1}" "orc -p $1 down --volumes --timeout 1"; }
 # Prints the status as JSON. The command exits with 1 if it lists an error.
 status_json() { on n1 'orc status --format json || [ $? = 1 ]'; }
 
+# `node_flapping` does not count, because it stays for an hour after the outages that the checks cause.
 has_no_problems() {
     local status
     status=$(status_json) && jq -r '.Problems[] | "\(.Kind): \(.Message)"' <<<"$status" &&
-        [ "$(jq '.Ok and .Problems == []' <<<"$status")" = true ]
+        [ "$(jq '.Ok and all(.Problems[]; .Kind == "node_flapping")' <<<"$status")" = true ]
 }
 
 has_ready_nodes() {
