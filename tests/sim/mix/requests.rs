@@ -91,10 +91,7 @@ impl Requests<'_> {
             Kind::MoveTasks => Membership(self.move_task(node)?),
             Kind::NodeDown => self.node_down([node, spare])?,
             Kind::SetEncrypted => Membership(MembershipAction::SetEncrypted(self.rng.percent(30))),
-            Kind::SetNodeTimeout => {
-                let timeout = cluster::NodeTimeout(self.rng.range(1_000, 30_000));
-                Managers(ManagersAction::SetNodeTimeout(timeout))
-            }
+            Kind::SetNodeTimeout => Managers(self.set_node_timeout()),
             Kind::SetElection => Managers(ManagersAction::SetElection(self.rng.range(900, 1_200))),
             Kind::Certificates => Managers(ManagersAction::Certificates(
                 CertificatesAction::SetLife(self.rng.range(1, 9) * 86_400_000),
@@ -103,6 +100,11 @@ impl Requests<'_> {
             // The sync sends the first two, and faults cause the others.
             Kind::Sync | Kind::EndSuspensions | Kind::SetRole | Kind::Renumber => return None,
         })
+    }
+
+    /// Some of these timeouts are too low.
+    fn set_node_timeout(&mut self) -> ManagersAction {
+        ManagersAction::SetNodeTimeout(cluster::NodeTimeout(self.rng.range(1_000, 30_000)))
     }
 
     /// Returns whether the cluster would refuse permits and the labels of tokens before they enter its log.

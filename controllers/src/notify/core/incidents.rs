@@ -265,6 +265,17 @@ fn is_stable(task: &Task, input: &Input<'_>) -> bool {
         && started_at.is_some_and(|at| at.end_after(RECOVERY_MS, input.now) <= input.now)
 }
 
+/// Returns whether a node's last report has the problem. The list may be older than the state, and leaves out the reports of
+/// nodes that were down.
+fn is_still_reported(kind: Kind, node: cluster::NodeId, state: &State) -> bool {
+    match kind {
+        Kind::DiskLow => state.is_low_on_disk(node),
+        Kind::DataDiskLow => state.full_data_disks(node).next().is_some(),
+        Kind::NetworkBroken => state.network_fault(node).is_some(),
+        _ => false,
+    }
+}
+
 fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State) -> Resolution {
     match &problem.subject {
         Subject::Service { key } => match state.service(key) {
@@ -281,22 +292,7 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
             Resolution::Recovered
         }
         Subject::Node { name } => match state.nodes.values().find(|node| node.name() == name) {
-            // The list may be older than the state, and leaves out the disks of nodes that were down.
-            Some(node) if problem.kind == Kind::DiskLow && state.is_low_on_disk(node.id) => {
-                Resolution::Pending
-            }
-            Some(node)
-                if problem.kind == Kind::DataDiskLow
-                    && state.full_data_disks(node.id).next().is_some() =>
-            {
-                Resolution::Pending
-            }
-            Some(node)
-                if problem.kind == Kind::NetworkBroken
-                    && state.network_fault(node.id).is_some() =>
-            {
-                Resolution::Pending
-            }
+            Some(node) if is_still_reported(problem.kind, node.id, state) => Resolution::Pending,
             Some(node) if node.state == NodeState::Ready => Resolution::Recovered,
             Some(_) => Resolution::Pending,
             None if problem.kind == Kind::NodeDown => Resolution::Removed {
