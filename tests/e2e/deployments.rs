@@ -31,7 +31,11 @@ fn shop(command: &str) -> String {
 fn a_release_that_crashes_late_is_rolled_back_after_the_command_has_returned() {
     let machine = Machine::new("late-crash");
     machine.compose(&shop("sleep")).run("up -d --wait").ok();
-    machine.run("history").says("succeeded (still watching)");
+    // The command may see the result just before the leader has recorded it.
+    eventually("the release is watched", || {
+        let history = machine.run("history");
+        history.ok().contains("succeeded (still watching)")
+    });
     let worker = "  worker: {image: orc/demo, command: [demo, sleep], depends_on: [web]}";
     machine.compose(&(shop("exit, '1', '4'") + worker));
     machine
