@@ -130,7 +130,7 @@ impl Links {
 impl Requests {
     pub(crate) fn policy(&mut self, names: &Names, policy: Policy) {
         let mut message = policy.message(names);
-        // systemd-networkd removes all rules that it does not know, except those of the kernel. Removals name no
+        // systemd-networkd removes all rules that it does not know, except the kernel's. Removals name no
         // protocol, so that they also match the rules of earlier releases.
         let protocol = RuleAttribute::Protocol(RouteProtocol::Kernel);
         message.attributes.push(protocol);

@@ -71,7 +71,7 @@ pub(crate) struct LocalTask {
     pub(super) health: HealthChecks,
     pub(super) stop: Option<Stop>,
     pub(super) report: Report,
-    /// Turns the times of the core into those of a status.
+    /// Converts the core's steady times to the system times that a status reports.
     pub(super) clock: cluster::ClockOffset,
 }
 
