@@ -91,6 +91,9 @@ impl Fence {
                 std::thread::sleep(FENCE_CHECK);
             }
             share.reset_connections();
+            if !has_flushed() {
+                tracing::error!("cannot discard all buffered NFS writes, so some may arrive late");
+            }
         }
     }
 }
