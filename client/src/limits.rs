@@ -16,6 +16,8 @@ pub(crate) const SERVICE_PAUSE: Duration = Duration::from_millis(50);
 pub const ENGINE_STOP: Duration = Duration::from_secs(20);
 /// Maximum time until another node of the cluster answers.
 pub const NODE_ANSWER: Duration = Duration::from_millis(1_500);
+/// How many times as long a node may take while its heartbeats arrive.
+pub(crate) const READY_NODE_ANSWERS: u32 = 6;
 /// Maximum size of a provider's output.
 pub const PROVIDER_OUTPUT_BYTES: u64 = 1024 * 1024;
 /// Maximum size of the error of an engine that cannot start.

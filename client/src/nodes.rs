@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use api::node::{RecordRequest, StatsRequest};
-use cluster::NodeId;
 use cluster::view::{NodeView, StackView, TaskView};
+use cluster::{NodeId, NodeState};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, refusal};
@@ -38,14 +38,29 @@ impl Client {
         }
         let mut client = self.on(node);
         let request = client.request(StatsRequest::default());
-        let answer = tokio::time::timeout(limits::NODE_ANSWER, client.node.stats(request)).await;
+        let answer = tokio::select! {
+            answer = client.node.stats(request) => Some(answer),
+            () = self.clone().patience_with(node) => None,
+        };
         match answer {
-            Ok(Ok(_)) => Ok(client),
-            Ok(Err(status)) if status.code() != tonic::Code::Unavailable => {
+            Some(Ok(_)) => Ok(client),
+            Some(Err(status)) if status.code() != tonic::Code::Unavailable => {
                 Err(refusal(&format!("cannot reach node {name}"), &status))
             }
-            Ok(Err(_)) | Err(_) => Err(Failure::new(format!("node {name} does not respond"))
+            Some(Err(_)) | None => Err(Failure::new(format!("node {name} does not respond"))
                 .hint("`orc cluster status` shows the state of all nodes")),
+        }
+    }
+
+    /// Waits for as long as an answer of a node is likely. One that still sends heartbeats is probably only slow.
+    async fn patience_with(mut self, node: NodeId) {
+        let is_ready = |other: &cluster::Node| other.id == node && other.state == NodeState::Ready;
+        for _ in 0..limits::READY_NODE_ANSWERS {
+            tokio::time::sleep(limits::NODE_ANSWER).await;
+            let cluster = self.cluster().await;
+            if !cluster.is_ok_and(|cluster| cluster.nodes.iter().any(|view| is_ready(&view.node))) {
+                return;
+            }
         }
     }
 }
