@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{NEW_NODE_TIMEOUT_MS, RELEASED_NODE_TIMEOUT_MS};
+use crate::limits::{
+    ELECTION_MS, LEASE_MS, LONGEST_DEFAULT_ELECTION_MS, NEW_NODE_TIMEOUT_MS,
+    RELEASED_NODE_TIMEOUT_MS,
+};
 use crate::{NodeId, State, Timestamp};
 
 /// The milliseconds of silence after which an unreachable node is down, so that its replicas move.
@@ -24,6 +27,12 @@ impl NodeTimeout {
     #[must_use]
     pub fn scale(self, limit: u64) -> u64 {
         limit.saturating_mul(self.0.max(NEW_NODE_TIMEOUT_MS)) / NEW_NODE_TIMEOUT_MS
+    }
+
+    /// Returns the election timeout that belongs to this node timeout.
+    #[must_use]
+    pub fn election_ms(self) -> u64 {
+        (self.0 / 5).clamp(ELECTION_MS, LONGEST_DEFAULT_ELECTION_MS)
     }
 }
 
@@ -64,6 +73,25 @@ impl State {
     #[must_use]
     pub fn former_node_timeout(&self) -> Option<FormerTimeout> {
         self.detection.former
+    }
+
+    /// Returns the highest node timeout under which a node may have got its lease.
+    #[doc(hidden)] // Only for the manager.
+    #[must_use]
+    pub fn longest_node_timeout(&self) -> NodeTimeout {
+        let former = self.detection.former.map(|former| former.timeout);
+        self.node_timeout().max(former.unwrap_or_default())
+    }
+
+    /// Returns roughly how long a lease lasts, for messages.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn lease_in_words(&self) -> String {
+        match self.longest_node_timeout().scale(LEASE_MS) / 1_000 {
+            30 => "half a minute".to_owned(),
+            seconds @ ..120 => format!("{seconds} seconds"),
+            seconds => format!("{} minutes", seconds.div_ceil(60)),
+        }
     }
 
     /// Returns the nodes that have a [`State::returned_at`].

@@ -32,8 +32,10 @@ pub(crate) const PREVIEW_STOP_MS: u64 = 10_000;
 pub(crate) const PREVIEW_EXPIRY_CHECK_MS: u64 = 2_000;
 /// Branches of one source that are considered for previews.
 pub(crate) const PREVIEW_BRANCHES: usize = 1_000;
-/// Milliseconds without a leader after which an election starts at the latest, unless the user sets another time.
+/// Milliseconds without a leader after which an election starts at the latest, with the shortest node timeout.
 pub const ELECTION_MS: u64 = 1_000;
+/// The same with the longest node timeouts. Commands that wait for an election would give up on a slower one.
+pub(crate) const LONGEST_DEFAULT_ELECTION_MS: u64 = 10_000;
 /// The values that users can set for [`ELECTION_MS`].
 pub const ELECTION_RANGE_MS: std::ops::RangeInclusive<u64> = 200..=60_000;
 /// The node timeout of a new cluster. It outlasts the live migration of a virtual machine.
@@ -42,6 +44,9 @@ pub(crate) const NEW_NODE_TIMEOUT_MS: u64 = 10_000;
 pub(crate) const RELEASED_NODE_TIMEOUT_MS: u64 = 2_000;
 /// The node timeouts that users can set. With the highest, a lease is still shorter than that for a planned stop.
 pub(crate) const NODE_TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u64> = 2_000..=180_000;
+/// Milliseconds for which a heartbeat allows exclusive tasks to run.
+#[doc(hidden)] // Only for the manager.
+pub const LEASE_MS: u64 = 30_000;
 /// A node is flapping if it has returned from this many outages within [`FLAPPING_MS`].
 pub(crate) const FLAPPING_OUTAGES: usize = 3;
 pub(crate) const FLAPPING_MS: u64 = 3_600_000;

@@ -33,8 +33,8 @@ pub(crate) const ROLE_RETRY: Duration = Duration::from_secs(5);
 pub(crate) const OLD_ADDRESS_WAIT: Duration = Duration::from_millis(100);
 /// How long the engine at that address may take to show its certificate.
 pub(crate) const TWIN_HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
-/// How long `orc cluster recover` waits to see whether the managers have a leader.
-pub(crate) const ELECTION_WAIT: Duration = Duration::from_secs(2);
+/// How long `orc cluster recover` waits beyond the election timeout, to see whether the managers have a leader.
+pub(crate) const ELECTION_WAIT: Duration = Duration::from_secs(1);
 /// How long a node must be without a leader before it asks whether its certificate is the reason.
 pub(crate) const CUT_OFF: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts to renew or report a certificate.

@@ -39,12 +39,8 @@ pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
 pub(crate) const NODE_DOWN_AFTER_MS: u64 = 30_000;
 /// Milliseconds by which the leader may miss a deadline. If it is later, the silence was its own fault.
 pub(crate) const STALL_MS: u64 = 500;
-/// Milliseconds for which a heartbeat allows exclusive tasks to run.
-pub(crate) const LEASE_MS: u64 = 30_000;
-/// The same before the planned stop of an engine.
+/// Milliseconds for which exclusive tasks may run after the planned stop of an engine.
 pub(crate) const EXTENDED_LEASE_MS: u64 = 10 * 60 * 1_000;
-/// Milliseconds in which a former leader may not know of its successor, and may still renew leases. Slow elections add to it.
-pub(crate) const LEASE_MARGIN_MS: u64 = 2_000;
 /// Milliseconds between scheduler runs while the state refuses all decisions. That indicates a bug, which must not
 /// cause a busy loop.
 pub(crate) const DECIDE_AGAIN_AFTER_MS: u64 = 1_000;
@@ -65,7 +61,7 @@ pub(crate) const EPOCH_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const EPOCH_NODES: usize = 8;
 /// The time between two checks that another manager answers, and between two attempts to reach it.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_millis(100);
-/// The time for the answer of another manager, without the time for the data.
+/// The shortest time for the answer of another manager, without the time for the data.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_millis(800);
 /// Bytes per millisecond of the slowest link between managers.
 pub(crate) const SLOWEST_LINK: usize = 50;

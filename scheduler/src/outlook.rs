@@ -49,7 +49,7 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
                 Some(pin) => pin.cause.effect(state, &key, now),
                 None if nodes.len() > 1 => continue,
                 None if !can_move => "fits on no other node".to_owned(),
-                None if task.exclusive => "waits half a minute for its lease".to_owned(),
+                None if task.exclusive => format!("waits {} for its lease", state.lease_in_words()),
                 None => continue,
             };
             add_loss(task.node, &key, &effect);

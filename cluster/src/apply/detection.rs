@@ -21,6 +21,10 @@ impl Step<'_> {
                 lowered: self.version,
             });
         }
+        let managers = &mut self.cluster()?.managers;
+        if managers.election_ms == previous.election_ms() {
+            managers.election_ms = timeout.election_ms();
+        }
         Ok(())
     }
 

@@ -88,7 +88,7 @@ impl Step<'_> {
         self.node(id)?.member = member;
         self.state.cluster = Some(cluster);
         if self.state.cluster_version >= crate::ClusterVersion::HOSTS {
-            self.state.detection.timeout = crate::NodeTimeout(crate::limits::NEW_NODE_TIMEOUT_MS);
+            self.set_node_timeout(crate::NodeTimeout(crate::limits::NEW_NODE_TIMEOUT_MS))?;
         }
         self.touch_member(id);
         Ok(())

@@ -75,9 +75,9 @@ impl Step<'_> {
             return Ok(());
         };
         let time = if node.lease == Lease::Extended {
-            "ten minutes"
+            "ten minutes".to_owned()
         } else {
-            "half a minute"
+            self.state.lease_in_words()
         };
         Err(super::conflict_with_hint(
             format!(

@@ -107,7 +107,7 @@ impl MembershipService {
         // The managers may have failed a moment ago, or may be electing a leader.
         let is_lost = group
             .wait_for(|view| view.reachable_leader().is_none() && view.check_quorum().is_err());
-        let _ = tokio::time::timeout(ELECTION_WAIT, is_lost).await;
+        let _ = tokio::time::timeout(group.election_timeout() + ELECTION_WAIT, is_lost).await;
         let view = group.view();
         if let Some(leader) = view.reachable_leader() {
             let reason = format!("{} leads it", view.names([leader]));

@@ -7,7 +7,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Group;
-use super::links::time_for;
 use crate::ask::read;
 use crate::blobs::referenced_digests;
 use crate::limits::REPAIR_INTERVAL;
@@ -38,8 +37,9 @@ impl Group {
         let mut copies = JoinSet::new();
         for node in self.answering_members() {
             let (mut client, blob) = (self.client(node), blob.clone());
+            let limit = self.time_for(MAX_BLOB_BYTES);
             copies.spawn(async move {
-                let stored = timeout(time_for(MAX_BLOB_BYTES), client.share_blob(blob)).await;
+                let stored = timeout(limit, client.share_blob(blob)).await;
                 stored.ok()?.ok().map(|_| node)
             });
         }
@@ -93,7 +93,7 @@ impl Group {
                 data: None,
             };
             let reply = timeout(
-                time_for(MAX_BLOB_BYTES),
+                self.time_for(MAX_BLOB_BYTES),
                 self.client(node).share_blob(request),
             )
             .await;

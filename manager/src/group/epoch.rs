@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::{Group, set};
 use crate::ask::read;
 use crate::core::Input;
-use crate::limits::{EPOCH_INTERVAL, EPOCH_NODES, PEER_TIMEOUT};
+use crate::limits::{EPOCH_INTERVAL, EPOCH_NODES};
 
 impl Group {
     /// Asks some silent nodes in turn for their epoch, while this manager leads.
@@ -67,7 +67,7 @@ impl Group {
             vec![address],
             expected,
         ));
-        let reply = timeout(PEER_TIMEOUT, client.get(RosterRequest {})).await;
+        let reply = timeout(self.time_for(0), client.get(RosterRequest {})).await;
         Some(reply.ok()?.ok()?.into_inner()).filter(|roster| roster.epoch > self.epoch())
     }
 

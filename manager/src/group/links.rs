@@ -121,7 +121,7 @@ impl Group {
                 address,
                 messages,
             };
-            if let Ok(Ok(reply)) = timeout(time_for(bytes), client.deliver(batch)).await {
+            if let Ok(Ok(reply)) = timeout(self.time_for(bytes), client.deliver(batch)).await {
                 answered_at = api::now();
                 self.record_answer(node, reply.into_inner()).await;
                 continue;
@@ -135,6 +135,13 @@ impl Group {
             while queue.try_recv().is_ok() {}
             client = api::replication_client(self.connect(node));
         }
+    }
+
+    /// Returns how long another manager may take to receive data and answer. A shorter time would break the links between
+    /// slow managers, however long their election timeout is.
+    pub(super) fn time_for(&self, bytes: usize) -> Duration {
+        let answer = PEER_TIMEOUT.max(self.election_timeout() * 4 / 5);
+        answer + Duration::from_millis((bytes / SLOWEST_LINK) as u64)
     }
 
     async fn record_answer(&self, node: NodeId, reply: Delivered) {
@@ -176,9 +183,4 @@ async fn next_batch(queue: &mut mpsc::Receiver<PeerMessage>) -> (Vec<PeerMessage
         next = queue.try_recv().ok();
     }
     (messages, bytes)
-}
-
-/// Returns how long another manager may take to receive data and answer.
-pub(super) fn time_for(bytes: usize) -> Duration {
-    PEER_TIMEOUT + Duration::from_millis((bytes / SLOWEST_LINK) as u64)
 }

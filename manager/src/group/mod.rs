@@ -108,6 +108,12 @@ impl Group {
         self.0.roster.borrow().node_timeout
     }
 
+    /// Returns the longest time in which the managers notice that they have lost their leader.
+    #[must_use]
+    pub fn election_timeout(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.0.roster.borrow().election_ms)
+    }
+
     /// Returns whether this manager is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {

@@ -35,6 +35,7 @@ pub(super) struct Roster {
     addresses: Vec<ManagerAddress>,
     heartbeat_seconds: u32,
     pub(super) node_timeout: cluster::NodeTimeout,
+    pub(super) election_ms: u64,
     settings: (ClusterVersion, Generation),
 }
 
@@ -66,6 +67,7 @@ impl Roster {
                 (state.cluster_version, managers.generation()),
             )
             | set(&mut self.node_timeout, state.node_timeout())
+            | set(&mut self.election_ms, managers.election_ms)
             | set(&mut self.numbers, managers.numbers.clone())
             | set(&mut self.addresses, addresses.collect())
     }

@@ -9,7 +9,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::Group;
-use super::links::time_for;
 use crate::core::{Input, PeerMessage, Snapshot};
 use crate::disk::{DiskError, Reader};
 use crate::limits::{MAX_STATE_BYTES, PEER_TIMEOUT, SNAPSHOT_PART_ATTEMPTS, SNAPSHOT_PART_BYTES};
@@ -126,7 +125,12 @@ impl Group {
     async fn send_part(&self, node: NodeId, channel: &mut Channel, part: &SnapshotPart) -> bool {
         for _ in 0..SNAPSHOT_PART_ATTEMPTS {
             let mut client = api::replication_client(channel.clone());
-            match timeout(time_for(part.data.len()), client.put_snapshot(part.clone())).await {
+            match timeout(
+                self.time_for(part.data.len()),
+                client.put_snapshot(part.clone()),
+            )
+            .await
+            {
                 Ok(Ok(_)) => return true,
                 // The receiver has nothing that is worth resuming.
                 Ok(Err(status)) if status.code() == Code::OutOfRange || part.offset == 0 => break,

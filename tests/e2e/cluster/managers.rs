@@ -162,7 +162,7 @@ fn f21_managers_come_and_go_one_step_at_a_time() {
     n2.orc(&["cluster", "set", "--election", "1ms"])
         .exits(1)
         .says("between 200ms and 60s");
-    n2.orc(&["cluster", "set", "--election", "2s"]).ok();
+    n2.orc(&["cluster", "set", "--election", "3s"]).ok();
     n2.orc(&["cluster", "recover", "--force"])
         .exits(1)
         .says("cannot recover cluster")

@@ -29,7 +29,7 @@ fn f16_a_link_that_works_in_one_direction_stops_nothing() {
     eventually("the time of several elections has passed", || {
         assert!(changes_label(cluster.on(third), leaders.len()));
         leaders.push(cluster.leader(third));
-        start.elapsed().as_secs() >= 5
+        start.elapsed().as_secs() >= 10
     });
     leaders.dedup();
     assert!(leaders.len() <= 2, "{leaders:?}");

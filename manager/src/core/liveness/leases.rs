@@ -4,13 +4,14 @@
 //! leader therefore knows the latest time at which a lease ends, by its own clock. For the same reason, the log keeps a
 //! lowered node timeout until its leases have ended.
 
+use cluster::limits::LEASE_MS;
 use cluster::{
-    ChangeKind, Grant, Heartbeat, Lease, ManagersAction, NodeId, NodeState, NodeTimeout, Notice,
-    State, Timestamp,
+    ChangeKind, Grant, Heartbeat, Lease, ManagersAction, NodeId, NodeState, Notice, State,
+    Timestamp,
 };
 
 use super::{Contact, Liveness, SessionId, period_ms};
-use crate::limits::{EXTENDED_LEASE_MS, LEASE_MARGIN_MS, LEASE_MS};
+use crate::limits::{EXTENDED_LEASE_MS, HEARTBEAT_MS, MISSED_HEARTBEATS};
 
 /// An engine that waits for extended leases before it stops.
 pub(super) struct PlannedStop {
@@ -120,13 +121,15 @@ impl Liveness {
         state.exclusive_tasks(node).first()?;
         let contact = self.contacts.get(&node)?;
         let length = match contact.lease {
-            Lease::Normal => longest_timeout(state).scale(LEASE_MS),
+            Lease::Normal => state.longest_node_timeout().scale(LEASE_MS),
             Lease::Extended => EXTENDED_LEASE_MS,
             Lease::Expired => return None,
         };
         let end = contact.heard_at.plus_ms(length + margin_ms(state));
         if now < end {
-            return Some(end);
+            // The wait gets shorter when the leases of a former timeout have ended.
+            let again = (state.former_node_timeout()).map(|_| now.plus_ms(period_ms(state)));
+            return Some(again.map_or(end, |again| again.min(end)));
         }
         self.set(node, None, Some(Lease::Expired));
         None
@@ -145,7 +148,7 @@ impl Liveness {
                 self.changes.push(ChangeKind::Managers(action));
             }
             _ => {
-                let length = longest_timeout(state).scale(LEASE_MS);
+                let length = state.longest_node_timeout().scale(LEASE_MS);
                 let end = now.plus_ms(length + margin_ms(state));
                 self.former_timeout = Some((former, end));
             }
@@ -153,16 +156,11 @@ impl Liveness {
     }
 }
 
-/// Returns the highest node timeout under which a node may have got its lease.
-fn longest_timeout(state: &State) -> NodeTimeout {
-    let former = state.former_node_timeout().map(|former| former.timeout);
-    state.node_timeout().max(former.unwrap_or_default())
-}
-
 /// Returns the time in which a former leader may still have renewed leases. It notices that it was frozen only if it has
-/// missed the moment to suspect a node, so this grows with the node timeout.
+/// missed the moment to suspect a node, so this grows with the node timeout even if elections are fast.
 fn margin_ms(state: &State) -> u64 {
     let election_ms = state.managers().map_or(0, |managers| managers.election_ms);
-    let unnoticed_stall_ms = longest_timeout(state).scale(LEASE_MARGIN_MS);
-    unnoticed_stall_ms.max(2 * election_ms)
+    let timeout = state.longest_node_timeout();
+    let unnoticed_stall_ms = timeout.scale(MISSED_HEARTBEATS * HEARTBEAT_MS);
+    unnoticed_stall_ms.max(2 * election_ms.max(timeout.election_ms()))
 }

@@ -171,12 +171,12 @@ fn a_new_cluster_outlasts_a_short_outage() {
 #[test]
 fn the_node_timeout_scales_all_limits() {
     for (seconds, reaching, expect) in [
-        (2, vec![], "4 suspect, 4 down, 34 down Expired"),
-        (30, vec![], "8 suspect, 32 down, 98 down Expired"),
+        (2, vec![], "4 suspect, 4 down, 36 down Expired"),
+        (30, vec![], "8 suspect, 32 down, 104 down Expired"),
         (
             30,
             vec![3],
-            "8 suspect, 8 answers, 92 down, 98 down Expired",
+            "8 suspect, 8 answers, 92 down, 104 down Expired",
         ),
     ] {
         let mut bench = Bench::new_cluster();
@@ -189,6 +189,21 @@ fn the_node_timeout_scales_all_limits() {
 }
 
 #[test]
+fn the_election_timeout_follows_the_node_timeout_until_it_is_set() {
+    let election_ms = |bench: &Bench| bench.state.managers().unwrap().election_ms;
+    let mut bench = Bench::new_cluster();
+    assert_eq!(election_ms(&bench), 2_000);
+    for (seconds, expect) in [(30, 6_000), (180, 10_000), (2, 1_000), (10, 2_000)] {
+        bench.set_timeout(seconds);
+        assert_eq!(election_ms(&bench), expect);
+    }
+    let action = cluster::ManagersAction::SetElection(1_000);
+    bench.apply(ChangeKind::Managers(action));
+    bench.set_timeout(30);
+    assert_eq!(election_ms(&bench), 1_000);
+}
+
+#[test]
 fn a_lowered_timeout_waits_for_the_leases_of_the_higher_one() {
     let mut bench = Bench::new_cluster();
     bench.set_timeout(60);
@@ -197,13 +212,23 @@ fn a_lowered_timeout_waits_for_the_leases_of_the_higher_one() {
     bench.set_timeout(30);
     bench.set_timeout(10);
     bench.elect();
-    let log = bench.run(200, &[1, 3, 4]);
-    assert_eq!(log, "5 suspect, 12 down, 194 down Expired");
+    let log = bench.run(220, &[1, 3, 4]);
+    assert_eq!(log, "5 suspect, 12 down, 202 down Expired");
 
     // By now, no node can have a long lease.
     bench.run(1, &[1, 2, 3, 4]);
     let log = bench.run(200, &[1, 3, 4]);
-    assert_eq!(log, "205 suspect, 213 down, 235 down Expired");
+    assert_eq!(log, "225 suspect, 233 down, 257 down Expired");
+}
+
+#[test]
+fn a_lowered_timeout_stops_delaying_a_failover_when_its_leases_have_ended() {
+    let mut bench = Bench::new_cluster();
+    bench.set_timeout(60);
+    bench.set_timeout(10);
+    bench.run(150, &[1, 2, 3, 4]);
+    let log = bench.run(200, &[1, 3, 4]);
+    assert_eq!(log, "153 suspect, 161 down, 202 down Expired");
 }
 
 #[test]

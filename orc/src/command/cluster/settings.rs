@@ -20,10 +20,10 @@ pub(crate) struct SetArgs {
     /// limits for heartbeats, probes and the leases of exclusive tasks grow with it.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     node_timeout: Option<Duration>,
-    /// Set the election timeout (1s in a new cluster)
+    /// Set the election timeout (2s in a new cluster)
     ///
     /// This is the longest time that the managers wait without a leader before they start an
-    /// election.
+    /// election. As long as it is a fifth of the node timeout, it follows that between 1s and 10s.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     election: Option<Duration>,
     /// Set the lifetime of node certificates (365d in a new cluster)
