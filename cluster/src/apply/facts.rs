@@ -63,7 +63,7 @@ impl Step<'_> {
         }
     }
 
-    /// Notes that a new task of a supervised rollout must open a port, because its predecessor has.
+    /// Notes that a new task of a supervised rollout or a failover must open a port, because its predecessor has.
     pub(super) fn expect_listener(&mut self, task: &Task) {
         let state = &*self.state;
         let has_listened = state.tasks_in_slot(&task.service, task.slot).any(|old| {
@@ -72,7 +72,9 @@ impl Step<'_> {
                 .get(&old.id)
                 .is_some_and(|facts| facts.listening.is_some())
         });
-        if has_listened && state.guard_of(&task.service.stack).is_some() {
+        let replaced = task.replaces.and_then(|id| state.tasks.get(&id));
+        let is_failover = replaced.is_some_and(|old| !state.is_up(old.node));
+        if has_listened && (is_failover || state.guard_of(&task.service.stack).is_some()) {
             self.state.facts.entry(task.id).or_default().listening = Some(Listening::Expected);
         }
     }

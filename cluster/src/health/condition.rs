@@ -183,15 +183,25 @@ impl Replica<'_> {
         times.into_iter().flatten().filter(|time| now < *time).min()
     }
 
+    /// Returns whether the replica works well enough to give up the one that it replaces.
+    #[must_use]
+    pub fn can_take_over(&self) -> bool {
+        self.present().works() && !self.lacks_expected_port()
+    }
+
+    /// Returns whether a container without a health check has not opened a port yet, although its predecessor had.
+    fn lacks_expected_port(&self) -> bool {
+        self.facts().listening == Some(Listening::Expected)
+            && (self.task.container()).is_some_and(|container| container.health == Health::None)
+            && (!self.spec.published_targets().is_empty()
+                || self.spec.routed_ports().next().is_some())
+    }
+
     /// Returns when the agent stops looking for an expected port.
     fn listening_deadline(&self, now: Timestamp) -> Option<Timestamp> {
-        let container = self.task.container()?;
-        let is_expected = self.facts().listening == Some(Listening::Expected)
-            && container.health == Health::None
-            && (!self.spec.published_targets().is_empty()
-                || self.spec.routed_ports().next().is_some());
-        let started_at = container.started_at.filter(|_| is_expected)?;
-        Some(started_at.end_after(LISTEN_SCAN_MS, now))
+        let started_at = self.task.container()?.started_at?;
+        self.lacks_expected_port()
+            .then(|| started_at.end_after(LISTEN_SCAN_MS, now))
     }
 
     /// Describes the replica's fault without its name: `exited with code 3`.

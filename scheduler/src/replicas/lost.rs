@@ -90,13 +90,12 @@ impl ServicePass<'_> {
     /// Returns whether a task stays while its successor starts, so that it can serve again if its node returns.
     pub(super) fn outlasts_start_of(&self, round: &Round<'_>, task: &Task, next: &Task) -> bool {
         let state = round.state;
-        let works = |task| state.replica(task).present().works();
         state.cluster_version >= ClusterVersion::HOSTS
             && next.replaces == Some(task.id)
             && is_copy(task, next)
             && self.service.is_current(next)
             && !next.is_rehearsal()
-            && !works(next)
+            && !state.replica(next).can_take_over()
             && task.is_ready()
             && !task.exclusive
             && !state.is_on_lan(self.service)
@@ -112,8 +111,28 @@ impl ServicePass<'_> {
             && self.outlasts_start_of(round, old, next)
     }
 
+    /// Withdraws the successor of a task whose node has returned, unless it works already. If the task must still leave its
+    /// node, it then moves like any other. Returns whether there is such a successor, so that the task must stay.
+    pub(super) fn take_slot_back(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let is_starting = |next: &&Task| {
+            !next.is_successor()
+                && self.only_waits(round, next)
+                && self.outlasts_start_of(round, task, next)
+        };
+        let Some(next) = self.other_in_slot(round, task).filter(is_starting) else {
+            return false;
+        };
+        if Self::has_current_statuses(round, task.node) {
+            self.set_removed(round, next);
+        } else {
+            let text = format!("its node `{}` has just returned", round.name_of(task.node));
+            self.add_task_wait(round, task, WaitReason::transient(text));
+        }
+        true
+    }
+
     /// Returns whether a node has been back long enough to have reported a reboot or a crash of its tasks.
-    pub(super) fn has_current_statuses(round: &mut Round<'_>, node: NodeId) -> bool {
+    fn has_current_statuses(round: &mut Round<'_>, node: NodeId) -> bool {
         let returned_at = round.state.returned_at(node);
         let report_ms = round.state.node_timeout().scale(RETURN_REPORT_MS);
         let settled_at = returned_at.map(|at| at.end_after(report_ms, round.now));

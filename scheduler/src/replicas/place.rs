@@ -20,7 +20,8 @@ impl ServicePass<'_> {
         if task.outdated {
             let moves = task.moves_to.is_some() && !self.service.spec.is_global();
             let leaves = leaves_node || leaves_network || moves;
-            return !leaves && self.cancel_replacement(round, task);
+            return self.take_slot_back(round, task)
+                || !leaves && self.cancel_replacement(round, task);
         }
         if !self.service.is_current(task) {
             return false;
@@ -42,11 +43,8 @@ impl ServicePass<'_> {
             .filter(|next| next.is_wanted())
         {
             None => set_outdated(round, task, false),
-            Some(next) if !is_copy(task, next) || !self.only_waits(round, next) => return false,
-            Some(next) if next.is_successor() => self.set_removed(round, next),
             Some(next)
-                if self.outlasts_start_of(round, task, next)
-                    && Self::has_current_statuses(round, task.node) =>
+                if next.is_successor() && is_copy(task, next) && self.only_waits(round, next) =>
             {
                 self.set_removed(round, next)
             }
@@ -63,6 +61,7 @@ impl ServicePass<'_> {
             && !round.is_lost(next.node)
             && !place::must_leave(round, &self.pins, &self.selector, next)
             && !replace::uses_removed_volume(round, next)
+            && replace::outdated_networks(round, next).next().is_none()
     }
 
     /// Returns whether another node can run a task, and adds a wait otherwise.

@@ -8,24 +8,32 @@ use crate::testing::{Bench, found_cluster, key, lose, one, places};
 
 /// Loses node `a` with its replica. The replacement on `b` has started, and is not healthy yet.
 fn failover() -> Bench {
+    let mut bench = running(json!({"image": "x", "healthcheck": {"test": ["CMD", "true"]}}));
+    fail_over(&mut bench, Health::Starting);
+    bench
+}
+
+fn running(web: serde_json::Value) -> Bench {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
     bench.state.cluster_version = ClusterVersion::CURRENT;
-    let web = json!({"image": "x", "healthcheck": {"test": ["CMD", "true"]}});
     bench.up(one(web)).unwrap();
     bench.converge();
-    let running = on(&bench, 1).status.clone();
-    lose(&mut bench, 1);
+    bench
+}
+
+fn fail_over(bench: &mut Bench, health: Health) {
+    let running = on(bench, 1).status.clone();
+    lose(bench, 1);
     bench.decide();
     for report in crate::simulated_reports(&bench.state, bench.now) {
         bench.apply(report).unwrap();
     }
     bench.decide();
-    assert_eq!(on(&bench, 2).gate, cluster::Gate::Open);
-    bench.send_status(on(&bench, 2).id, NodeId(2), running);
-    set_container(&mut bench, 2, ContainerState::Running, Health::Starting);
-    assert_eq!(serving_nodes(&bench), [2]);
-    bench
+    assert_eq!(on(bench, 2).gate, cluster::Gate::Open);
+    bench.send_status(on(bench, 2).id, NodeId(2), running);
+    set_container(bench, 2, ContainerState::Running, health);
+    assert_eq!(serving_nodes(bench), [2]);
 }
 
 fn on(bench: &Bench, node: u64) -> &Task {
@@ -39,6 +47,18 @@ fn set_container(bench: &mut Bench, node: u64, state: ContainerState, health: He
     container.state = state;
     container.health = health;
     bench.send_status(task.id, NodeId(node), status);
+    bench.decide();
+}
+
+fn listen(bench: &mut Bench, node: u64) {
+    let mut ended = cluster::RemovedResources::default();
+    ended.listening.push(on(bench, node).id);
+    let report = cluster::ChangeKind::Report {
+        node: NodeId(node),
+        statuses: Vec::new(),
+        ended,
+    };
+    bench.apply(report).unwrap();
     bench.decide();
 }
 
@@ -94,6 +114,36 @@ fn a_replacement_that_works_ends_the_wait_for_the_node() {
     bench.node(1, |_| {});
     pass(&mut bench, RETURN_REPORT_MS);
     assert_eq!(places(&bench), ["web-1 on b"]);
+}
+
+#[test]
+fn a_replica_on_a_drained_node_serves_until_it_has_moved() {
+    let mut bench = failover();
+    bench.node(1, |_| {});
+    bench.set_node(1, Availability::Drained, &[]);
+    pass(&mut bench, RETURN_REPORT_MS);
+    assert_eq!(serving_nodes(&bench), [1]);
+    bench.converge();
+    assert_eq!(places(&bench), ["web-1 on b"]);
+}
+
+#[test]
+fn a_replacement_without_a_health_check_must_open_the_port_that_its_predecessor_had() {
+    for (listeners, expect) in [(0, "web-1 on b"), (1, "web-1 on a"), (2, "web-1 on b")] {
+        let mut bench =
+            running(json!({"image": "x", "ports": [{"target": 80, "published": "80"}]}));
+        if listeners >= 1 {
+            listen(&mut bench, 1);
+        }
+        fail_over(&mut bench, Health::None);
+        if listeners >= 2 {
+            listen(&mut bench, 2);
+        }
+        bench.node(1, |_| {});
+        pass(&mut bench, RETURN_REPORT_MS);
+        bench.converge();
+        assert_eq!(places(&bench), [expect], "{listeners} have listened");
+    }
 }
 
 #[test]
