@@ -272,6 +272,19 @@ impl Task {
             .filter(|_| self.status.generation >= self.generation)
     }
 
+    /// Returns whether the container has survived SIGKILL, because a process waits in the kernel. Waiting for it may never
+    /// end.
+    #[doc(hidden)] // Only for the scheduler and the client.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        const SIGKILL: i32 = 9;
+        let is_killed = |container: &ContainerStatus| {
+            container.state == ContainerState::Stopping
+                && container.signal.is_some_and(|sent| sent.number == SIGKILL)
+        };
+        self.container().is_some_and(is_killed) && self.problem().is_some()
+    }
+
     /// Returns the exit of the current generation, if the container will not be restarted.
     pub fn final_exit(&self) -> Option<&Exit> {
         let container = self

@@ -20,7 +20,7 @@ pub(crate) fn dependent_to_stop_first<'a>(
     (!depends_on_itself(state, key)).then_some(first)
 }
 
-/// Returns whether a service has a container that runs or may still start, on a node that is ready.
+/// Returns whether a service has a container that runs or may still start, on a node that is ready, and is not stuck.
 fn has_live_container(state: &State, key: &ServiceKey) -> bool {
     state.tasks_of(key).any(|task| {
         let may_start = match task.desired {
@@ -32,6 +32,7 @@ fn has_live_container(state: &State, key: &ServiceKey) -> bool {
         state.is_up(task.node)
             && task.status.phase != cluster::Phase::Removed
             && (task.is_alive() || may_start)
+            && !task.is_stuck()
     })
 }
 

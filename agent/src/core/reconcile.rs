@@ -261,8 +261,8 @@ impl AgentCore {
     }
 
     /// Returns the current status of a task.
-    pub(super) fn status_of(&self, local: &LocalTask, now: Timestamp) -> Option<TaskStatus> {
-        local.status(self.port_problem(local), self.synced, now)
+    pub(super) fn status_of(&self, local: &LocalTask) -> Option<TaskStatus> {
+        local.status(self.port_problem(local), self.synced)
     }
 
     fn send_report(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {

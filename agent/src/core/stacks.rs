@@ -11,21 +11,21 @@ use crate::routes::listeners::ExpectedPort;
 impl AgentCore {
     /// Returns the current status of a task.
     #[must_use]
-    pub fn status(&self, id: cluster::TaskId, now: Timestamp) -> Option<cluster::TaskStatus> {
-        self.status_of(self.tasks.get(&id)?, now)
+    pub fn status(&self, id: cluster::TaskId) -> Option<cluster::TaskStatus> {
+        self.status_of(self.tasks.get(&id)?)
     }
 
     /// Returns the tasks whose containers have a process, with its id and the container's address.
     pub(crate) fn processes(
         &self,
-        now: Timestamp,
+        _: Timestamp,
     ) -> BTreeMap<cluster::TaskId, (u32, ::core::net::IpAddr)> {
         let alive = self.tasks.iter().filter(|(_, local)| local.is_alive());
         alive
             .filter_map(|(id, local)| {
                 Some((
                     *id,
-                    (self.status_of(local, now)?.container?.pid?, local.address()),
+                    (self.status_of(local)?.container?.pid?, local.address()),
                 ))
             })
             .collect()
@@ -46,7 +46,7 @@ impl AgentCore {
             let local =
                 ready.find_map(|(id, _)| self.tasks.get(id).filter(|local| local.is_alive()))?;
             let ports = &local.task.as_ref()?.spec.published_targets() | &service.routed;
-            let status = self.status_of(local, now)?;
+            let status = self.status_of(local)?;
             let container = status.container?;
             let pid = container.pid?;
             let age_ms = self.clock.time_of_day(now).ms_since(container.started_at?);
@@ -65,7 +65,7 @@ impl AgentCore {
     /// Returns the tasks of this node with their current status, and its networks and volumes. The views contain nothing
     /// of other nodes.
     #[must_use]
-    pub fn stacks(&self, now: Timestamp) -> Vec<StackView> {
+    pub fn stacks(&self, _: Timestamp) -> Vec<StackView> {
         let Some(assigned) = &self.assigned else {
             return Vec::new();
         };
@@ -74,7 +74,7 @@ impl AgentCore {
         let mut stacks = BTreeMap::new();
         for (id, task) in &assigned.tasks {
             let local = self.tasks.get(id);
-            let status = local.and_then(|local| self.status_of(local, now));
+            let status = local.and_then(|local| self.status_of(local));
             let task = Task {
                 status: status.unwrap_or_else(|| task.status.clone()),
                 ..task.clone()

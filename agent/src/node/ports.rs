@@ -19,7 +19,7 @@ use crate::limits::PORTS;
 impl NodeService {
     pub(super) async fn inspect_task(&self, request: &TaskRequest) -> Answer<InspectReply> {
         let task = request.task.parse().ok();
-        let status = self.look(move |core, now| core.status(task?, now)).await;
+        let status = self.look(move |core, _| core.status(task?)).await;
         let missing = || Status::not_found("this node does not have the task");
         let status = status.flatten().ok_or_else(missing)?;
         let pid = status

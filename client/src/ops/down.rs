@@ -10,6 +10,7 @@ use cluster::{RunAction, ServiceKey, StackName, StopOptions, VolumeName};
 
 use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
+use super::wait_steps::{check_not_stuck, removal_step};
 use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
@@ -194,7 +195,9 @@ async fn remove(
                     "stack `{stack}` was started again by another command"
                 )));
             }
-            Some(_) => {}
+            Some(view) => {
+                check_not_stuck(view.services.iter()).inspect_err(|_| renderer.finish())?
+            }
         }
         let changed = wait::changed(&mut watch, renderer.as_mut());
         let left = match tokio::time::timeout(STALL, changed).await {
@@ -372,10 +375,7 @@ fn show(
     }
     for name in before.iter().flat_map(|view| view.services.keys()) {
         let service = view.and_then(|view| view.services.get(name));
-        steps.push((
-            format!("0 {name}"),
-            super::wait_steps::removal_step(name, service),
-        ));
+        steps.push((format!("0 {name}"), removal_step(name, service)));
     }
     for name in before.iter().flat_map(|view| view.networks.keys()) {
         let exists = view.is_some_and(|view| view.networks.contains_key(name));

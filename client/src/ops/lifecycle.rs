@@ -347,6 +347,13 @@ impl Target {
                 renderer.finish();
                 return Ok(());
             }
+            let services = self
+                .watch
+                .view()
+                .into_iter()
+                .flat_map(|view| &view.services);
+            let removed = services.filter(|(name, _)| self.services.contains(name));
+            super::wait_steps::check_not_stuck(removed).inspect_err(|_| renderer.finish())?;
             wait::changed(&mut self.watch, renderer.as_mut()).await?;
         }
     }

@@ -50,9 +50,12 @@ impl WaitCondition {
         self.convergence_at(view, &view.map(StackHealth::of).unwrap_or_default(), now())
     }
 
-    /// Returns whether only a node that is down or has no room is left to wait for.
+    /// Returns whether all that is left to wait for is a node that is down or has no room, or a container that cannot be killed.
     pub fn is_stalled(&self, view: Option<&StackView>) -> bool {
-        view.is_some_and(|view| cluster::convergence::is_stalled(view, &self.names, self.goal))
+        let is_stalled = |names, goal| {
+            view.is_some_and(|view| cluster::convergence::is_stalled(view, names, goal))
+        };
+        is_stalled(&self.names, self.goal) || is_stalled(&self.removed_orphans, Goal::Stopped)
     }
 
     fn convergence_at(
@@ -236,7 +239,7 @@ fn suggest_init(
     let mut old = service
         .tasks
         .values()
-        .filter(|view| view.task.is_alive() && !view.task.is_wanted());
+        .filter(|view| view.task.is_alive() && !view.task.is_wanted() && !view.task.is_stuck());
     let signal = old.find_map(|view| view.task.container()?.signal);
     let Some(signal) = signal.filter(|_| service.spec.compose.init != Some(true)) else {
         return;

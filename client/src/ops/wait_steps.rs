@@ -2,6 +2,7 @@
 
 use cluster::view::{ServiceView, StackView};
 
+use crate::failure::{Failure, Outcome};
 use crate::nodes::node_name;
 use crate::progress::{Renderer, Status, Step};
 
@@ -20,12 +21,37 @@ pub(super) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {
         1 => "stopping".to_owned(),
         count => format!("{count} stopping"),
     };
+    if let Some(problem) = stuck_problem(service) {
+        return Step {
+            status: Status::Failed,
+            ..Step::done(name, &text, problem.to_owned())
+        };
+    }
     let wait = service.tasks.values().find_map(|view| view.waits.as_ref());
     let note = wait.map_or_else(String::new, |wait| wait.reason.clone());
     Step {
         status: Status::Working,
         ..Step::done(name, &text, note)
     }
+}
+
+fn stuck_problem(service: &ServiceView) -> Option<&str> {
+    let stuck = service.tasks.values().find(|view| view.task.is_stuck())?;
+    Some(&stuck.task.problem()?.message)
+}
+
+/// Fails if only containers that cannot be killed are left of the services that are being removed.
+pub(super) fn check_not_stuck<'a>(
+    services: impl Iterator<Item = (&'a String, &'a ServiceView)> + Clone,
+) -> Outcome {
+    let mut tasks = (services.clone()).flat_map(|(_, service)| service.tasks.values());
+    let stuck = services.filter(|(_, service)| stuck_problem(service).is_some());
+    let names = Vec::from_iter(stuck.map(|(name, _)| name.as_str()));
+    if names.is_empty() || !tasks.all(|view| view.task.is_stuck() || view.is_node_down) {
+        return Ok(());
+    }
+    let message = format!("cannot remove `{}` now", names.join("`, `"));
+    Err(Failure::new(message).hint("the removal ends when the disk or file server responds again"))
 }
 
 pub(super) fn show_networks_and_volumes(view: &StackView, renderer: &mut dyn Renderer) {

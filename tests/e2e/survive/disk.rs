@@ -252,6 +252,60 @@ services:
     machine.leaves_nothing();
 }
 
+/// Thaws the file system `disk`, also if a test fails. The machine could not end otherwise.
+struct Frozen<'a>(&'a Machine);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.shell("fsfreeze --unfreeze disk");
+    }
+}
+
+/// A process that writes to a frozen file system survives SIGKILL, like one whose NFS server hangs.
+#[test]
+#[ignore = "slow"]
+fn commands_end_if_a_container_cannot_be_killed_and_the_removal_follows_later() {
+    let machine = Machine::new("stuck-container");
+    let mount = "truncate -s 16M disk.img && mkfs.ext4 -q disk.img && mkdir disk && mount -o loop disk.img disk";
+    machine.shell(mount).ok();
+    let stack = |version: u32| {
+        format!(
+            "services:
+  other: {{image: orc/demo, command: demo sleep}}
+  store: {{image: orc/demo, command: demo store, ports: ['8080:80'], volumes: ['./disk:/data'], user: root,
+           environment: [VERSION={version}], stop_grace_period: 1s, depends_on: [other]}}"
+        )
+    };
+    machine.compose(&stack(1));
+    machine.run("up -d --wait").ok();
+    machine.shell("fsfreeze --freeze disk").ok();
+    let frozen = Frozen(&machine);
+    eventually("a write hangs", || {
+        machine
+            .shell("curl -m 1 -X PUT -d 1 127.0.0.1:8080/kv/key")
+            .code
+            == 28
+    });
+
+    let stuck = "killed, but stuck, probably on a disk or file server";
+    machine.compose(&stack(2));
+    machine.run("up -d").exits(1).says(stuck);
+    for view in ["ps -a", "why store", "status"] {
+        machine.run(view).says(stuck);
+    }
+    machine.run("stop store").exits(1).says(stuck);
+    let down = machine.run("down");
+    down.exits(1).says(stuck).says("cannot remove `store` now");
+    assert!(machine.pids_of("demo sleep").is_empty());
+
+    drop(frozen);
+    eventually("the removal has ended", || {
+        machine.run("ls -aq").stdout.is_empty()
+    });
+    machine.shell("umount disk").ok();
+    machine.leaves_nothing();
+}
+
 #[test]
 fn a_full_disk_behind_a_mount_is_reported_only_if_a_container_can_write_to_it() {
     let machine = Machine::new("data-disk-full");

@@ -48,7 +48,7 @@ check_nfs_failover() {
 
 register nfs_hang "$CLUSTER_INPUTS" "Commands finish and other stacks work while the NFS server hangs"
 check_nfs_hang() {
-    local directory=/srv/hang node pid
+    local directory=/srv/hang node pid output
     use_cluster storage
     start_nfs_writer $directory
     node=$(on storage cat $directory/first-node)
@@ -62,10 +62,12 @@ check_nfs_hang() {
     assert_contains "ps" "$(TIME_LIMIT=60 on n1 orc -p nfs ps)" writer
     assert_contains "volume ls" "$(TIME_LIMIT=60 on n1 orc volume ls)" nfs_data
     assert_voting_works
-    TIME_LIMIT=90 remove_stack nfs
+    # The container can exit only if it has no buffered writes at this moment.
+    output=$(TIME_LIMIT=90 remove_stack nfs 2>&1) || assert_contains "down" "$output" "cannot remove \`writer\` now"
 
     thaw_machine storage
     wait_until 180 has_no_writer "$node"
     wait_until 180 on "$node" '! grep -w nfs4 /proc/mounts'
+    wait_until 60 on n1 '! orc ls --all --quiet | grep -x nfs'
     assert_cluster_recovers
 }

@@ -20,7 +20,7 @@ impl LocalTask {
         synced: bool,
         now: Timestamp,
     ) -> Option<TaskStatus> {
-        let status = self.status(conflict, synced, now)?;
+        let status = self.status(conflict, synced)?;
         if status == self.report.sent {
             return None;
         }
@@ -30,21 +30,13 @@ impl LocalTask {
     }
 
     /// Returns the current status with the time of the last report, or `None` if the task is not assigned.
-    pub(crate) fn status(
-        &self,
-        conflict: Option<&Problem>,
-        synced: bool,
-        now: Timestamp,
-    ) -> Option<TaskStatus> {
+    pub(crate) fn status(&self, conflict: Option<&Problem>, synced: bool) -> Option<TaskStatus> {
         let task = self.task.as_ref()?;
         let generation = task.generation;
-        let problem = self
-            .problem(now)
-            .or_else(|| conflict.filter(|_| !self.is_gone()).cloned())
-            .map(|problem| Problem {
-                retry_at: problem.retry_at.map(|at| self.clock.time_of_day(at)),
-                ..problem
-            });
+        let problem = self.problem(conflict).map(|problem| Problem {
+            retry_at: problem.retry_at.map(|at| self.clock.time_of_day(at)),
+            ..problem
+        });
         let sent = &self.report.sent;
         let mut pre_stop = self.hooks.pre_stop.to_text();
         if let Some(text) = &mut pre_stop {
@@ -141,12 +133,14 @@ impl LocalTask {
         matches!(self.goal(synced), Goal::Stopped(_)) && !runs && !starts
     }
 
-    fn problem(&self, now: Timestamp) -> Option<Problem> {
-        let overdue = self.stop.as_ref().is_some_and(|stop| stop.is_overdue(now));
-        let stuck = overdue.then(|| Problem {
-            message: "killed, but a process is stuck in the kernel".to_owned(),
-            retry_at: self.lane.wake,
-        });
+    fn problem(&self, conflict: Option<&Problem>) -> Option<Problem> {
+        // A container that is stopping reports no other problem, which `Task::is_stuck` relies on.
+        if let Some(stop) = self.stop.as_ref().filter(|stop| stop.is_final()) {
+            return stop.has_survived_kill.then(|| Problem {
+                message: "killed, but stuck, probably on a disk or file server".to_owned(),
+                retry_at: self.lane.wake,
+            });
+        }
         let hook = self
             .hooks
             .post_start_failure
@@ -155,10 +149,10 @@ impl LocalTask {
                 message,
                 retry_at: None,
             });
-        stuck
-            .or_else(|| self.lane.retry.as_ref().map(RetryState::problem))
+        (self.lane.retry.as_ref().map(RetryState::problem))
             .or_else(|| self.report.blocked.clone())
             .or(hook)
+            .or_else(|| conflict.filter(|_| !self.is_gone()).cloned())
     }
 
     fn container_status(&self, synced: bool, problem: Option<&Problem>) -> Option<ContainerStatus> {

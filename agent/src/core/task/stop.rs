@@ -83,13 +83,6 @@ impl Stop {
         self.signalled.is_some()
     }
 
-    /// Returns whether the container still has not exited some time after SIGKILL.
-    #[must_use]
-    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
-        self.killed
-            .is_some_and(|killed| now.ms_since(killed) >= KILL_WAIT_MS)
-    }
-
     /// Returns the next step. `applied_update` is the number of the last applied update of names
     /// and ports. Containers without an origin, from an agent with another format, get Docker's
     /// defaults.

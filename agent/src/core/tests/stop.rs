@@ -151,6 +151,7 @@ fn a_container_that_survives_sigkill_is_reported_and_killed_again() {
     bench.clear();
     bench.pass(10_000);
     assert!(bench.has_seen("do kill 1"));
+    assert!(bench.last_report().contains("problem: killed, but stuck"));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::{Options, STALL, check_nodes, show, volumes_to_remove, warn_of_down_n
 use crate::failure::{Failure, Outcome};
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::scope::{Scope, declared_name, has_containers};
+use crate::ops::wait_steps::check_not_stuck;
 use crate::ops::{up, wait};
 use crate::report::Report;
 use crate::watch::StackWatch;
@@ -157,6 +158,9 @@ async fn remove_services(
             break Err(Failure::new(format!(
                 "service `{name}` was started again by another command"
             )));
+        }
+        if let Err(failure) = check_not_stuck(left.clone()) {
+            break Err(failure);
         }
         if left.count() == 0 && !has_leaving_network(view, client).await? {
             break Ok(());

@@ -1,4 +1,4 @@
-//! Finds commands that wait for a node, which may never return.
+//! Finds commands that wait for something that may never happen.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,16 @@ use super::{Goal, task};
 use crate::view::{StackView, TaskView};
 use crate::{DesiredState, Health};
 
-/// Returns whether one of these services needs a node that is down or has no room, and no container of the stack is starting
-/// or stopping, which could change that.
+/// Returns whether one of these services needs a node that is down or has no room, or has a container that cannot be
+/// killed, and no container of the stack is starting or stopping, which could change that.
 #[must_use]
 pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> bool {
     let needs_node = |wait: &crate::view::Wait| wait.needs_node && goal != Goal::Stopped;
     let is_stuck = |view: &TaskView| match &view.waits {
         _ if view.is_node_down && view.task.spec.is_global() && goal != Goal::Stopped => false,
+        // The managers give it up, at the latest when its lease has ended.
+        _ if view.is_node_down && matches!(view.task.desired, DesiredState::Remove(_)) => false,
+        _ if view.task.is_stuck() => true,
         Some(wait) if goal != Goal::Stopped => needs_node(wait),
         _ => task::is_unknown(view, goal),
     };
@@ -29,7 +32,7 @@ pub fn is_stalled(view: &StackView, names: &BTreeSet<String>, goal: Goal) -> boo
             }
             DesiredState::Stop(_) | DesiredState::Remove(_) => task.is_alive(),
         };
-        is_changing && !is_node_down
+        is_changing && !is_node_down && !task.is_stuck()
     };
     let services = view.services.values();
     if services

@@ -147,8 +147,7 @@ fn stopping(task: &Task, wait: Option<&Wait>) -> TaskProgress {
         _ if task.is_fully_stopped() || (goes && !runs) => {
             TaskProgress::new(Class::Done, "stopped")
         }
-        // SIGKILL did not help, so waiting will not either.
-        Some(problem) if container.is_some_and(|container| container.state == Stopping) => {
+        Some(problem) if task.is_stuck() => {
             TaskProgress::new(Class::Failed, "stopping").note(&problem.message)
         }
         // A task without a container may be about to start one. Its agent reports when it has stopped.
