@@ -72,6 +72,21 @@ pub enum Lease {
 }
 
 impl State {
+    /// Returns a task that must be gone before an exclusive service gets its first one, because the service may be its new name.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn removed_exclusive_task(&self, key: &crate::ServiceKey) -> Option<&crate::Task> {
+        let is_new = self.tasks_of(key).next().is_none();
+        self.service(key)
+            .filter(|own| is_new && self.is_exclusive(own))?;
+        let services = self.stacks.get(&key.stack)?.services.iter();
+        let mut removed = services.filter(|(_, other)| other.removing && self.is_exclusive(other));
+        removed.find_map(|(name, _)| {
+            let other = crate::ServiceKey::new(&key.stack, name);
+            self.tasks_of(&other).find(|task| task.holds_slot())
+        })
+    }
+
     /// Returns whether a slot of the service must never run on two nodes at once. Programs with a single replica often
     /// rely on being the only writer of their files.
     #[must_use]

@@ -195,15 +195,47 @@ pub(crate) fn check(
 /// may have its names and ports, and write to its volumes, also if the service has been renamed since.
 pub(crate) fn check_displaced(state: &State, key: &ServiceKey) -> Result<(), WaitReason> {
     let mut containers = state.compose_containers(&key.stack);
-    match containers.find(|found| found.service.removing && !found.labels.is_one_off) {
-        Some(replica) => Err(WaitReason::transient(format!(
-            "stopping container `{}`, which Docker Compose created",
-            replica.name()
-        ))),
-        None => state.stopping_server(key).map_or(Ok(()), |name| {
-            let text = format!("stopping container `{name}`, which has the same database files");
-            Err(WaitReason::transient(text))
-        }),
+    let text = if let Some(replica) =
+        containers.find(|found| found.service.removing && !found.labels.is_one_off)
+    {
+        format!("`{}`, which Docker Compose created", replica.name())
+    } else if let Some(name) = state.stopping_server(key) {
+        format!("`{name}`, which has the same database files")
+    } else if let Some(writer) = state.removed_exclusive_task(key) {
+        let wait = wait_for_end_of(state, writer);
+        let text = format!(
+            "{} (`{}`, which is exclusive too)",
+            wait.text,
+            writer.container_name()
+        );
+        return Err(WaitReason { text, ..wait });
+    } else {
+        return Ok(());
+    };
+    Err(WaitReason::transient(format!("stopping container {text}")))
+}
+
+/// Describes the wait for an old container.
+pub(crate) fn wait_for_end_of(state: &State, old: &Task) -> WaitReason {
+    let (text, needs_node) = if !matches!(old.desired, cluster::DesiredState::Remove(_)) {
+        ("waiting for the old container to stop".to_owned(), false)
+    } else if let Some(node) = state
+        .nodes
+        .get(&old.node)
+        .filter(|node| node.state.is_down())
+    {
+        let name = node.name();
+        let text =
+            format!("waiting for the lease of the old container on node `{name}`, which is down");
+        (text, node.lease == cluster::Lease::Extended)
+    } else if let Some(problem) = old.problem().filter(|_| old.is_stuck()) {
+        (format!("the old container was {}", problem.message), true)
+    } else {
+        ("stopping the old container".to_owned(), false)
+    };
+    WaitReason {
+        needs_node,
+        ..WaitReason::transient(text)
     }
 }
 

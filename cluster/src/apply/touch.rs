@@ -93,8 +93,10 @@ impl Step<'_> {
             // A stack's tasks may be waiting for a container that Docker Compose created.
             if let Some(labels) = service.spec.compose_labels() {
                 self.touch_services_of(&labels.service.stack);
-            } else if service.removing && service.spec.database_mount().is_some() {
-                // Or for a database that they run under a new name.
+            } else if service.removing
+                && (service.spec.database_mount().is_some() || state.is_exclusive(service))
+            {
+                // Or for a database or an exclusive task that they run under a new name.
                 self.touch_services_of(&key.stack);
             }
         }

@@ -269,7 +269,7 @@ pub struct Wait {
     pub reason: String,
     /// Whether only a new spec can help, for example because a dependency has failed or no node fits.
     pub permanent: bool,
-    /// Whether it lasts until a node returns, joins or gets room.
+    /// Whether it lasts until a node returns, joins, gets room, or can end a container that is stuck.
     #[serde(default)]
     pub needs_node: bool,
     /// When the wait began.

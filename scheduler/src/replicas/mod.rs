@@ -229,21 +229,8 @@ impl ServicePass<'_> {
         if !self.service.wants_slot(task.slot) || self.has_successor(round, task) {
             return;
         }
-        let reason = if round.state.is_up(task.node) {
-            "stopping the old container".to_owned()
-        } else {
-            format!(
-                "waiting for the old container on node `{}`, which is down",
-                round.name_of(task.node)
-            )
-        };
-        self.add_wait(
-            round,
-            task.slot,
-            None,
-            task.status.at,
-            WaitReason::transient(reason),
-        );
+        let reason = gate::wait_for_end_of(round.state, task);
+        self.add_wait(round, task.slot, None, task.status.at, reason);
     }
 
     fn stop(&self, round: &mut Round<'_>, task: &Task, options: &StopOptions) {
@@ -287,12 +274,7 @@ impl ServicePass<'_> {
             .filter(|old| !(task.is_prepared() && self.starts_beside_lost(round, old, task)));
         match blocking {
             Some(old) if task.is_prepared() => {
-                let reason = if matches!(old.desired, DesiredState::Remove(_)) {
-                    "stopping the old container"
-                } else {
-                    "waiting for the old container to stop"
-                };
-                let reason = WaitReason::transient(reason);
+                let reason = gate::wait_for_end_of(round.state, old);
                 self.add_wait(round, task.slot, Some(task), task.created_at, reason);
             }
             Some(_) => {}

@@ -147,6 +147,23 @@ fn a_replacement_without_a_health_check_must_open_the_port_that_its_predecessor_
 }
 
 #[test]
+fn a_renamed_exclusive_service_waits_for_its_old_container() {
+    for (exclusive, expect) in [("true", 0), ("false", 1)] {
+        let spec = json!({"image": "x", "deploy": {"labels": {"orc.exclusive": exclusive}}});
+        let mut bench = running(spec.clone());
+        let renamed = json!({"name": "hello", "services": {"db": spec}});
+        let mut request = crate::testing::stack(renamed);
+        request.remove_orphans = true;
+        bench.up(request).unwrap();
+        bench.decide();
+        assert_eq!(bench.state.tasks_of(&key("db")).count(), expect);
+        bench.converge();
+        assert_eq!(bench.state.tasks_of(&key("db")).count(), 1);
+        assert_eq!(bench.state.tasks_of(&key("web")).count(), 0);
+    }
+}
+
+#[test]
 fn services_that_share_a_namespace_move_together() {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
