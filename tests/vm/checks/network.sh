@@ -52,6 +52,13 @@ recommended_firewall_command() {
         grep -oP '`\K(sudo )?firewall-cmd [^`]*' | sed 's/sudo //g' | sort -u
 }
 
+# Runs a command that reloads firewalld on n3. Under emulation, the reload can outlast the client's limit of 25 seconds.
+reload_firewalld() {
+    local output
+    output=$(on n3 "$1" 2>&1) || assert_contains "error of firewall-cmd" "$output" "Did not receive a reply"
+    wait_until 180 on n3 firewall-cmd --state
+}
+
 register firewalld "$CLUSTER_INPUTS" "The status reports firewalld on a node, with a command that solves the problem"
 check_firewalld() {
     local command
@@ -59,14 +66,14 @@ check_firewalld() {
     on n3 'firewall-offline-cmd --add-port=4790/tcp --add-port=4790-4791/udp; systemctl start firewalld'
     wait_until 180 recommended_firewall_command n3
     command=$(recommended_firewall_command n3)
-    on n3 "$command"
+    reload_firewalld "$command"
     assert_network_recovers
-    on n3 firewall-cmd --reload
+    reload_firewalld 'firewall-cmd --reload'
     assert_network_recovers
     on n3 systemctl stop firewalld
 }
 
-datagram_count() { on "$1" 'wc -l </var/tmp/datagrams'; }
+datagram_count() { on "$1" "wc -l </var/tmp/$1/datagrams"; }
 has_counted() { [ "$(datagram_count "$1")" -ge "$2" ]; }
 
 # Waits until the sender on n2, or the receiver on n3, has handled ten more datagrams.
@@ -100,6 +107,8 @@ check_encryption() {
             ip route flush table "$table"; done' \
         delete_device='ip link delete "$(ip -brief link show type wireguard | cut -d" " -f1)"'
     use_cluster
+    on n2 mkdir -p /var/tmp/n2
+    on n3 mkdir -p /var/tmp/n3
     deploy stream
     wait_until 120 has_counted n3 1
     tcpdump --interface tap-n2 --direction in --packet-buffered --immediate-mode -w - >"$capture" &

@@ -24,8 +24,12 @@ use_cluster() {
 
 # create_cluster current|previous
 create_cluster() {
-    local node
-    for node in "${NODES[@]}"; do install_package "$node" "$1"; done
+    local node pid installs=()
+    for node in "${NODES[@]}"; do
+        install_package "$node" "$1" &
+        installs+=($!)
+    done
+    for pid in "${installs[@]}"; do wait "$pid"; done
     on n1 orc cluster init --encrypted
     join_cluster n2 "$JOIN_ROLE"
     join_cluster n3 "$JOIN_ROLE"

@@ -3,11 +3,11 @@
 x-program: &program
   image: python:3
   stop_signal: KILL
-  volumes: ["/var/tmp:/counters"]
 
 services:
   receiver:
     <<: *program
+    volumes: ["/var/tmp/n3:/counters"]
     deploy: {placement: {constraints: [node.hostname==n3]}}
     command:
       - python3
@@ -21,6 +21,7 @@ services:
                 print(connection.recv(100).decode(), file=counter)
   sender:
     <<: *program
+    volumes: ["/var/tmp/n2:/counters"]
     deploy: {placement: {constraints: [node.hostname==n2]}}
     depends_on: [receiver]
     restart: on-failure
