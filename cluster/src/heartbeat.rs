@@ -78,7 +78,7 @@ impl State {
     pub fn removed_exclusive_task(&self, key: &crate::ServiceKey) -> Option<&crate::Task> {
         let is_new = self.tasks_of(key).next().is_none();
         self.service(key)
-            .filter(|own| is_new && self.is_exclusive(own))?;
+            .filter(|service| is_new && self.is_exclusive(service))?;
         let services = self.stacks.get(&key.stack)?.services.iter();
         let mut removed = services.filter(|(_, other)| other.removing && self.is_exclusive(other));
         removed.find_map(|(name, _)| {
