@@ -56,6 +56,7 @@ impl Client {
     async fn patience_with(mut self, node: NodeId) {
         let is_ready = |other: &cluster::Node| other.id == node && other.state == NodeState::Ready;
         for _ in 0..limits::READY_NODE_ANSWERS {
+            // This is the request's timeout. The node's state is checked only when it has run out.
             tokio::time::sleep(limits::NODE_ANSWER).await;
             let cluster = self.cluster().await;
             if !cluster.is_ok_and(|cluster| cluster.nodes.iter().any(|view| is_ready(&view.node))) {
