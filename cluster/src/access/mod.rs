@@ -7,6 +7,7 @@ mod caller;
 mod dashboard;
 mod fallback;
 mod filter;
+mod guest;
 mod ownership;
 mod specs;
 mod visible;
@@ -24,6 +25,7 @@ pub use self::dashboard::{
     DASHBOARD_PORT, DashboardSettings, ForwardAuth, PROOF_HEADER, dashboard_service,
 };
 pub use self::filter::View;
+pub(crate) use self::guest::Guest;
 pub use self::specs::{ADMIN_HINT, NEEDS_ADMIN, Unverified};
 pub use self::visible::Visible;
 use crate::{Permit, StackName, Timestamp, limits};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Caller, User};
-use crate::apply::{Guest, conflict, conflict_with_hint};
+use super::{Caller, Guest, User};
+use crate::apply::{conflict, conflict_with_hint};
 use crate::attributes::{self, user_namespace};
 use crate::routes::claim_of;
 use crate::trust::repository;

@@ -104,7 +104,7 @@ pub(super) fn drop_uncertain_ports(stack: &mut StackSpec) {
 }
 
 /// Refuses these networks to a restricted source or a user, even with a permit: the host's firewall does not see their packets.
-pub(super) fn check_restricted(
+pub(crate) fn check_restricted(
     state: &State,
     stack: &StackSpec,
     reason: &str,

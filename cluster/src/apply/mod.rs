@@ -19,11 +19,10 @@ mod detection;
 mod facts;
 mod followed;
 mod forget;
-mod guest;
 mod homes;
 mod import;
 mod jobs;
-mod lan;
+pub(crate) mod lan;
 mod lost_node;
 mod managers;
 mod membership;
@@ -59,7 +58,6 @@ mod writers;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::guest::Guest;
 use crate::{
     Change, ChangeKind, ClusterVersion, Event, NetworkName, Refusal, Service, ServiceKey, State,
     Task, TaskId, Timestamp, Version,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use compose_spec::MountKind;
 
-use crate::apply::{Guest, Step, conflict, conflict_with_hint};
+use crate::access::Guest;
+use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
 use crate::{
     ApplyStack, ClusterVersion, Event, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey,
@@ -101,7 +102,7 @@ impl State {
     }
 
     /// Returns whether a new stack with this name would take over volumes, or containers that Docker Compose created.
-    pub(super) fn would_inherit(&self, stack: &StackName) -> bool {
+    pub(crate) fn would_inherit(&self, stack: &StackName) -> bool {
         self.volumes.values().any(|volume| self.owns(stack, volume))
             || self.compose_containers(stack).next().is_some()
     }

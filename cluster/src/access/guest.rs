@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::access::User;
+use super::User;
 use crate::apply::conflict_with_hint;
 use crate::attributes::user_namespace;
 use crate::data::SlotOwner;
@@ -28,7 +28,7 @@ enum GuestKind<'a> {
 
 impl<'a> Guest<'a> {
     /// Returns a source, if it is restricted.
-    pub(super) fn source(state: &'a State, name: &'a str) -> Option<Self> {
+    pub(crate) fn source(state: &'a State, name: &'a str) -> Option<Self> {
         let source = state
             .sources
             .get(name)
@@ -42,7 +42,7 @@ impl<'a> Guest<'a> {
         Self { state, name, kind }
     }
 
-    pub(super) fn preview(&self) -> Option<&'a Preview> {
+    pub(crate) fn preview(&self) -> Option<&'a Preview> {
         match self.kind {
             GuestKind::Source(source) => source.preview.as_deref(),
             GuestKind::User(_) => None,
@@ -50,7 +50,7 @@ impl<'a> Guest<'a> {
     }
 
     /// Names the guest after "belongs to".
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.kind {
             _ if self.preview().is_some() => format!("the preview `{}`", self.name),
             GuestKind::Source(_) => format!("the restricted source `{}`", self.name),
@@ -58,7 +58,7 @@ impl<'a> Guest<'a> {
         }
     }
 
-    pub(super) fn owns(&self, stack: &StackName) -> bool {
+    pub(crate) fn owns(&self, stack: &StackName) -> bool {
         match self.kind {
             GuestKind::Source(source) => {
                 let followed = source.stacks.get(stack);
@@ -69,7 +69,7 @@ impl<'a> Guest<'a> {
         }
     }
 
-    pub(super) fn has(&self, wanted: &Permit) -> bool {
+    pub(crate) fn has(&self, wanted: &Permit) -> bool {
         let permits = match self.kind {
             GuestKind::Source(source) => &source.permits,
             GuestKind::User(user) => &user.permits,
@@ -84,7 +84,7 @@ impl<'a> Guest<'a> {
             GuestKind::Source(_) => ("the source is restricted".to_owned(), "git"),
             GuestKind::User(_) => (format!("user `{}` is not an admin", self.name), "access"),
         };
-        super::lan::check_restricted(self.state, spec, &subject)?;
+        crate::apply::lan::check_restricted(self.state, spec, &subject)?;
         let mut needed = self.needs(spec);
         needed.retain(|permit| !self.has(permit));
         if needed.is_empty() {
