@@ -7,6 +7,7 @@
 #[cfg(test)]
 extern crate skip;
 
+mod apply;
 mod files;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]

@@ -1,20 +1,16 @@
 //! Performs the jobs of a sync. The state refuses the result of a job that is outdated.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::ops::up::{MovedTags, Up};
-use client::report::Messages;
-use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, State, SyncStep};
+use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, State};
 use tokio::sync::Mutex;
 use tonic::Status;
 
 use crate::host::HostFiles;
-use crate::limits::PREVIEW_BUILD_TIMEOUT;
 use crate::load::{CommitReader, Known, KnownStacks, Reading};
-use crate::names::{Names, directory_of};
+use crate::names::Names;
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
 use crate::storage::Storage;
@@ -95,106 +91,6 @@ impl Follower {
         }
     }
 
-    pub(crate) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
-        let action = match step {
-            SyncStep::Apply { stack, inputs } => {
-                let failure = self.apply(name, stack, inputs).await.err();
-                failure.map(|failure| SourceAction::Reject {
-                    stack: stack.clone(),
-                    inputs: inputs.clone(),
-                    reason: failure.in_one_line(),
-                })
-            }
-            other => other.action(),
-        };
-        match action {
-            Some(action) => self.0.sources.change(name, action).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Applies a stack, as `orc up` does.
-    async fn apply(&self, name: &str, stack: &StackName, inputs: &str) -> Outcome {
-        let applied = stack.clone();
-        let is_preview = self.0.sources.read(move |state| state.is_preview(&applied));
-        let is_preview = is_preview.await.unwrap_or_default();
-        let permit = self.limits(is_preview).applying.acquire().await;
-        let prepared = self.take_request(name, stack, inputs).await;
-        let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
-        inputs.clone_into(&mut prepared.request.put.inputs);
-        let (up, warnings) = self.check(&prepared).await;
-        lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
-        let mut up = up?;
-        let result = async {
-            self.restrict(name, &prepared, &mut up.client).await?;
-            if !is_preview || prepared.built_images().next().is_none() {
-                return Self::finish(up, &mut prepared).await;
-            }
-            // Previews without a build must not wait for those with one.
-            drop(permit);
-            let _permit = self.0.preview_builds.acquire().await;
-            let finish =
-                tokio::time::timeout(PREVIEW_BUILD_TIMEOUT, Self::finish(up, &mut prepared));
-            let minutes = PREVIEW_BUILD_TIMEOUT.as_secs() / 60;
-            let late = |_| {
-                Failure::new(format!(
-                    "the build timed out after {minutes} minutes, which is the limit for previews"
-                ))
-            };
-            finish.await.map_err(late)?
-        };
-        let result = result.await;
-        result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
-    }
-
-    async fn finish(mut up: Up, prepared: &mut Prepared) -> Outcome {
-        // The state of the stack shows the result of these steps.
-        let hidden = Messages::default();
-        prepared.provide(&mut up.client).await?;
-        up.resolve_images(&mut prepared.request.put, MovedTags::Ignore, &hidden)
-            .await?;
-        prepared.upload(&mut up.client).await?;
-        up.apply(&prepared.request, &hidden).await
-    }
-
-    /// Runs the checks of `orc up`. Returns all warnings about the stack, also after a failure.
-    pub(crate) async fn check(&self, prepared: &Prepared) -> (Outcome<Up>, Vec<String>) {
-        let messages = Messages::default();
-        let up = async {
-            let mut up = Up::check(self.client().await?, &prepared.request, &messages).await?;
-            let put = &prepared.request.put;
-            let (stack, files) = (put.spec.name.clone(), put.config_files.clone());
-            let facts = self.0.sources.read(move |state| {
-                (
-                    is_taken_over(state, &stack, &files),
-                    state.is_preview(&stack),
-                )
-            });
-            let (is_taken_over, is_preview) = facts
-                .await
-                .map_err(|status| Failure::new(status.message()))?;
-            // A preview has only test data.
-            if !is_preview {
-                up.check_left_data(put).await?;
-            }
-            if is_taken_over {
-                up.check_variables(&prepared.request).await?;
-            }
-            Ok(up)
-        };
-        let up = up
-            .await
-            .map_err(|failure: Failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())));
-        let warnings = messages
-            .into_texts()
-            .into_iter()
-            .map(|text| prepared.hidden.mask(&text));
-        (
-            up,
-            prepared.warnings.iter().cloned().chain(warnings).collect(),
-        )
-    }
-
     /// Stores the warnings of the stacks that were just loaded, and drops the requests that are applied already.
     async fn renew_warnings(&self, name: &str, source: &Source, stacks: &mut KnownStacks) {
         let is_valid = |known: &Known| known.definition.mistake.is_none();
@@ -215,7 +111,7 @@ impl Follower {
     }
 
     /// Returns the request that reading the commit has created, or else loads the stack again.
-    async fn take_request(
+    pub(crate) async fn take_request(
         &self,
         name: &str,
         stack: &StackName,
@@ -354,7 +250,7 @@ impl Follower {
         caches.entry(name.to_owned()).or_default().clone()
     }
 
-    fn limits(&self, is_preview: bool) -> &ConcurrencyLimits {
+    pub(crate) fn limits(&self, is_preview: bool) -> &ConcurrencyLimits {
         match is_preview {
             true => &self.0.preview_limits,
             false => &self.0.limits,
@@ -375,22 +271,4 @@ impl Follower {
             host_ops::task::spawn_blocking(|| drop(removed));
         }
     }
-}
-
-/// Returns whether a stack comes from `orc up`, from another source or from another directory. Its variables then come from
-/// other places than before.
-fn is_taken_over(state: &State, stack: &StackName, files: &[String]) -> bool {
-    // A preview that returns has the same rule as before.
-    if state.is_preview(stack) {
-        return false;
-    }
-    let is_ours = state
-        .owner_of(stack)
-        .is_some_and(|(.., stack)| stack.applied.is_some() && stack.removal.is_none());
-    state.histories.get(stack).is_some_and(|history| {
-        let [old, new] = [&history.config_files, files]
-            .map(|files| files.first().map(|file| directory_of(file)));
-        // After `up --override`, the files are those of the user's disk.
-        !is_ours || old.is_some_and(Path::is_relative) && old != new
-    })
 }
