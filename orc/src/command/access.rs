@@ -1,18 +1,16 @@
 //! `orc access`: gives users roles on stacks, and shows the audit log.
 
+mod log;
+
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use client::cluster::access::{
-    Action, AuditEntry, AuditQuery, Role, User, check_pattern, check_user_name,
-};
-use client::cluster::{Permit, StackName, Timestamp};
-use client::docker::rfc3339;
+use client::cluster::Permit;
+use client::cluster::access::{Action, Role, User, check_pattern, check_user_name};
 use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
 
-use super::logs::time;
 use crate::global::Global;
 use crate::limits::SSH_KEY_BYTES;
 use crate::output::Output;
@@ -79,19 +77,7 @@ Examples:
     ///
     /// Admins see all entries. Other users see the entries of their stacks. Select one stack with
     /// `-p`.
-    Log {
-        /// Only show entries since a timestamp or a duration before now (`7d`)
-        #[arg(long, value_name = "TIME")]
-        since: Option<String>,
-        /// Only show the entries of this user
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
-        /// Number of newest entries to show [default: all]
-        #[arg(short = 'n', long, value_name = "NUMBER")]
-        tail: Option<usize>,
-        #[command(flatten)]
-        format: Form,
-    },
+    Log(log::Args),
 }
 
 /// Runs the subcommand.
@@ -127,27 +113,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             client.warn_if_stale(output);
             list(&users, *quiet, format, output)
         }
-        Command::Log {
-            since,
-            user,
-            tail,
-            format,
-        } => {
-            let since = since
-                .as_deref()
-                .map(|text| time(text, "--since"))
-                .transpose()?;
-            let query = AuditQuery {
-                since: Timestamp(since.unwrap_or(0)),
-                user: user.clone(),
-                stack: global.project_name.clone().map(StackName),
-                tail: *tail,
-            };
-            let mut client = global.connect().await?;
-            let entries = client.audit_log(&query).await?;
-            client.warn_if_stale(output);
-            print_log(&entries, format, output)
-        }
+        Command::Log(args) => log::run(args, global, output).await,
     }
 }
 
@@ -252,27 +218,6 @@ fn list(users: &BTreeMap<String, User>, quiet: bool, format: &Form, output: &Out
             .map(|(pattern, role)| json!({"Role": role, "Stacks": pattern}));
         let permits = user.permits.iter().map(Permit::to_string);
         rows.push(json!({"Name": name, "Roles": Vec::from_iter(roles), "Permissions": Vec::from_iter(permits)}));
-    }
-    format.listing(&rows, &table, output)
-}
-
-fn print_log(entries: &[AuditEntry], format: &Form, output: &Output) -> Outcome {
-    let mut table = Table::new(&["TIME", "USER", "ACTION", "STACK", "DETAIL", "RESULT"]);
-    let mut rows = Vec::new();
-    for entry in entries {
-        let stack = entry.stack.as_ref().map_or("", |stack| &stack.0);
-        table.row([
-            rfc3339(entry.at),
-            entry.user.clone(),
-            entry.action.clone(),
-            stack.to_owned(),
-            entry.detail.clone(),
-            entry.result_text(),
-        ]);
-        rows.push(json!({
-            "Time": rfc3339(entry.at), "User": entry.user, "Action": entry.action, "Stack": stack,
-            "Detail": entry.detail, "Result": entry.result, "Reason": entry.reason, "Count": entry.count,
-        }));
     }
     format.listing(&rows, &table, output)
 }
