@@ -176,6 +176,12 @@ pub struct Problem {
 }
 
 impl Task {
+    /// Returns whether the task is not being removed.
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
+        !matches!(self.desired, DesiredState::Remove(_)) && self.status.phase != Phase::Removed
+    }
+
     /// Returns what users must know about the task's data and its log.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         let of_agent = self.status.warning.iter();

@@ -388,12 +388,3 @@ pub(super) fn request_start(task: &mut Task) -> bool {
     }
     needs_start
 }
-
-impl Task {
-    /// Returns whether the task is not being removed.
-    #[must_use]
-    pub fn is_wanted(&self) -> bool {
-        !matches!(self.desired, crate::DesiredState::Remove(_))
-            && self.status.phase != crate::Phase::Removed
-    }
-}
