@@ -58,7 +58,10 @@ pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
 pub use log::copy::LogCopy;
 pub use log::search::LogSearch;
-pub use runtime::{ContainerFiles, Frozen, Moving, Runtime, network_bytes};
+pub use runtime::{
+    CONFINED_GROUP, Ceilings, ContainerFiles, Frozen, GroupMemory, Moving, OomKill, OomLimit,
+    PREVIEW_GROUP, Runtime, network_bytes,
+};
 pub use session::{Attached, ExecSession, FdStream};
 pub use shim::shim_main;
 pub use status::{

@@ -8,6 +8,16 @@ pub const ID_BYTES: usize = 64;
 pub const DEFAULT_PIDS: i64 = 4096;
 /// Default OOM score, which makes the kernel kill containers before programs of the host.
 pub const DEFAULT_OOM_SCORE_ADJ: i32 = 100;
+/// The lowest CPU weight that the kernel accepts.
+pub(crate) const LOWEST_CPU_SHARES: u64 = 2;
+/// The lowest memory ceiling for a group of containers.
+pub(crate) const LEAST_CEILING_BYTES: u64 = 32 << 20;
+/// Containers whose last out-of-memory kill the engine remembers.
+pub(crate) const OOM_KILLS: usize = 32;
+/// Milliseconds after a ceiling was reached in which it counts as the cause of a kill.
+pub(crate) const OOM_EPISODE_MS: u64 = 5_000;
+/// The shortest time between two searches for the containers in which the kernel has killed.
+pub(crate) const OOM_SCAN_PAUSE: Duration = Duration::from_millis(500);
 /// Default size of `/dev/shm`, in bytes, as in Docker.
 pub const DEFAULT_SHM_BYTES: u64 = 64 << 20;
 /// Default period in which processor time is measured, in microseconds, as in Docker.

@@ -3,6 +3,7 @@
 mod abilities;
 mod adopt;
 mod apparmor;
+mod ceilings;
 mod changes;
 mod create;
 mod exec;
@@ -20,6 +21,7 @@ mod memory;
 mod moved;
 mod new_limits;
 mod oci_runtime;
+mod oom;
 mod pre_start;
 mod ready;
 mod stopped;
@@ -29,8 +31,10 @@ mod watch;
 
 use std::sync::Arc;
 
+pub use ceilings::{CONFINED_GROUP, Ceilings, GroupMemory, PREVIEW_GROUP};
 pub use freeze::{Frozen, Moving};
 use futures_util::Stream as FuturesStream;
+pub use oom::{OomKill, OomLimit};
 
 use crate::asyncfd;
 use crate::cgroup::Cgroup;

@@ -17,6 +17,27 @@ impl Cgroup {
             .unwrap_or_else(|| self.unified().map_or_else(|| self.legacy(), unified))
     }
 
+    /// Returns how often this cgroup has reached its own memory limit.
+    pub(crate) fn times_at_memory_limit(&self) -> u64 {
+        if let Some(directory) = self.unified() {
+            return keyed(
+                &read_counters(&directory.join("memory.events.local")),
+                "oom",
+            )
+            .unwrap_or(0);
+        }
+        let count = |name: &str| {
+            read_counters(&self.controller("memory")?.join(name))
+                .trim()
+                .parse::<u64>()
+                .ok()
+        };
+        ["memory.failcnt", "memory.memsw.failcnt"]
+            .into_iter()
+            .filter_map(count)
+            .sum()
+    }
+
     fn legacy(&self) -> Stats {
         let text = |controller: &str, file: &str| {
             Some(read_counters(&self.controller(controller)?.join(file)))
@@ -80,7 +101,7 @@ pub(crate) fn read_counters(path: &Path) -> String {
 }
 
 /// Returns the number after `key` at the beginning of a line.
-pub(super) fn keyed(text: &str, key: &str) -> Option<u64> {
+pub(crate) fn keyed(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         line.strip_prefix(key)?
             .strip_prefix(' ')?

@@ -1,5 +1,6 @@
 //! Changes the limits of a cgroup that has processes. The values are those that libcontainer writes at a start.
 
+use std::path::PathBuf;
 use std::{fs, io};
 
 use super::Cgroup;
@@ -13,15 +14,39 @@ impl Cgroup {
             .inspect_err(|_| drop(self.write_limits(new, old)))
     }
 
+    /// Writes the limits of some controllers for a group of containers. Unless they are required, missing controllers
+    /// are skipped.
+    pub(crate) fn write_group_limits(
+        &self,
+        limits: &Resources,
+        controllers: &[&str],
+        is_required: bool,
+    ) -> io::Result<()> {
+        let mut files = files(limits, self.unified().is_some());
+        files.retain(|(name, _)| {
+            controllers.contains(&controller_of(name))
+                && (is_required || self.limit_file(name).is_some())
+        });
+        self.write_files(files.iter())
+    }
+
     fn write_limits(&self, old: &Resources, new: &Resources) -> io::Result<()> {
         let is_unified = self.unified().is_some();
+        let (old, new) = (files(old, is_unified), files(new, is_unified));
+        self.write_files(new.iter().filter(|file| !old.contains(file)))
+    }
+
+    fn limit_file(&self, name: &str) -> Option<PathBuf> {
+        let directory = self.unified().or(self.controller(controller_of(name)))?;
+        Some(directory.join(name)).filter(|file| file.exists())
+    }
+
+    fn write_files<'a>(
+        &self,
+        files: impl Iterator<Item = &'a (&'static str, String)>,
+    ) -> io::Result<()> {
         let write = |(name, value): &(&str, String)| {
-            let controller = name.split('.').next().unwrap_or(name);
-            let directory = self.unified().or(self.controller(controller));
-            let written = match directory
-                .map(|directory| directory.join(name))
-                .filter(|file| file.exists())
-            {
+            let written = match self.limit_file(name) {
                 Some(file) => fs::write(file, format!("{value}\n")),
                 // The kernel may not count swap.
                 None if name.contains("sw") => Ok(()),
@@ -30,14 +55,14 @@ impl Cgroup {
             written
                 .map_err(|error| io::Error::other(format!("`{name}` cannot be {value}: {error}")))
         };
-        let (old, new) = (files(old, is_unified), files(new, is_unified));
         // The kernel checks some values against each other, so they may fit only after the others.
-        let refused = Vec::from_iter(
-            new.iter()
-                .filter(|file| !old.contains(file) && write(file).is_err()),
-        );
+        let refused = Vec::from_iter(files.filter(|file| write(file).is_err()));
         refused.into_iter().try_for_each(write)
     }
+}
+
+fn controller_of(file: &str) -> &str {
+    file.split('.').next().unwrap_or(file)
 }
 
 /// Returns the files of the limits that can change, with their content.

@@ -13,6 +13,10 @@ use super::Cgroup;
 const MARKS: [&str; 2] = ["trusted.orc.engine", "user.orc.engine"];
 
 impl Cgroup {
+    pub(crate) fn exists(&self) -> bool {
+        self.limit_directories().any(Path::is_dir)
+    }
+
     /// Returns whether this cgroup exists, and `engine` did not create it.
     pub(crate) fn exists_without(&self, engine: &str) -> bool {
         self.limit_directories()

@@ -117,6 +117,7 @@ pub(super) fn decide(bundle: &mut Bundle) -> Result<(), String> {
         );
     }
     bundle.config.user_namespace = None;
+    bundle.config.cap_add = bundle.config.capabilities_on_host();
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, watch};
 
 use super::create;
 use super::volume_mounts::VolumeMounts;
@@ -37,6 +37,11 @@ pub(super) struct Inner {
     pub(super) choosing_gpus: Mutex<()>,
     /// Read-locked while a container starts, write-locked while parent cgroups are removed.
     pub(super) starting: RwLock<()>,
+    pub(super) ceilings: watch::Sender<super::Ceilings>,
+    /// Held while the CPU weight of the confined containers is chosen and written.
+    pub(super) limiting_groups: Mutex<()>,
+    pub(super) oom_kills: watch::Sender<Vec<super::OomKill>>,
+    pub(super) oom_counters: Mutex<super::oom::OomCounters>,
 }
 
 impl Inner {
@@ -75,6 +80,10 @@ impl Inner {
             choosing_gpus: Mutex::default(),
             has_profile: Mutex::default(),
             starting: RwLock::default(),
+            ceilings: watch::Sender::new(super::Ceilings::load(&config)?),
+            limiting_groups: Mutex::default(),
+            oom_kills: watch::Sender::default(),
+            oom_counters: Mutex::default(),
             config,
         })
     }

@@ -128,6 +128,10 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
     stored.config.device_names.extend(stored.gpus);
     let joined = join::resolve(inner, &mut stored.config)?;
     stored.config.apparmor = apparmor::profile(inner, &stored.config);
+    let is_preview = stored.config.cgroup_parent.as_deref() == Some(super::PREVIEW_GROUP);
+    if is_preview && inner.config.abilities.check_cgroups(Some("cpu")).is_ok() {
+        stored.config.resources.cpu_shares = Some(limits::LOWEST_CPU_SHARES);
+    }
     if stored.config.hostname.is_empty() {
         stored.config.hostname = default_hostname(&stored.config);
     }
@@ -164,7 +168,9 @@ fn create_parent_cgroups(inner: &Inner, requested: Option<&str>) -> Result<()> {
                 "cannot create the cgroup `{requested}`"
             )))?;
     }
-    Ok(())
+    super::ceilings::limit_groups(inner, requested).map_err(Error::system(
+        "cannot write the limits that containers share",
+    ))
 }
 
 /// Returns the host's name with the host's network, otherwise the first characters of the container's id, as Docker

@@ -79,6 +79,9 @@ pub(super) fn watch(
             }
             let outcome = outcome(&inner, &id);
             inner.volume_mounts.release(&id);
+            if let Ok(exit) = &outcome {
+                super::oom::note_exit(&inner, &id, exit);
+            }
             outcome
         })
         .await;
