@@ -239,6 +239,8 @@ pub struct PortForward {
 pub struct Names {
     /// A [`DnsView`] of this group resolves a name only to the services of the group, if one of them has the name.
     pub group: Option<String>,
+    /// Whether other groups can resolve only those names that contain the name of the group.
+    pub is_private: bool,
     /// Name (any case, no final dot; `web`, `tasks.web`, `web.shop.orc.internal`) to addresses of both families.
     pub names: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Further names, which count only if no service has them in `names`.

@@ -73,7 +73,10 @@ impl Zone {
     fn get(&self, group: Option<&str>, name: &str) -> Option<BTreeSet<IpAddr>> {
         let owners = self.owners.get(name)?.iter();
         let owners = owners.filter_map(|owner| self.services.get(owner));
-        let owners = owners.filter(|owner| group.is_none() || owner.group.as_deref() == group);
+        let owners = owners.filter(|owner| match group {
+            Some(_) => owner.group.as_deref() == group,
+            None => !owner.is_private || owner.group.iter().any(|group| name.contains(group)),
+        });
         merge(owners.clone().filter_map(|owner| owner.names.get(name)))
             .or_else(|| merge(owners.filter_map(|owner| owner.host_names.get(name))))
     }

@@ -276,3 +276,37 @@ fn a_name_in_an_encrypted_network_leads_only_through_it() {
         Resolution::Addresses(parse(&["10.2.0.9"]))
     );
 }
+
+#[test]
+fn other_groups_resolve_only_the_qualified_names_of_a_private_service() {
+    let mut directory = Directory::default();
+    let (id, mut preview) = service(
+        "shop-a/web",
+        "web=10.1.0.9 web.shop-a=10.1.0.9 (api)=10.1.0.9",
+    );
+    preview.as_mut().unwrap().is_private = true;
+    directory.change_zone(
+        "shared",
+        [(id, preview), service("shop/web", "web=10.1.0.2")].into(),
+    );
+    for (group, name, expect) in [
+        ("gateway", "web", Some("10.1.0.2")),
+        ("gateway", "api", None),
+        ("gateway", "web.shop-a", Some("10.1.0.9")),
+        ("shop-a", "web", Some("10.1.0.9")),
+        ("shop-a", "api", Some("10.1.0.9")),
+    ] {
+        let view = DnsView {
+            networks: vec!["shared".to_owned()],
+            group: Some(group.to_owned()),
+            ..DnsView::default()
+        };
+        directory.set_view("asker", Some(view));
+        let expect = expect.map_or(Resolution::Search, |ip| Resolution::Addresses(parse(&[ip])));
+        assert_eq!(
+            directory.look_up("asker", name, Kind::V4),
+            expect,
+            "{group}: {name}"
+        );
+    }
+}
