@@ -2,6 +2,8 @@
 
 #[cfg(test)]
 mod page;
+#[doc(hidden)]
+pub mod permitted;
 mod table;
 pub mod user_namespace;
 

@@ -23,7 +23,9 @@ own mode and backend when it starts a container.
 - A [restricted source](../concepts/security.md#restricted-sources) is a Git repository that you do
   not fully trust. It can use only the networks, volumes, images and names that it owns or has
   permission to use. No Git source, restricted or not, can use `provider`. The same limits apply to
-  users with the [role `deploy`](../guides/teams.md#roles).
+  [confined stacks](../guides/teams.md#restrictions-of-the-deploy-role). Both may add `IPC_LOCK`
+  and `SYS_NICE`, and a [permission](../concepts/security.md#what-needs-a-permission) allows some
+  host paths and log drivers.
 
 | Attribute | Rootless mode | Docker backend | Restricted source |
 |---|---|---|---|

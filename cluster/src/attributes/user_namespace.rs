@@ -24,7 +24,7 @@ pub fn is_requested(service: &Service) -> bool {
 }
 
 /// Returns the attributes of a service that need the host's user namespace.
-pub fn obstacles(service: &Service) -> impl Iterator<Item = &'static str> {
+pub fn obstacles(service: &Service) -> impl Iterator<Item = &'static str> + use<> {
     let works = |name: &String| {
         is_harmless(name) || CAPABILITIES.contains(&name.to_uppercase().trim_start_matches("CAP_"))
     };

@@ -1,14 +1,16 @@
-//! Permits: what an administrator has given to a restricted source or a user.
+//! Permits: what an administrator has given to a stack, a restricted source or a user.
 
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::ClusterVersion;
+use crate::attributes::permitted;
 
-/// The right to use an object that a source or a user does not own. Users write it as `KIND:NAME`.
+/// The right to use an object that a stack or a source does not own. Users write it as `KIND:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Permit {
     pub(crate) kind: Kind,
@@ -40,14 +42,23 @@ pub(crate) enum Kind {
     Port,
     /// `services`: connections to the node's own addresses.
     Host,
-    /// The name of an image that a user builds. Other stacks cannot begin to use that name.
+    /// The name of an image that users build for a stack. Other stacks cannot begin to use that name.
     Build,
+    /// Exactly this file or directory of the node. With `:ro`, only for reading.
+    Path,
+    /// `HOST:PORT`: a log collector, to which the node connects.
+    Log,
 }
 
 /// The first port that any user of a host may listen on.
 pub(crate) const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
-const KINDS: [(Kind, &str); 14] = [
+/// Ends the name of a permit for all tags of one image.
+const ANY_TAG: &str = ":*";
+/// Ends the name of a permit for a path that containers only read.
+const READ_ONLY: &str = ":ro";
+
+const KINDS: [(Kind, &str); 16] = [
     (Kind::Network, "network"),
     (Kind::Volume, "volume"),
     (Kind::Secret, "secret"),
@@ -62,6 +73,8 @@ const KINDS: [(Kind, &str); 14] = [
     (Kind::Port, "port"),
     (Kind::Host, "host"),
     (Kind::Build, "build"),
+    (Kind::Path, "path"),
+    (Kind::Log, "log"),
 ];
 
 impl Permit {
@@ -100,8 +113,40 @@ impl Permit {
         )
     }
 
+    /// Creates the permit for all tags of an image, if a registry could require a login for it.
+    pub(crate) fn for_repository(image: &str) -> Option<Self> {
+        let name = Self::for_build(image).name;
+        let is_remote = name.contains('/') && !name.starts_with("localhost/") && name != "orc/demo";
+        is_remote.then(|| Self::new(Kind::Image, &format!("{name}{ANY_TAG}")))
+    }
+
+    pub(crate) fn for_path(path: &Path, is_read_only: bool) -> Self {
+        let suffix = if is_read_only { READ_ONLY } else { "" };
+        Self::new(Kind::Path, &format!("{}{suffix}", path.display()))
+    }
+
+    /// Returns the path of a permit for one, and whether it is only for reading.
+    pub(crate) fn path(&self) -> (&Path, bool) {
+        let read_only = self.name.strip_suffix(READ_ONLY);
+        (
+            Path::new(read_only.unwrap_or(&self.name)),
+            read_only.is_some(),
+        )
+    }
+
+    /// Names the object, as in a sentence.
+    pub(crate) fn describe(&self) -> String {
+        match self.kind {
+            Kind::Path => format!("the host path `{}`", self.path().0.display()),
+            Kind::Log => format!("the log collector `{}`", self.name),
+            kind => format!("{kind} `{}`", self.name),
+        }
+    }
+
     pub(crate) fn needed_version(&self) -> ClusterVersion {
         match self.kind {
+            Kind::Path | Kind::Log => ClusterVersion::STACK_RIGHTS,
+            Kind::Image | Kind::Domain if self.name.contains('*') => ClusterVersion::STACK_RIGHTS,
             Kind::Port | Kind::Host | Kind::Build => ClusterVersion::ROLES,
             _ => ClusterVersion::BOUNDARIES,
         }
@@ -150,15 +195,20 @@ impl Permit {
                 }
                 Kind::Image => is_below(&wanted.name, &self.name),
                 Kind::Domain => crate::routes::is_within(&wanted.name, &self.name),
+                // A path below the permitted one could be a link that a container has made.
+                Kind::Path => self.name == wanted.name || wanted.path() == (self.path().0, true),
                 _ => self.name == wanted.name,
             }
     }
 }
 
 /// Returns whether the name of an image is `prefix`, or continues it after a separator: `shop` covers `shop:1` and
-/// `shop/web`, but not `shopping`.
+/// `shop/web`, but not `shopping`. `shop:*` covers only the tags and digests of `shop`.
 #[must_use]
 pub fn is_below(image: &str, prefix: &str) -> bool {
+    if let Some(repository) = prefix.strip_suffix(ANY_TAG) {
+        return crate::trust::repository(image) == crate::trust::repository(repository);
+    }
     let rest = image.strip_prefix(prefix.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':', '@']))
 }
@@ -188,7 +238,9 @@ impl FromStr for Permit {
         if *kind == Kind::Subnet && name.parse::<IpNet>().is_err() {
             return Err("expected a subnet like `subnet:10.9.0.0/16`".to_owned());
         }
-        if *kind == Kind::Domain && !compose_spec::is_host_name(name) {
+        if *kind == Kind::Domain
+            && !compose_spec::is_host_name(name.strip_prefix("*.").unwrap_or(name))
+        {
             return Err(
                 "expected a domain like `domain:example.org`, which includes its subdomains"
                     .to_owned(),
@@ -208,6 +260,18 @@ impl FromStr for Permit {
             ),
             Kind::Host if permit != Self::host() => Err("expected `host:services`".to_owned()),
             Kind::Build => Ok(Self::for_build(name)),
+            Kind::Path => {
+                let (path, is_read_only) = permit.path();
+                let path = permitted::plain_path(&path.to_string_lossy())
+                    .filter(|path| !path.to_string_lossy().contains(':'));
+                let path = path.ok_or(
+                    "expected an absolute path like `path:/srv/shop`, or `path:/srv/shop:ro`",
+                )?;
+                match permitted::is_root_path(&path, is_read_only) {
+                    true => Err("this path would give root access, so only an admin can deploy a stack that mounts it".to_owned()),
+                    false => Ok(Self::for_path(&path, is_read_only)),
+                }
+            }
             _ => Ok(permit),
         }
     }
