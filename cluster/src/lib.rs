@@ -131,7 +131,10 @@ pub use stack::{
 };
 pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
-pub use store::{ImageOrders, Need, NetworkFault, Presence, SOURCE_TAG, Store, has_source_tag};
+pub use store::{
+    ImageOrders, MemoryLimit, Need, NetworkFault, OomKill, Presence, SOURCE_TAG, Store,
+    has_source_tag,
+};
 pub use stored_file::{ExternalFiles, FileKind, StoredFile};
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,

@@ -126,7 +126,15 @@ pub const REBUILD_AFTER_MS: u64 = 3_000;
 pub const REJOIN_MS: u64 = 10 * 60 * 1_000;
 /// Processes and threads of a container whose service sets no limit.
 pub const DEFAULT_PIDS: i64 = 4_096;
-/// Permits of one source or user.
+/// The volumes and containers that a node can report as its largest, or as killed for lack of memory.
+pub(crate) const REPORTED_USERS: usize = 50;
+/// Milliseconds for which an out-of-memory kill is a problem.
+pub(crate) const OOM_PROBLEM_MS: u64 = 3_600_000;
+/// Stacks that are confined or have permissions, including removed ones.
+pub(crate) const STACKS_WITH_RIGHTS: usize = 10_000;
+/// Bytes in the name of such a stack.
+pub(crate) const STACK_NAME_BYTES: usize = 255;
+/// Permits of one stack, source or user.
 pub const PERMITS: usize = 1_000;
 /// Keys for signed images, for all prefixes together.
 pub const TRUSTED_KEYS: usize = 100;

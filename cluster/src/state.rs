@@ -68,6 +68,8 @@ pub struct State {
     pub restored_site: crate::jobs::RestoredSite,
     /// The users with roles, by name.
     pub(crate) users: Table<String, crate::access::User>,
+    /// The permissions and the confinement of the stacks that have any.
+    pub(crate) rights: Table<StackName, crate::access::StackRights>,
     /// The links and sessions of the shared dashboard, by the hash of their token.
     pub(crate) logins: Table<String, crate::access::Login>,
     /// The settings of the shared dashboard; `None` while it is off.
@@ -129,6 +131,7 @@ impl PartialEq for State {
             && self.volume_ids == other.volume_ids
             && self.restored_site == other.restored_site
             && self.users == other.users
+            && self.rights == other.rights
             && self.logins == other.logins
             && self.dashboard == other.dashboard
             && self.audit_log == other.audit_log

@@ -92,6 +92,14 @@ impl ClusterVersion {
     /// Adds [`crate::NetworkFault`], forwarded probes and the node timeout. Keeps a replica on a node that returns.
     #[doc(hidden)]
     pub const HOSTS: Self = Self(0, 5);
+    /// Stores permissions, image names and the confinement on stacks instead of on users and specs.
+    #[doc(hidden)]
+    pub const STACK_RIGHTS: Self = Self(0, 5);
+    /// Nodes report out-of-memory kills, their memory reserve and what fills their disk. A full disk holds back new previews.
+    pub(crate) const MEMORY_REPORTS: Self = Self(0, 5);
+    /// Stores the output of a source's failed build, and lets previews restore backups.
+    #[doc(hidden)]
+    pub const PREVIEW_TOOLS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 
@@ -236,6 +244,25 @@ impl crate::jobs::Action {
     }
 }
 
+impl crate::access::Action {
+    fn needed_version(&self) -> ClusterVersion {
+        let permits = match self {
+            Self::Stack { .. } => return ClusterVersion::STACK_RIGHTS,
+            Self::Grant { rights, .. }
+            | Self::Revoke {
+                rights: Some(rights),
+                ..
+            } => Some(&rights.permits),
+            _ => None,
+        };
+        let versions = permits
+            .into_iter()
+            .flatten()
+            .map(crate::Permit::needed_version);
+        versions.fold(ClusterVersion::ROLES, Ord::max)
+    }
+}
+
 impl SourceAction {
     fn needed_version(&self) -> ClusterVersion {
         match self {
@@ -243,6 +270,11 @@ impl SourceAction {
                 let versions = permits.iter().map(crate::Permit::needed_version);
                 versions.max().unwrap_or(ClusterVersion::BOUNDARIES)
             }
+            Self::SetPreviews(settings) => {
+                let versions = settings.permits.iter().map(crate::Permit::needed_version);
+                versions.fold(ClusterVersion::PREVIEWS, Ord::max)
+            }
+            Self::RejectBuild { .. } => ClusterVersion::PREVIEW_TOOLS,
             _ if self.concerns_previews() => ClusterVersion::PREVIEWS,
             _ if self.has_secret_values() => ClusterVersion::DATA,
             _ => ClusterVersion::FIRST,
@@ -304,7 +336,7 @@ impl ChangeKind {
                 ClusterVersion::BOUNDARIES
             }
             Self::SetSource { action, .. } => action.needed_version(),
-            Self::Access(_) => ClusterVersion::ROLES,
+            Self::Access(action) => action.needed_version(),
             Self::RollBack { .. } => ClusterVersion::DATA_ROLLBACK,
             Self::Supervise {
                 step: crate::Supervision::Retry(_) | crate::Supervision::AwaitReports,

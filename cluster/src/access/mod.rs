@@ -1,14 +1,19 @@
-//! Users with roles on stacks, their dashboard logins, and the audit log.
+//! Users with roles on stacks, the permissions of stacks, dashboard logins, and the audit log.
 //!
 //! This module decides what a caller may do and see. `api::access` applies the decisions to each call.
 
+mod admission;
 mod audit;
 mod caller;
+mod confinement;
 mod dashboard;
 mod fallback;
 mod filter;
 mod guest;
+mod images;
 mod ownership;
+mod privilege;
+mod rights;
 mod specs;
 mod visible;
 mod well_formed;
@@ -19,6 +24,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::admission::Deployer;
 pub use self::audit::{AuditEntry, AuditQuery, AuditResult};
 pub use self::caller::{Caller, Credential, Rights, Target};
 pub use self::dashboard::{
@@ -26,7 +32,10 @@ pub use self::dashboard::{
 };
 pub use self::filter::View;
 pub(crate) use self::guest::Guest;
-pub use self::specs::{ADMIN_HINT, NEEDS_ADMIN, Unverified};
+pub use self::images::{StackQuery, StackSettings};
+pub(crate) use self::rights::{Confinement, StackRights};
+pub use self::rights::{RightsView, StackChange};
+pub use self::specs::{ADMIN_HINT, Admitted, NEEDS_ADMIN, Unverified};
 pub use self::visible::Visible;
 use crate::{Permit, StackName, Timestamp, limits};
 
@@ -83,7 +92,7 @@ impl FromStr for Role {
 pub struct User {
     /// The role for each pattern of stack names. [`Role::Admin`] has the pattern `*`.
     pub roles: BTreeMap<String, Role>,
-    /// The objects outside the user's stacks that those stacks may use.
+    /// The permissions that the user can give to any stack by deploying it.
     pub permits: BTreeSet<Permit>,
 }
 
@@ -103,7 +112,10 @@ impl User {
         matching.map(|(_, role)| *role).max()
     }
 
-    pub(crate) fn deploys(&self, stack: &StackName) -> bool {
+    /// Returns whether the user has the role `deploy` on a stack.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deploys(&self, stack: &StackName) -> bool {
         self.role_on(stack) >= Some(Role::Deploy)
     }
 
@@ -162,6 +174,14 @@ pub enum Action {
     },
     /// Adds an entry to the audit log.
     Record(AuditEntry),
+    /// Changes the permissions or the confinement of a stack.
+    #[doc(hidden)]
+    Stack {
+        /// The stack, which need not exist.
+        stack: StackName,
+        /// The change.
+        change: StackChange,
+    },
 }
 
 /// Checks the name of a user.

@@ -36,6 +36,7 @@ impl Step<'_> {
         check_data(self.state, key, service, &spec, new.node)?;
         let foreign = is_foreign(self.state, key, service, &spec, new.node);
         (self.state).drop_completed_steps(key, service, new.slot, &mut spec);
+        self.state.confine_task(&key.stack, &mut spec);
         let task = Task {
             id,
             service: key.clone(),

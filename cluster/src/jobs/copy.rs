@@ -22,6 +22,11 @@ impl StackName {
         Self(format!("{self}{SUFFIX}"))
     }
 
+    /// Returns the stack that this one is such a copy of, or else this one.
+    pub(crate) fn original(&self) -> Self {
+        Self(self.0.strip_suffix(SUFFIX).unwrap_or(&self.0).to_owned())
+    }
+
     /// Returns whether this stack is such a copy.
     #[must_use]
     pub fn is_copy(&self) -> bool {

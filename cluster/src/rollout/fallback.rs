@@ -1,10 +1,40 @@
 //! Chooses the revisions that rollbacks restore.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use crate::{History, Revision, Rollout};
+use crate::{History, Revision, Rollout, ServiceSpec};
+
+/// Returns a spec without the paths of the deployer's machine, and without the confinement that orc 0.4 stored in it.
+fn portable(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
+    let mut spec = spec.clone();
+    ServiceSpec::remove_confinement(&mut spec);
+    let compose = &mut Arc::make_mut(&mut spec).compose;
+    (compose.build, compose.develop) = (None, None);
+    (compose.env_file, compose.label_file) = Default::default();
+    spec
+}
 
 impl History {
+    /// Returns the number of the revision that first had the content of the newest one, if that is a rollback.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restored_revision(&self) -> Option<u64> {
+        let is_rollback =
+            |revision: &&Revision| revision.note.origin == crate::RevisionOrigin::Rollback;
+        let newest = self.newest().filter(is_rollback)?;
+        let mut earlier = self
+            .revisions
+            .iter()
+            .rev()
+            .filter(|revision| !is_rollback(revision));
+        Some(
+            earlier
+                .find(|revision| self.has_same_content(revision, newest))?
+                .number,
+        )
+    }
+
     /// Returns the revision to restore if the user names none: the newest successful one that differs from what runs.
     /// If the stack was removed, nothing runs.
     #[must_use]
@@ -25,7 +55,7 @@ impl History {
         earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
     }
 
-    /// Returns whether two revisions have the same content, apart from the `depends_on` that `--no-deps` removes.
+    /// Returns whether two revisions have the same content, apart from what depends on who has deployed them and how.
     fn is_same_release(&self, old: &Revision, new: &Revision) -> bool {
         let mut restored = new.clone();
         for (name, spec, _) in self.services(new) {
@@ -33,9 +63,12 @@ impl History {
                 && let Some(before_spec) = self.specs.get(&before.spec)
                 && let Some(service) = restored.services.get_mut(name)
             {
-                let mut stripped = (**before_spec).clone();
-                stripped.compose.depends_on.clear();
-                if super::history::is_same_spec(&stripped.into(), spec) {
+                let (mut before_spec, spec) = (portable(before_spec), portable(spec));
+                // `--no-deps` removes them.
+                if spec.compose.depends_on.is_empty() {
+                    Arc::make_mut(&mut before_spec).compose.depends_on.clear();
+                }
+                if super::history::is_same_spec(&before_spec, &spec) {
                     service.spec = before.spec;
                 }
             }

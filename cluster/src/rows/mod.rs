@@ -136,6 +136,7 @@ enum Key {
     AuditEntry(u64),
     Facts(TaskId),
     Detection,
+    Rights(StackName),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -118,6 +118,7 @@ impl Reader {
             Key::Certificate(host) => state.certificates.read(host, value)?,
             Key::TokenLabels(id) => state.token_labels.read(id, value)?,
             Key::User(name) => state.users.read(name, value)?,
+            Key::Rights(name) => state.rights.read(name, value)?,
             Key::Login(hash) => state.logins.read(hash, value)?,
             Key::AuditEntry(number) => state.audit_log.read(number, value)?,
             Key::Facts(id) => state.facts.read(id, value)?,

@@ -61,6 +61,7 @@ impl KnownRows {
         let detection = Some(&state.detection).filter(|detection| !crate::is_default(*detection));
         writer.write(&Key::Detection, detection, Vec::new());
         writer.write_table(&mut state.users, Key::User);
+        writer.write_table(&mut state.rights, Key::Rights);
         writer.write_table(&mut state.logins, Key::Login);
         writer.write(&Key::Dashboard, state.dashboard.as_ref(), Vec::new());
         writer.write_table(&mut state.audit_log, Key::AuditEntry);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{Service, ServiceKey, State, Task, compose_spec};
+use cluster::{Service, ServiceKey, ServiceSpec, State, Task, compose_spec};
 use serde_json::Value;
 
 /// Describes the difference between a task and the current spec of its service.
@@ -11,7 +11,13 @@ pub(super) fn of_replacement(state: &State, task: &Task, service: &Service) -> S
         place: state.nodes.get(&task.node).map(|node| (task.id, node)),
         ..cluster::Templates::of_slot(&task.service, &service.spec, task.slot)
     };
-    let (old, new) = (&task.spec, &templates.spec());
+    let (mut old, mut new) = (task.spec.clone(), templates.spec());
+    ServiceSpec::remove_confinement(&mut old);
+    ServiceSpec::remove_confinement(&mut new);
+    let (old, new) = (&old, &new);
+    if let Some(cause) = state.confinement_change(task) {
+        return cause.to_owned();
+    }
     if old.hash == new.hash && task.outdated {
         let home = service.home.filter(|home| *home != task.node);
         return match home.and_then(|home| state.nodes.get(&home)) {

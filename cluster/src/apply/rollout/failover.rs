@@ -86,6 +86,7 @@ impl Step<'_> {
             ..lost.clone()
         };
         super::migration::drop_shared_steps(&mut task.spec);
+        self.state.confine_task(&key.stack, &mut task.spec);
         self.state.task_count += 1;
         self.occupy(&task);
         self.state.lookup.add_task(&task);
