@@ -7,9 +7,10 @@ use std::sync::Arc;
 use api::node::Restriction;
 use client::Client;
 use client::failure::{Failure, Outcome};
-use cluster::attributes::user_namespace::{OPTIONAL, is_requested, obstacles};
+use cluster::attributes::permitted::without_permitted;
+use cluster::attributes::user_namespace::obstacles;
 use cluster::compose_spec::{Code, Diagnostic, Loaded};
-use cluster::{Permit, Refusal, StackSpec, State};
+use cluster::{ClusterVersion, Permit, Refusal, StackSpec, State};
 
 use crate::Follower;
 use crate::prepare::Prepared;
@@ -19,18 +20,27 @@ impl Follower {
     pub(crate) async fn restrict(
         &self,
         source: &str,
-        prepared: &Prepared,
+        prepared: &mut Prepared,
         client: &mut Client,
     ) -> Outcome {
         let (source, spec) = (source.to_owned(), prepared.request.put.spec.clone());
-        let found = self
-            .0
-            .sources
-            .read(move |state| restriction(state, source, &spec));
-        let found = found
+        let found = self.0.sources.read(move |state| {
+            let is_mapped = state
+                .sources
+                .get(&source)
+                .is_some_and(|source| source.has_user_namespaces);
+            // From this version on, the state confines the tasks itself.
+            let confines_specs = is_mapped && state.cluster_version < ClusterVersion::STACK_RIGHTS;
+            (restriction(state, source, &spec), confines_specs)
+        });
+        let (found, confines_specs) = found
             .await
             .map_err(|status| Failure::new(status.message()))?;
         let found = found.map_err(|refusal| Failure::new(refusal.with_hint()))?;
+        let services = prepared.request.put.spec.services.values_mut();
+        for spec in services.filter(|_| confines_specs) {
+            Arc::make_mut(spec).request_user_namespace();
+        }
         let Some((mut restriction, images)) = found else {
             return Ok(());
         };
@@ -72,14 +82,14 @@ fn restriction(
     Ok(Some((restriction, images.collect())))
 }
 
-/// Asks for a user namespace for each service. The hashes stay, so that adopting or restricting a stack replaces no container.
-pub(crate) fn add_user_namespaces(
-    spec: &mut StackSpec,
+/// Refuses the attributes that cannot work in a user namespace, with their location.
+pub(crate) fn check_user_namespaces(
+    spec: &StackSpec,
     loaded: &Loaded,
     root: &Path,
 ) -> Result<(), String> {
-    for (name, service) in &mut spec.services {
-        if let Some(attribute) = obstacles(&service.compose).next() {
+    for (name, service) in &spec.services {
+        if let Some(attribute) = obstacles(&without_permitted(&service.compose)).next() {
             let message = format!(
                 "service `{name}`: `{attribute}` needs the host's user namespace, and the source is restricted"
             );
@@ -89,9 +99,6 @@ pub(crate) fn add_user_namespaces(
                 loaded,
                 root,
             ));
-        }
-        if !is_requested(&service.compose) {
-            Arc::make_mut(service).compose.userns_mode = Some(OPTIONAL.to_owned());
         }
     }
     Ok(())

@@ -1,20 +1,19 @@
-//! Decides which objects a restricted source or a user with the role `deploy` owns, and which need a permit.
+//! Decides which objects a stack, a restricted source or a user owns, and which need a permission.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::User;
 use crate::apply::conflict_with_hint;
-use crate::attributes::user_namespace;
+use crate::attributes::permitted;
 use crate::data::SlotOwner;
 use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
 use crate::view::{PortChoice, host_names, port_choice};
 use crate::{
-    ApplyStack, ClusterVersion, NetworkName, Permit, Preview, Refusal, ServiceKey, ServiceSpec,
-    Source, StackName, StackSpec, State, VolumeName, VolumeSpec,
+    ClusterVersion, NetworkName, Permit, Preview, Refusal, ServiceKey, ServiceSpec, Source,
+    StackName, StackSpec, State, VolumeName, VolumeSpec,
 };
 
-/// Someone who deploys stacks, but must get nothing else.
+/// An owner of stacks, who must get nothing else.
 pub(crate) struct Guest<'a> {
     state: &'a State,
     name: &'a str,
@@ -24,6 +23,8 @@ pub(crate) struct Guest<'a> {
 enum GuestKind<'a> {
     Source(&'a Source),
     User(&'a User),
+    /// One stack, whoever deploys it.
+    Stack(&'a StackName),
 }
 
 impl<'a> Guest<'a> {
@@ -42,10 +43,15 @@ impl<'a> Guest<'a> {
         Self { state, name, kind }
     }
 
+    pub(super) fn stack(state: &'a State, stack: &'a StackName) -> Self {
+        let (name, kind) = (&stack.0, GuestKind::Stack(stack));
+        Self { state, name, kind }
+    }
+
     pub(crate) fn preview(&self) -> Option<&'a Preview> {
         match self.kind {
             GuestKind::Source(source) => source.preview.as_deref(),
-            GuestKind::User(_) => None,
+            GuestKind::User(_) | GuestKind::Stack(_) => None,
         }
     }
 
@@ -55,6 +61,7 @@ impl<'a> Guest<'a> {
             _ if self.preview().is_some() => format!("the preview `{}`", self.name),
             GuestKind::Source(_) => format!("the restricted source `{}`", self.name),
             GuestKind::User(_) => format!("a stack that user `{}` deploys", self.name),
+            GuestKind::Stack(stack) => format!("stack `{stack}`"),
         }
     }
 
@@ -66,6 +73,7 @@ impl<'a> Guest<'a> {
                     || self.has(&Permit::new(Kind::Stack, &stack.0))
             }
             GuestKind::User(user) => user.deploys(stack),
+            GuestKind::Stack(own) => own == stack,
         }
     }
 
@@ -73,27 +81,24 @@ impl<'a> Guest<'a> {
         let permits = match self.kind {
             GuestKind::Source(source) => &source.permits,
             GuestKind::User(user) => &user.permits,
+            GuestKind::Stack(stack) => return self.state.rights_of(stack).has(wanted),
         };
         permits.iter().any(|permit| permit.covers(wanted))
     }
 
-    /// Refuses a spec with objects that the guest neither owns nor has a permit for.
+    /// Refuses a spec with objects that a source neither owns nor has a permit for.
     pub(crate) fn check_objects(&self, spec: &StackSpec) -> Result<(), Refusal> {
-        let (subject, command) = match self.kind {
-            _ if self.preview().is_some() => ("the stack is a preview".to_owned(), "git"),
-            GuestKind::Source(_) => ("the source is restricted".to_owned(), "git"),
-            GuestKind::User(_) => (format!("user `{}` is not an admin", self.name), "access"),
+        let subject = match self.preview() {
+            Some(_) => "the stack is a preview",
+            None => "the source is restricted",
         };
-        crate::apply::lan::check_restricted(self.state, spec, &subject)?;
+        crate::apply::lan::check_restricted(self.state, spec, subject)?;
         let mut needed = self.needs(spec);
         needed.retain(|permit| !self.has(permit));
         if needed.is_empty() {
             return Ok(());
         }
-        let objects = needed
-            .iter()
-            .map(|Permit { kind, name }| format!("{kind} `{name}`"));
-        let objects = Vec::from_iter(objects).join(", ");
+        let objects = Vec::from_iter(needed.iter().map(Permit::describe)).join(", ");
         if let Some(preview) = self.preview() {
             needed = needed.iter().map(|it| preview.permit_for_all(it)).collect();
         }
@@ -102,7 +107,7 @@ impl<'a> Guest<'a> {
             Some(Preview { source, .. }) => format!(
                 "replace it in `previews.override_file`, or give it to all previews with `orc git grant {source} --previews {all}`"
             ),
-            None => format!("to allow it, run `orc {command} grant {} {all}`", self.name),
+            None => format!("to allow it, run `orc git grant {} {all}`", self.name),
         };
         Err(conflict_with_hint(
             format!("{subject}, and does not own {objects}"),
@@ -110,36 +115,8 @@ impl<'a> Guest<'a> {
         ))
     }
 
-    /// Keeps a service from connecting to its node, unless the guest has the permit. The hash stays the same.
-    pub(crate) fn mark_host_access(&self, spec: &mut Arc<ServiceSpec>) {
-        let is_kept = !self.has(&Permit::host());
-        if spec.host_mark() != Some(is_kept) {
-            let extensions = &mut Arc::make_mut(spec).compose.extensions.0;
-            extensions.insert(ServiceSpec::KEPT_FROM_HOST.to_owned(), is_kept.into());
-        }
-    }
-
-    /// Replaces the containers whose mark has changed since a guest last deployed them. Those that an admin has deployed
-    /// keep running, so that handing a stack over causes no downtime.
-    pub(crate) fn recreate_if_host_access_changes(&self, request: &mut ApplyStack) {
-        for (name, spec) in &request.spec.services {
-            let Some(old) = self
-                .state
-                .service(&ServiceKey::new(&request.spec.name, name))
-            else {
-                continue;
-            };
-            let was_confined = user_namespace::is_requested(&old.spec.compose);
-            let has_changed = old.spec.is_kept_from_host() != spec.is_kept_from_host();
-            if was_confined && has_changed && old.spec.hash == spec.hash && request.selects(name) {
-                request.force_recreate.insert(name.clone());
-                request.newer_images.remove(name);
-            }
-        }
-    }
-
     /// Returns everything in a spec that is not the guest's own.
-    fn needs(&self, spec: &StackSpec) -> BTreeSet<Permit> {
+    pub(super) fn needs(&self, spec: &StackSpec) -> BTreeSet<Permit> {
         let (state, stack) = (self.state, &spec.name);
         let mut needs = BTreeSet::new();
         // Only `--adopt` lets a source apply a stack that runs already.
@@ -158,7 +135,7 @@ impl<'a> Guest<'a> {
         }
         let built = match self.kind {
             GuestKind::Source(_) => state.images_built_by_others(self.name),
-            GuestKind::User(user) => state.images_built_outside(|stack| user.deploys(stack)),
+            _ => state.images_built_outside(|stack| self.owns(stack)),
         };
         let containers = state.tasks.values();
         let containers = containers.filter(|task| task.service.stack != *stack);
@@ -167,16 +144,19 @@ impl<'a> Guest<'a> {
             let declared = |name: &&_| spec.volumes.values().any(|own| own.name == **name);
             let undeclared = service.volumes.values().filter(|name| !declared(name));
             needs.extend(undeclared.map(|name| Permit::new(Kind::Volume, &name.0)));
-            needs.extend(self.needs_of_files(stack, service));
+            needs.extend(self.needs_of_files(service));
+            needs.extend(permitted::permits(&service.compose));
             needs.extend(self.needs_of_ports(service));
             let runs = |image: &&str| {
                 let mut own =
                     (state.stacks.get(stack).into_iter()).flat_map(|own| own.services.values());
                 own.any(|own| own.spec.images().any(|own| own == *image))
             };
-            let foreign = service
-                .images()
-                .filter(|image| built.contains(image) && !runs(image));
+            let foreign = service.images().filter(|image| {
+                built.contains(image)
+                    && !runs(image)
+                    && !state.pins_known_image(stack, service, image)
+            });
             needs.extend(foreign.map(|image| Permit::new(Kind::Image, image)));
             let chosen = service.compose.container_name.iter();
             let chosen =
@@ -190,18 +170,8 @@ impl<'a> Guest<'a> {
         needs
     }
 
-    fn needs_of_files(&self, stack: &StackName, spec: &ServiceSpec) -> Vec<Permit> {
-        let is_own = |key: &str| {
-            let GuestKind::User(user) = self.kind else {
-                return false;
-            };
-            // An admin may have given it to this stack and to others.
-            let specs = self.state.live_specs(stack);
-            specs
-                .iter()
-                .any(|(_, old)| old.external_keys().any(|used| used == key))
-                || self.state.owns_file(user, key)
-        };
+    fn needs_of_files(&self, spec: &ServiceSpec) -> Vec<Permit> {
+        let is_own = |key: &str| matches!(self.kind, GuestKind::User(user) if self.state.owns_file(user, key));
         let keys = spec.external_keys().filter(|key| !is_own(key));
         keys.map(Permit::for_file).collect()
     }
@@ -234,10 +204,12 @@ impl<'a> Guest<'a> {
             needs.push(Permit::new(Kind::Login, &key.to_string()));
         }
         for route in spec.routes() {
-            needs.push(Permit::new(
-                Kind::Domain,
-                route.host.trim_start_matches("*."),
-            ));
+            // A stack keeps exactly this name, whereas all permissions of a source include subdomains.
+            let host = match self.kind {
+                GuestKind::Source(_) => route.host.trim_start_matches("*."),
+                GuestKind::User(_) | GuestKind::Stack(_) => &route.host,
+            };
+            needs.push(Permit::new(Kind::Domain, host));
             // Clients see the refusals of that service, so a route could show them any of its pages.
             let login = key
                 .login_of(&route)
@@ -301,11 +273,18 @@ impl<'a> Guest<'a> {
     /// another stack has in a shared network.
     fn contested_names(&self, key: &ServiceKey, spec: &ServiceSpec) -> BTreeSet<String> {
         let mut contested = BTreeSet::new();
+        // Other stacks cannot resolve the short names of a preview.
+        let is_hidden =
+            |stack: &StackName| self.state.has_stack_rights() && self.state.is_preview(stack);
+        if is_hidden(&key.stack) || self.state.has_stack_rights() && self.preview().is_some() {
+            return contested;
+        }
         let networks = spec.networks.keys().filter(|name| !name.is_shared());
         for network in networks.filter(|name| !self.owns_network(&key.stack, name)) {
             let others = self.state.services_in(network);
-            let others =
-                others.filter(|other| other.stack != key.stack && !self.owns(&other.stack));
+            let others = others.filter(|other| {
+                other.stack != key.stack && !self.owns(&other.stack) && !is_hidden(&other.stack)
+            });
             let others = others.filter_map(|other| Some((other, &self.state.service(other)?.spec)));
             let mut taken =
                 BTreeSet::from_iter(others.flat_map(|(key, spec)| dns_names(key, spec, network)));

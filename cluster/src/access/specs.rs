@@ -1,16 +1,15 @@
-//! Applies the rules of restricted sources to the specs that a user sends.
+//! Checks the requests of a user before they enter the log, and lists what only a node can verify.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Caller, Guest, User};
+use super::{Action, Caller, Deployer, StackChange, StackRights, User};
 use crate::apply::{conflict, conflict_with_hint};
-use crate::attributes::{self, user_namespace};
 use crate::routes::claim_of;
 use crate::trust::repository;
 use crate::{
-    ApplyStack, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec, State,
-    pinned,
+    ApplyStack, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec,
+    State, pinned,
 };
 
 /// The reason why a user cannot have an attribute.
@@ -33,13 +32,15 @@ pub struct Unverified {
     pub services: BTreeSet<String>,
 }
 
-/// Returns an attribute through which the containers of a service can reach their node.
-pub(super) fn node_access(spec: &ServiceSpec) -> Option<String> {
-    let found = attributes::of_service(&spec.compose).into_iter();
-    found
-        .filter(|found| !found.is_of_build())
-        .map(|found| found.attribute())
-        .next()
+/// What remains to be done before the request of a user may enter the log.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct Admitted {
+    /// What the caller must check.
+    pub unverified: Unverified,
+    /// The change that the caller must then apply, which confines the stack and gives it its permissions.
+    pub change: Option<Action>,
 }
 
 #[doc(hidden)]
@@ -53,7 +54,7 @@ impl State {
         caller: &Caller,
         user: &User,
         request: &mut ApplyStack,
-    ) -> Result<Unverified, Refusal> {
+    ) -> Result<Admitted, Refusal> {
         let stack = request.spec.name.clone();
         if matches!(request.note.origin, RevisionOrigin::Source { .. })
             || request
@@ -66,15 +67,57 @@ impl State {
                 "the request is not one of `up` or `rollback`".to_owned(),
             ));
         }
-        let guest = Guest::user(self, &caller.name, user);
-        let unverified = self.admit_spec(caller, &guest, &mut request.spec)?;
+        let (rights, unverified) = self.admit_for_user(caller, user, &request.spec)?;
         self.check_requested_rollback(caller, request)?;
         self.check_takeovers(user, &request.spec)?;
-        guest.recreate_if_host_access_changes(request);
+        let specs = request.spec.services.values().map(|spec| &**spec);
+        let mut change = self.admission_change(&stack, &rights, specs);
+        // The rollback of a Git-managed stack restores only what its source has deployed.
+        change.take_if(|_| {
+            self.owner_of(&stack).is_some()
+                && !self.is_confined(&stack)
+                && self.is_revision(&request.spec)
+        });
+        if !self.has_stack_rights() {
+            let has_host_access = user.has(&Permit::host());
+            for spec in request.spec.services.values_mut() {
+                Arc::make_mut(spec).confine(has_host_access);
+            }
+            self.recreate_if_host_mark_changes(request);
+        }
         // An admin may make the stack privileged before the request arrives in the log.
         let version = self.stacks.get(&stack).map(|stack| stack.version);
         request.expected.get_or_insert(version.unwrap_or_default());
-        Ok(unverified)
+        Ok(Admitted { unverified, change })
+    }
+
+    /// Returns whether a spec has the services and exactly the images of a revision that a source has deployed.
+    fn is_revision(&self, spec: &StackSpec) -> bool {
+        self.histories.get(&spec.name).is_some_and(|history| {
+            history.revisions.iter().any(|revision| {
+                let restored = history.restore(&spec.name, revision, Default::default());
+                matches!(revision.note.origin, RevisionOrigin::Source { .. })
+                    && restored.spec.services == spec.services
+            })
+        })
+    }
+
+    /// Returns the change that gives a stack these rights before it gets the code of a user, unless it has them.
+    pub(super) fn admission_change<'a>(
+        &'a self,
+        stack: &StackName,
+        rights: &StackRights,
+        new_specs: impl Iterator<Item = &'a ServiceSpec>,
+    ) -> Option<Action> {
+        let old = self.rights_of(stack);
+        let recreated = self.exposed_services(stack, new_specs);
+        let is_needed = self.has_stack_rights() && (old != rights || !recreated.is_empty());
+        let permits = rights.kept.difference(&old.kept).cloned().collect();
+        let change = StackChange::Admit { permits, recreated };
+        is_needed.then(|| Action::Stack {
+            stack: stack.clone(),
+            change,
+        })
     }
 
     /// Does the same for the container of `orc run`. Also returns the spec as a stack with one service.
@@ -87,7 +130,29 @@ impl State {
         user: &User,
         key: &ServiceKey,
         spec: ServiceSpec,
-    ) -> Result<(StackSpec, Unverified), Refusal> {
+    ) -> Result<(StackSpec, Admitted), Refusal> {
+        let mut alone = self.one_off_stack(key, Arc::new(spec));
+        let (rights, unverified) = self.admit_for_user(caller, user, &alone)?;
+        let specs = alone.services.values().map(|spec| &**spec);
+        let mut change = self.admission_change(&key.stack, &rights, specs);
+        // A one-off carries its own confinement, and so leaves an unconfined stack as it is.
+        let joins_nothing = alone
+            .services
+            .values()
+            .all(|spec| spec.joined_services().next().is_none());
+        change.take_if(|_| joins_nothing && !self.is_confined(&key.stack));
+        let has_host_access = match self.has_stack_rights() {
+            true => rights.has(&Permit::host()),
+            false => user.has(&Permit::host()),
+        };
+        for spec in alone.services.values_mut() {
+            Arc::make_mut(spec).confine(has_host_access);
+        }
+        Ok((alone, Admitted { unverified, change }))
+    }
+
+    /// Returns a stack that has only a one-off, and the networks and volumes that it uses.
+    pub(crate) fn one_off_stack(&self, key: &ServiceKey, spec: Arc<ServiceSpec>) -> StackSpec {
         let mut alone = ApplyStack::empty(&key.stack).spec;
         if let Some(stack) = self.stacks.get(&key.stack) {
             alone.networks.clone_from(&stack.networks);
@@ -99,45 +164,24 @@ impl State {
         alone
             .volumes
             .retain(|_, volume| spec.volumes.values().any(|name| *name == volume.name));
-        alone.services.insert(key.service.clone(), Arc::new(spec));
-        let unverified =
-            self.admit_spec(caller, &Guest::user(self, &caller.name, user), &mut alone)?;
-        Ok((alone, unverified))
+        alone.services.insert(key.service.clone(), spec);
+        alone
     }
 
-    fn admit_spec(
+    fn admit_for_user(
         &self,
         caller: &Caller,
-        guest: &Guest<'_>,
-        spec: &mut StackSpec,
-    ) -> Result<Unverified, Refusal> {
-        if let Some(found) = attributes::of_stack(spec)
-            .iter()
-            .find(|found| !found.is_of_build())
-        {
-            let message = format!("{}: `{}` {NEEDS_ADMIN}", found.object(), found.attribute());
-            return Err(conflict_with_hint(message, ADMIN_HINT));
-        }
+        user: &User,
+        spec: &StackSpec,
+    ) -> Result<(StackRights, Unverified), Refusal> {
+        let deployed = self.handover(&spec.name, &user.permits);
+        let deployed = deployed.map_err(|privilege| privilege.refuse_user(&caller.name))?;
+        let rights = self.admit(Deployer::User(user), spec)?;
+        self.check_stack_unprivileged_despite(&deployed, caller, &spec.name)?;
         for (name, service) in &spec.services {
-            if let Some(attribute) = user_namespace::obstacles(&service.compose).next() {
-                let message = format!(
-                    "service `{name}`: `{attribute}` needs the host's user namespace, and so the role `admin`"
-                );
-                return Err(conflict_with_hint(message, ADMIN_HINT));
-            }
+            self.check_unprivileged(&rights, caller, &ServiceKey::new(&spec.name, name), service)?;
         }
-        self.check_stack_unprivileged(caller, &spec.name)?;
-        guest.check_objects(spec)?;
-        for (name, service) in &mut spec.services {
-            let key = ServiceKey::new(&spec.name, name);
-            self.check_unprivileged(caller, &key, service)?;
-            if !user_namespace::is_requested(&service.compose) {
-                Arc::make_mut(service).compose.userns_mode =
-                    Some(user_namespace::OPTIONAL.to_owned());
-            }
-            guest.mark_host_access(service);
-        }
-        Ok(self.unverified(caller, spec))
+        Ok((rights, self.unverified(caller, spec)))
     }
 
     /// Refuses to move a route away from a stack that the user does not deploy.

@@ -240,7 +240,7 @@ impl Step<'_> {
             .iter()
             .filter(|(_, own)| only_dumps && own.is_dump());
         request.services = dumps.map(|(name, _)| name.clone()).collect();
-        self.apply_stack(request)
+        self.apply_stack(request, crate::access::Deployer::Engine)
     }
 
     /// Removes the copy of a stack with all its data, also if only its volumes exist.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use compose_spec::manifest::ManualCommand;
 
-use crate::access::AuditResult;
+use crate::access::{AuditResult, Deployer};
 use crate::apply::{Step, conflict};
 use crate::{
     AppliedCommit, ApplyStack, ChangeKind, ClusterVersion, Event, Followed, Refusal,
@@ -71,7 +71,7 @@ impl Step<'_> {
     /// with two changes, a crash in between would apply the commit twice or never.
     pub(super) fn apply_request(&mut self, mut request: ApplyStack) -> Result<(), Refusal> {
         let RevisionOrigin::Source { source, commit } = request.note.origin.clone() else {
-            return self.apply_stack(request);
+            return self.apply_stack(request, Deployer::Admin);
         };
         let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
         let due = self.state.sources.get(&source).and_then(|source| {
@@ -87,13 +87,12 @@ impl Step<'_> {
                 "stack `{name}` of source `{source}` has changed during the sync"
             ))
         })?;
-        if self.state.has_boundaries() {
-            self.state.check_restricted(&source, &request.spec)?;
+        if !self.state.has_stack_rights() {
+            self.state.confine_restricted(&source, &mut request)?;
         }
-        self.state.confine_restricted(&source, &mut request);
         self.complete_request(&mut request, stack);
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
-        self.apply_stack(request)?;
+        self.apply_stack(request, Deployer::Source(&source))?;
         self.audit_source(&source, "up", &name, AuditResult::Accepted);
         let adopted = self
             .state

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::access::Deployer;
 use crate::apply::stack::new_service;
 use crate::apply::{Step, conflict};
 use crate::{ApplyStack, Refusal, RunState, Service, ServiceKey, ServiceSpec, StopOptions};
@@ -17,6 +18,10 @@ impl Step<'_> {
             return Err(conflict(format!("service {key} is not a one-off")));
         }
         let mut spec = Arc::new(spec);
+        self.state.admit_in_log(
+            Deployer::OneOff,
+            &self.state.one_off_stack(&key, spec.clone()),
+        )?;
         self.state.resolve_files(&mut spec)?;
         super::conflict::check_services(self.state, &[(&key, &spec)])?;
         let request = ApplyStack {

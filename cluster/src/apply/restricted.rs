@@ -40,8 +40,21 @@ impl State {
         let Some(guest) = Guest::source(self, source) else {
             return Ok(());
         };
-        if let Some(found) = attributes::of_stack(spec).first() {
+        let unpermitted = self.unpermitted_stack(spec);
+        if let Some(found) = attributes::of_stack(&unpermitted).first() {
             return Err(conflict(found.refusal()));
+        }
+        for (name, service) in unpermitted
+            .services
+            .iter()
+            .filter(|_| self.has_stack_rights())
+        {
+            if let Some(attribute) = attributes::user_namespace::obstacles(&service.compose).next()
+            {
+                return Err(conflict(format!(
+                    "service `{name}`: `{attribute}` needs the host's user namespace, and the source is restricted"
+                )));
+            }
         }
         if let Some(preview) = guest.preview() {
             self.check_preview(preview, spec)?;
@@ -49,19 +62,41 @@ impl State {
         guest.check_objects(spec)
     }
 
-    /// Keeps the containers of a restricted source from connecting to their node, unless it has the permit.
-    pub(super) fn confine_restricted(&self, source: &str, request: &mut ApplyStack) {
+    /// Checks and confines the request of a source by the rules up to cluster version 0.4.
+    pub(super) fn confine_restricted(
+        &self,
+        source: &str,
+        request: &mut ApplyStack,
+    ) -> Result<(), Refusal> {
+        if self.has_boundaries() {
+            self.check_restricted(source, &request.spec)?;
+        }
         let guest =
             Guest::source(self, source).filter(|_| self.cluster_version >= ClusterVersion::ROLES);
         if let Some(guest) = guest {
-            for spec in request.spec.services.values_mut() {
-                guest.mark_host_access(spec);
+            for spec in request.spec.services.values_mut().map(Arc::make_mut) {
+                spec.set_host_mark(!guest.has(&Permit::host()));
                 if guest.preview().is_some() {
-                    let extensions = &mut Arc::make_mut(spec).compose.extensions.0;
-                    extensions.insert(ServiceSpec::PREVIEW.to_owned(), true.into());
+                    spec.mark_as_preview();
                 }
             }
-            guest.recreate_if_host_access_changes(request);
+            self.recreate_if_host_mark_changes(request);
+        }
+        Ok(())
+    }
+
+    /// Does what [`State::recreate_if_confinement_changed`] does, while specs carry the confinement.
+    pub(crate) fn recreate_if_host_mark_changes(&self, request: &mut ApplyStack) {
+        for (name, spec) in &request.spec.services {
+            let Some(old) = self.service(&ServiceKey::new(&request.spec.name, name)) else {
+                continue;
+            };
+            let was_confined = attributes::user_namespace::is_requested(&old.spec.compose);
+            let has_changed = old.spec.is_kept_from_host() != spec.is_kept_from_host();
+            if was_confined && has_changed && old.spec.hash == spec.hash && request.selects(name) {
+                request.force_recreate.insert(name.clone());
+                request.newer_images.remove(name);
+            }
         }
     }
 
@@ -169,10 +204,10 @@ impl State {
         Ok(())
     }
 
-    /// Refuses an image that a user may have built, if it would give that user another stack or a privileged service.
+    /// Refuses an image that a user may have built, by the rules up to cluster version 0.4.
     fn check_images_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
         // The copy that tests a backup runs the images of its own stack.
-        if self.users.is_empty() || request.spec.name.is_copy() {
+        if self.has_stack_rights() || self.users.is_empty() || request.spec.name.is_copy() {
             return Ok(());
         }
         let stack = &request.spec.name;
@@ -234,26 +269,6 @@ impl State {
 }
 
 impl ServiceSpec {
-    /// The extension that says whether a service's containers must not connect to their node. Only the specs of users and
-    /// restricted sources have it.
-    pub(crate) const KEPT_FROM_HOST: &str = "x-no-host-access";
-
-    /// Returns the value of [`Self::KEPT_FROM_HOST`].
-    pub(crate) fn host_mark(&self) -> Option<bool> {
-        self.compose
-            .extensions
-            .0
-            .get(Self::KEPT_FROM_HOST)?
-            .as_bool()
-    }
-
-    /// Returns whether the service's containers must not connect to their node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_kept_from_host(&self) -> bool {
-        self.host_mark() == Some(true)
-    }
-
     /// Returns the names of all images that the containers of a service need.
     pub fn images(&self) -> impl Iterator<Item = &str> {
         let compose = &self.compose;

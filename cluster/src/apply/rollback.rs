@@ -1,5 +1,6 @@
 //! Applies the steps of a rollback with data.
 
+use crate::access::Deployer;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{
     Action, Cause, JobKey, RESTORE, Rollback, RollbackPlan, RollbackStatus, RollbackStep, Run,
@@ -77,10 +78,11 @@ impl Step<'_> {
             RollbackStep::Begin { plan } => self.begin_rollback(stack, *plan)?,
             RollbackStep::Prepare => {
                 let request = self.active_rollback(stack)?.0.request.clone();
-                self.apply_stack(ApplyStack {
+                let request = ApplyStack {
                     no_start: true,
                     ..request
-                })?;
+                };
+                self.apply_stack(request, Deployer::Engine)?;
                 let (plan, status) = self.active_rollback(stack)?;
                 // These containers have just been replaced, and must not be replaced again at the end.
                 plan.request.force_recreate.clear();
@@ -93,7 +95,7 @@ impl Step<'_> {
             }
             RollbackStep::Complete => {
                 let request = self.active_rollback(stack)?.0.request.clone();
-                self.apply_stack(request)?;
+                self.apply_stack(request, Deployer::Engine)?;
                 self.end_rollback(stack, None);
             }
             RollbackStep::Fail { reason } => {
@@ -125,6 +127,7 @@ impl Step<'_> {
         let existing = existing.ok_or_else(|| Refusal::NotFound {
             object: format!("stack `{stack}`"),
         })?;
+        let rights = (self.state).admit_in_log(Deployer::Admin, &plan.request.spec)?;
         // The data must go where the containers of the old revision will look for it.
         self.keep_places(&mut plan.request);
         let mut running = Vec::new();
@@ -153,6 +156,7 @@ impl Step<'_> {
             &running,
             &RunAction::Stop(plan.request.stop_options.clone()),
         )?;
+        self.store_rights(stack, rights);
 
         // Otherwise the stack would stay stopped until they end by themselves.
         let jobs = self.state.jobs_of(stack).map(|(key, _)| key.clone());

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) use self::redirected::former_key;
+use crate::access::Deployer;
 use crate::apply::Step;
 use crate::{
     ApplyStack, Former, NetworkName, Refusal, RunState, Service, ServiceKey, ServiceSpec, Stack,
@@ -14,7 +15,12 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn apply_stack(&mut self, mut request: ApplyStack) -> Result<(), Refusal> {
+    pub(super) fn apply_stack(
+        &mut self,
+        mut request: ApplyStack,
+        deployer: Deployer<'_>,
+    ) -> Result<(), Refusal> {
+        let rights = self.state.admit_request(deployer, &mut request)?;
         for spec in request.spec.services.values_mut() {
             self.state.resolve_files(spec)?;
         }
@@ -25,6 +31,7 @@ impl Step<'_> {
         self.check_homes(&request)?;
         self.state.check_take_over(&request)?;
         let name = request.spec.name.clone();
+        self.store_rights(&name, rights);
         let is_new = !self.state.stacks.contains_key(&name);
         let before = self.before_change(&name, &request.note.origin);
         let migrations = self.state.migration_kinds(&name);

@@ -135,7 +135,7 @@ impl State {
             .iter()
             .filter(|(_, service)| !service.removing && service.spec.one_off.is_none())
         {
-            let old = self.may_lack_keys(&service.spec).then_some(old);
+            let old = self.may_lack_keys(name, &service.spec).then_some(old);
             if let Some(mut spec) = unresolved(&service.spec, key, old)
                 && self.resolve_files(&mut spec).is_ok()
                 && spec.files != service.spec.files
@@ -161,9 +161,10 @@ impl State {
 
     /// Returns whether the external files of this spec may be matched by content, because orc 0.1 stored no keys. Users
     /// and restricted sources are excluded, so that they cannot obtain a new secret by supplying its old value.
-    pub(crate) fn may_lack_keys(&self, spec: &ServiceSpec) -> bool {
+    pub(crate) fn may_lack_keys(&self, stack: &StackName, spec: &ServiceSpec) -> bool {
         self.cluster_version < ClusterVersion::ROLES
             || !crate::attributes::user_namespace::is_requested(&spec.compose)
+                && !self.is_confined(stack)
     }
 
     /// Replaces the names of external secrets and configs with the digests of their contents.

@@ -153,7 +153,7 @@ impl State {
     /// Returns the services that use the content of a secret or config.
     pub(crate) fn users_of_file(&self, key: &str, file: &StoredFile) -> Vec<ServiceKey> {
         let compares_keys = self.cluster_version >= crate::ClusterVersion::FILE_USERS;
-        let uses = |service: &Service| {
+        let uses = |stack: &StackName, service: &Service| {
             let external = service.spec.external.as_deref().filter(|_| compares_keys);
             let keys = external.map_or(&[][..], |external| &external.keys);
             let mut files = service.spec.files.iter().enumerate();
@@ -161,14 +161,14 @@ impl State {
             let is_mounted = files.any(|(index, mount)| {
                 match keys.iter().find(|(position, _)| *position == index) {
                     Some((_, mounted)) => mounted == key,
-                    None => mount.digest == file.digest && self.may_lack_keys(&service.spec),
+                    None => mount.digest == file.digest && self.may_lack_keys(stack, &service.spec),
                 }
             });
             let mut of_routes = service.specs().flat_map(|spec| spec.route_files());
             is_mounted || of_routes.any(|used| used == key)
         };
         self.services()
-            .filter(|(_, service)| uses(service))
+            .filter(|(key, service)| uses(&key.stack, service))
             .map(|(key, _)| key)
             .collect()
     }

@@ -217,6 +217,7 @@ impl Step<'_> {
         self.state
             .histories
             .retain(|_, history| history.removed_at.is_none_or(is_recent));
+        self.forget_unused_rights();
     }
 }
 

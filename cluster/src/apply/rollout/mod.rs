@@ -157,7 +157,7 @@ impl Step<'_> {
                 leave_ended_profiles(&mut request, |name| Some(&service(name)?.run));
             }
             self.keep_manual_changes(&mut request, |_| true);
-            match self.apply_stack(request) {
+            match self.apply_stack(request, crate::access::Deployer::Engine) {
                 Ok(()) => return,
                 Err(refusal) => reason += &format!("; cannot roll back: {refusal}"),
             }
