@@ -1,8 +1,7 @@
-//! Limits a user to the images that a restricted source could use, and confines the user's builds in the same way.
+//! Limits a user to the images that their stacks may use, and confines the user's builds.
 
 use std::collections::HashMap;
 
-use cluster::access::{Action, User};
 use cluster::trust::repository;
 use tonic::Status;
 
@@ -16,7 +15,9 @@ use crate::relay::NODE_HEADER;
 
 /// Begins [`Restriction::source`] for a user. No source has a colon in its name.
 const USER_PREFIX: &str = "user:";
-/// The same for a preview. The name of its source follows.
+/// Follows the name of such a user, and precedes the command that gives a permission to their stack.
+const COMMAND_SEPARATOR: char = ';';
+/// Begins [`Restriction::source`] for a preview. The name of its source follows.
 const PREVIEW_PREFIX: &str = "preview:";
 
 impl Restriction {
@@ -34,12 +35,21 @@ impl Restriction {
         self.source.starts_with(PREVIEW_PREFIX)
     }
 
+    /// Returns the user whom this restricts, and the start of the command that gives them a permission.
+    fn user(&self) -> Option<(&str, String)> {
+        let rest = self.source.strip_prefix(USER_PREFIX)?;
+        Some(match rest.split_once(COMMAND_SEPARATOR) {
+            Some((user, command)) => (user, command.to_owned()),
+            None => (rest, format!("orc access grant {rest}")),
+        })
+    }
+
     /// Returns the reason for the restriction, as the start of a sentence.
     #[doc(hidden)]
     #[must_use]
     pub fn subject(&self) -> String {
-        match self.source.strip_prefix(USER_PREFIX) {
-            Some(user) => format!("user `{user}` is not an admin"),
+        match self.user() {
+            Some((user, _)) => format!("user `{user}` is not an admin"),
             None if self.is_for_preview() => "the stack is a preview".to_owned(),
             None => "the source is restricted".to_owned(),
         }
@@ -49,8 +59,8 @@ impl Restriction {
     #[doc(hidden)]
     #[must_use]
     pub fn grant_command(&self) -> String {
-        match self.source.strip_prefix(USER_PREFIX) {
-            Some(user) => format!("orc access grant {user}"),
+        match self.user() {
+            Some((_, command)) => command,
             None => match self.source.strip_prefix(PREVIEW_PREFIX) {
                 Some(source) => format!("orc git grant {source} --previews"),
                 None => format!("orc git grant {}", self.source),
@@ -68,13 +78,13 @@ fn keep_sent_logins(docker_config: &mut String, environment: &mut HashMap<String
 
 impl Call {
     async fn restriction(&self) -> Result<Restriction, Status> {
-        let (given, foreign) = self
-            .decide(|state, caller| Ok(state.image_lists(caller)))
+        let ((given, foreign), command) = self
+            .decide(|state, caller| Ok((state.image_lists(caller), state.grant_command(caller))))
             .await?;
-        let source = format!("{USER_PREFIX}{}", self.caller.name);
+        let cache = format!("{USER_PREFIX}{}", self.caller.name);
         Ok(Restriction {
-            cache: source.clone(),
-            source,
+            source: format!("{cache}{COMMAND_SEPARATOR}{command}"),
+            cache,
             given: given.into_iter().collect(),
             foreign: foreign.into_iter().collect(),
         })
@@ -129,7 +139,7 @@ impl Call {
         let name = reference.split('#').next().unwrap_or(reference).to_owned();
         let asked = name.clone();
         match self
-            .decide(move |state, caller| Ok(state.check_image_name(caller, &asked).is_ok()))
+            .decide(move |state, caller| Ok(state.admit_build(caller, &asked).is_ok()))
             .await?
         {
             true => Ok(()),
@@ -230,24 +240,13 @@ impl Call {
             return Err(self.needs_admin(what));
         }
         let names = build.names.clone();
-        let new_permits = self.decide(move |state, caller| {
-            let permits = names
-                .iter()
-                .map(|name| state.check_image_name(caller, name));
-            permits.filter_map(Result::transpose).collect()
+        let changes = self.decide(move |state, caller| {
+            let changes = names.iter().map(|name| state.admit_build(caller, name));
+            changes.collect::<Result<Vec<_>, _>>()
         });
-        let rights = User {
-            permits: new_permits.await?,
-            ..User::default()
-        };
-        if !rights.permits.is_empty() && !build.check && !build.dry_run {
-            // From now on, no other stack can mistake this image for one of its own.
-            self.guard
-                .change(Action::Grant {
-                    user: self.caller.name.clone(),
-                    rights,
-                })
-                .await?;
+        let changes = changes.await?.into_iter().flatten();
+        for change in changes.filter(|_| !build.check && !build.dry_run) {
+            self.guard.change(change).await?;
         }
         let restriction = Some(self.restriction().await?);
         incoming.replace(&node::RestrictedBuildRequest {

@@ -1,14 +1,13 @@
-//! Decides which secrets and images belong to a user's stacks, and which containers only an admin may touch.
+//! Decides which secrets, volumes and other objects belong to a user's stacks.
 
 use std::collections::BTreeSet;
 
-use super::specs::node_access;
 use super::{Caller, Role, User};
 use crate::apply::conflict_with_hint;
 use crate::source::permit::Kind;
 use crate::{
-    FileKind, Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
-    pinned,
+    FileKind, NetworkName, Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, Volume,
+    VolumeName, pinned,
 };
 
 impl ServiceSpec {
@@ -75,93 +74,27 @@ impl State {
         all.flat_map(pinned::images).collect()
     }
 
-    /// Returns what makes control over a service as good as root, as the end of a sentence.
-    pub(crate) fn privilege(&self, key: &ServiceKey, spec: &ServiceSpec) -> Option<String> {
-        if let Some(attribute) = node_access(spec) {
-            return Some(format!("has access to the node through `{attribute}`"));
-        }
-        let mut volumes = spec.volumes.values().filter_map(|name| {
-            let declared = self.stacks.get(&key.stack).into_iter();
-            let mut declared = declared.flat_map(|stack| stack.volumes.values());
-            let stored = self.volumes.get(name).map(|volume| &volume.spec);
-            stored.or_else(|| declared.find(|volume| volume.name == *name))
-        });
-        if volumes.any(|volume| !volume.compose.driver_opts.is_empty()) {
-            return Some("has access to the node through the `driver_opts` of a volume".to_owned());
-        }
-        let mut networks = spec
-            .networks
-            .keys()
-            .filter_map(|name| self.networks.get(name));
-        if networks.any(|network| network.spec.is_lan()) {
-            return Some("has direct access to the node's LAN".to_owned());
-        }
-        (self.dashboard_login_service() == Some(key))
-            .then(|| "signs users in to the dashboard".to_owned())
-    }
-
-    fn shares_volume_with_privileged(&self, spec: &ServiceSpec) -> bool {
-        let mut users = spec
-            .volumes
-            .values()
-            .flat_map(|name| self.users_of_volume(name));
-        users.any(|key| {
-            let service = self.service(&key);
-            service.is_some_and(|service| self.privilege(&key, &service.spec).is_some())
-        })
-    }
-
-    /// Refuses the use of a stack's containers and data while it has a privileged service, which may trust the others.
-    ///
-    /// # Errors
-    /// The stack has such a service, or an automatic rollback could restore one.
-    pub fn check_stack_unprivileged(
+    /// Returns the stack whose name, followed by a separator, starts the name of an object. If no such stack is known,
+    /// this is one that the user could create.
+    pub(crate) fn stack_named_in(
         &self,
-        caller: &Caller,
-        stack: &StackName,
-    ) -> Result<(), Refusal> {
-        if let Some(key) = self
-            .dashboard_login_service()
-            .filter(|key| key.stack == *stack)
-        {
-            return Err(needs_admin(caller, key, "signs users in to the dashboard"));
-        }
-        for (key, spec) in self.live_specs(stack) {
-            self.check_unprivileged(caller, &key, spec)?;
-        }
-        self.check_pending_rollback(caller, stack)
+        user: &User,
+        name: &str,
+        separators: &[char],
+    ) -> Option<StackName> {
+        let known = self.stack_in_name(name, separators).cloned();
+        known.or_else(|| prefixes(name, separators).find(|stack| user.deploys(stack)))
     }
 
-    pub(super) fn check_unprivileged(
-        &self,
-        caller: &Caller,
-        key: &ServiceKey,
-        spec: &ServiceSpec,
-    ) -> Result<(), Refusal> {
-        if let Some(reason) = self.privilege(key, spec) {
-            return Err(needs_admin(caller, key, &reason));
-        }
-        match self.shares_volume_with_privileged(spec) {
-            true => Err(needs_admin(
-                caller,
-                key,
-                "shares a volume with a privileged service",
-            )),
-            false => Ok(()),
-        }
-    }
-
-    /// Returns whether a name starts with the name of one of the user's stacks and a separator.
+    /// Returns whether an object is named after one of the user's stacks.
     pub(super) fn is_named_after_stack(
         &self,
         user: &User,
         name: &str,
         separators: &[char],
     ) -> bool {
-        match self.stack_in_name(name, separators) {
-            Some(longest) => user.deploys(longest),
-            None => prefixes(name, separators).any(|stack| user.deploys(&stack)),
-        }
+        let stack = self.stack_named_in(user, name, separators);
+        stack.is_some_and(|stack| user.deploys(&stack))
     }
 
     /// Returns the known stack that an object is named after: `shop_admin_key` belongs to `shop_admin` if that exists, and
@@ -174,7 +107,7 @@ impl State {
     }
 
     /// Returns the stack of a volume. The data that a restore has replaced belongs to the stack of the restored volume.
-    pub(super) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
+    pub(crate) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
         let replaced = volume
             .spec
             .name
@@ -185,7 +118,17 @@ impl State {
             replaced.and_then(|(name, _)| self.volumes.get(&VolumeName(name.to_owned())));
         // A later volume with that name may be someone else's.
         let restored = restored.filter(|restored| restored.created_at <= volume.created_at);
-        &restored.unwrap_or(volume).stack
+        let volume = restored.unwrap_or(volume);
+        // Unlike that of other sources, the working directory of a preview has the data of only one stack.
+        let source = volume
+            .spec
+            .name
+            .0
+            .strip_prefix("git.")
+            .filter(|_| volume.spec.is_working_directory());
+        source
+            .and_then(|name| self.stack_of_preview(name))
+            .unwrap_or(&volume.stack)
     }
 
     /// Returns the stacks with a spec for which `uses` is true, in use or in the history.
@@ -193,6 +136,15 @@ impl State {
         let stacks = self.known_stacks().into_iter();
         stacks
             .filter(|stack| self.known_specs(stack).any(&uses))
+            .collect()
+    }
+
+    /// Returns the stacks whose containers use a secret or config now.
+    fn stacks_running_file(&self, key: &str) -> Vec<&StackName> {
+        let uses = |(_, spec): &(_, &ServiceSpec)| spec.external_keys().any(|used| used == key);
+        let stacks = self.known_stacks().into_iter();
+        stacks
+            .filter(|stack| self.live_specs(stack).iter().any(uses))
             .collect()
     }
 
@@ -204,21 +156,40 @@ impl State {
         let Some(name) = name.filter(|name| *name != self.routing.settings.acme.eab_secret) else {
             return false;
         };
-        let stacks = self.stacks_using(|spec| spec.external_keys().any(|used| used == key));
-        // A permit lets the user's stacks read a secret, but does not make it theirs.
-        let is_permitted = self
-            .users
-            .values()
-            .any(|user| user.has(&Permit::for_file(key)));
-        let is_running = |stack: &&StackName| {
-            let specs = self.live_specs(stack);
-            specs
-                .iter()
-                .any(|(_, spec)| spec.external_keys().any(|used| used == key))
+        let deploys = |stack: &&StackName| user.deploys(stack);
+        let all = self.stacks_using(|spec| spec.external_keys().any(|used| used == key));
+        let running = self.stacks_running_file(key);
+        if self.is_named_after_stack(user, name, &['_']) {
+            // If only others have used it, the name is a coincidence.
+            return running.iter().all(deploys) && (all.is_empty() || all.iter().any(deploys));
+        }
+        // A permission lets a stack read a secret, but does not make it its own.
+        let of_users = self.users.values().flat_map(|user| &user.permits);
+        let mut granted = of_users.chain(self.rights.values().flat_map(|rights| &rights.granted));
+        let wanted = Permit::for_file(key);
+        !running.is_empty() && all.iter().all(deploys) && !granted.any(|permit| *permit == wanted)
+    }
+
+    /// Returns whether the object of a permission belongs to one of the user's stacks.
+    pub(crate) fn owns_object(&self, user: &User, permit: &Permit) -> bool {
+        let name = permit.name.clone();
+        let owner = match permit.kind {
+            Kind::Secret | Kind::Config => {
+                return self.owns_file(user, &format!("{}/{name}", permit.kind));
+            }
+            Kind::Volume => self
+                .volumes
+                .get(&VolumeName(name))
+                .map(|volume| volume.stack.clone()),
+            Kind::Network => self
+                .networks
+                .get(&NetworkName(name))
+                .map(|network| network.stack.clone()),
+            Kind::Image => self.owner_of_image(&Permit::for_build(&name)).cloned(),
+            Kind::Login => name.parse::<ServiceKey>().ok().map(|key| key.stack),
+            _ => None,
         };
-        stacks.iter().all(|stack| user.deploys(stack))
-            && (self.is_named_after_stack(user, name, &['_'])
-                || !is_permitted && stacks.iter().any(is_running))
+        owner.is_some_and(|owner| user.deploys(&owner))
     }
 
     pub(super) fn check_file_change(
@@ -230,6 +201,10 @@ impl State {
         caller.require(Role::Deploy, None)?;
         let (kind, name) = key.split_once('/').unwrap_or_default();
         if !super::well_formed::is_plain_name(name) || !self.owns_file(user, key) {
+            let hint = match self.is_named_after_stack(user, name, &['_']) {
+                true => "another stack uses it, so ask an admin",
+                false => "start its name with the name of your stack and `_`, or ask an admin",
+            };
             return Err(conflict_with_hint(
                 format!(
                     "{} `{}` does not belong to a stack of user `{}`",
@@ -237,92 +212,20 @@ impl State {
                     name.escape_debug(),
                     caller.name
                 ),
-                "start its name with the name of your stack and `_`, or ask an admin",
+                hint,
             ));
         }
         let stacks = self.stacks_using(|spec| spec.external_keys().any(|used| used == key));
         stacks
             .into_iter()
+            .filter(|stack| user.deploys(stack))
             .try_for_each(|stack| self.check_stack_unprivileged(caller, stack))
     }
 
-    /// Checks that a build may give an image this name. Returns the permit that must record the name first, if it is new.
-    ///
-    /// # Errors
-    /// The name is not the user's, or a stack uses it that the user must not influence.
-    pub fn check_image_name(&self, caller: &Caller, name: &str) -> Result<Option<Permit>, Refusal> {
-        let Some(user) = caller.limited() else {
-            return Ok(None);
-        };
-        let permit = Permit::for_build(name);
-        let is_permitted = user.has(&permit);
-        let stacks = self.stacks_using(|spec| {
-            spec.images()
-                .any(|used| permit.covers(&Permit::for_build(used)))
-        });
-        let is_named_after_stack = !permit.name.contains('/')
-            && self.is_named_after_stack(user, &permit.name, &['-', '_']);
-        if !(is_permitted || is_named_after_stack && stacks.iter().all(|stack| user.deploys(stack)))
-        {
-            return Err(caller.lacks(
-                &format!("a permission to build image `{}`, which is not named after one of their stacks", permit.name),
-                &permit.for_shell(),
-            ));
-        }
-        for (key, spec) in stacks.into_iter().flat_map(|stack| self.live_specs(stack)) {
-            let uses_image = spec
-                .images()
-                .any(|used| permit.covers(&Permit::for_build(used)));
-            if uses_image && self.privilege(&key, spec).is_some() {
-                let grant = format!(
-                    "the role `admin`, because a privileged service runs image `{}`",
-                    permit.name
-                );
-                return Err(caller.lacks(&grant, "admin"));
-            }
-        }
-        Ok((!is_permitted).then_some(permit))
-    }
-
-    /// Returns whether the image with this name was built for the caller's stacks, by any user.
-    pub(crate) fn is_built_for(&self, caller: &Caller, name: &str) -> bool {
-        let permit = Permit::for_build(name);
-        self.users.values().any(|user| user.has(&permit))
-            && self.check_image_name(caller, name).is_ok()
-    }
-
-    /// Returns the images that a user may use without further checks, and those that others have built.
-    #[must_use]
-    pub fn image_lists(&self, caller: &Caller) -> (BTreeSet<String>, BTreeSet<String>) {
-        let permits = caller.limited().into_iter().flat_map(|user| &user.permits);
-        let mut given = BTreeSet::from_iter(permits.filter_map(Permit::image).map(str::to_owned));
-        let deploys = |stack: &StackName| caller.can(Role::Deploy, Some(stack));
-        for stack in self
-            .known_stacks()
-            .into_iter()
-            .filter(|stack| deploys(stack))
-        {
-            // Without a tag, a name would also cover the repositories below it.
-            given.extend(
-                self.known_specs(stack)
-                    .flat_map(ServiceSpec::images)
-                    .map(with_tag),
-            );
-        }
-        let built = self
-            .built_names()
-            .filter(|name| self.is_built_for(caller, name));
-        given.extend(built.map(with_tag));
-        let foreign = self.images_built_outside(deploys).into_iter();
-        (given, foreign.map(str::to_owned).collect())
-    }
-
-    /// Returns the names under which users may have built images.
-    pub(super) fn built_names(&self) -> impl Iterator<Item = &str> {
-        let permits = self.users.values().flat_map(|user| &user.permits);
-        permits
-            .filter(|permit| permit.kind == Kind::Build)
-            .map(|permit| permit.name.as_str())
+    /// Returns whether a user or one of their stacks has a permission.
+    pub(super) fn has_permit_anywhere(&self, user: &User, permit: &Permit) -> bool {
+        let mut stacks = self.rights.iter();
+        user.has(permit) || stacks.any(|(stack, rights)| user.deploys(stack) && rights.has(permit))
     }
 
     /// Checks that the caller's stacks use a backup target, or may use it.
@@ -332,11 +235,35 @@ impl State {
     pub fn check_backup_target(&self, caller: &Caller, target: &str) -> Result<(), Refusal> {
         let permit = Permit::new(Kind::Target, target);
         let stacks = self.stacks_using(|spec| spec.backup().is_some_and(|rule| rule.to == target));
-        match caller.limited().is_none_or(|user| user.has(&permit))
+        match caller
+            .limited()
+            .is_none_or(|user| self.has_permit_anywhere(user, &permit))
             || stacks.iter().any(|stack| caller.sees(stack))
         {
             true => Ok(()),
-            false => Err(caller.lacks(&format!("the permission `{permit}`"), &permit.for_shell())),
+            false => Err(conflict_with_hint(
+                format!(
+                    "no stack of user `{}` has the permission `{permit}`",
+                    caller.name
+                ),
+                &format!(
+                    "an admin can allow it with `{} {}`",
+                    self.grant_command(caller),
+                    permit.for_shell()
+                ),
+            )),
+        }
+    }
+
+    /// Returns the start of the command that gives a permission for a request that does not name its stack.
+    #[must_use]
+    pub fn grant_command(&self, caller: &Caller) -> String {
+        let roles = caller.limited().into_iter().flat_map(|user| &user.roles);
+        match Vec::from_iter(roles.filter(|(_, role)| **role == Role::Deploy))[..] {
+            [(stack, _)] if !stack.contains('*') && self.has_stack_rights() => {
+                format!("orc access grant --stack {stack}")
+            }
+            _ => format!("orc access grant {}", caller.name),
         }
     }
 }
@@ -344,22 +271,4 @@ impl State {
 fn prefixes(name: &str, separators: &[char]) -> impl Iterator<Item = StackName> {
     let ends = name.match_indices(separators);
     ends.map(|(end, _)| StackName(name[..end].to_owned()))
-}
-
-fn with_tag(name: &str) -> String {
-    let last_part = name.rsplit('/').next().unwrap_or(name);
-    match last_part.contains([':', '@']) {
-        true => name.to_owned(),
-        false => format!("{name}:latest"),
-    }
-}
-
-pub(super) fn needs_admin(caller: &Caller, key: &ServiceKey, reason: &str) -> Refusal {
-    conflict_with_hint(
-        format!(
-            "user `{}` needs the role `admin`, because service `{}` {reason}",
-            caller.name, key.service
-        ),
-        "the deployed version counts, too; ask an admin to run this command, or to deploy the stack without that access",
-    )
 }
