@@ -5,7 +5,7 @@ use crate::access::{
     check_pattern, check_user_name, dashboard_service,
 };
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::{ApplyStack, Event, Refusal, RevisionOrigin, StackName, StopOptions, limits};
+use crate::{ApplyStack, Event, Permit, Refusal, RevisionOrigin, StackName, StopOptions, limits};
 
 impl Step<'_> {
     pub(super) fn change_access(&mut self, action: Action) -> Result<(), Refusal> {
@@ -17,6 +17,7 @@ impl Step<'_> {
             Action::SignIn { link, session } => self.sign_in(&link, session)?,
             Action::SignOut { session } => self.sign_out(&session),
             Action::Record(entry) => self.audit(entry),
+            Action::Stack { stack, change } => self.change_stack_rights(&stack, change)?,
         }
         self.events.insert(Event::Access);
         Ok(())
@@ -87,8 +88,9 @@ impl Step<'_> {
             }
         }
         let mut user = self.state.users.get(&name).cloned().unwrap_or_default();
-        user.roles.extend(rights.roles);
-        user.permits.extend(rights.permits);
+        let before = user.clone();
+        user.roles.extend(rights.roles.clone());
+        user.permits.extend(rights.permits.clone());
         if user.roles.is_empty() {
             return Err(conflict_with_hint(
                 format!("user `{name}` has no role"),
@@ -114,7 +116,25 @@ impl Step<'_> {
         if let Some((what, _, limit)) = counts.into_iter().find(|(_, count, limit)| count > limit) {
             return Err(conflict(format!("there can be at most {limit} {what}")));
         }
-        self.state.users.insert(name, user);
+        self.state.users.insert(name, user.clone());
+        if self.state.has_stack_rights() && user.highest_role() != Some(Role::Admin) {
+            self.return_borrowed_objects(&before, &user);
+            let stacks = self
+                .state
+                .stacks
+                .keys()
+                .filter(|stack| rights.deploys(stack));
+            for stack in Vec::from_iter(stacks.cloned()) {
+                self.hand_over(&stack, &user.permits);
+            }
+            if user.has(&Permit::host()) {
+                self.allow_host_access(if rights.has(&Permit::host()) {
+                    &user
+                } else {
+                    &rights
+                });
+            }
+        }
         Ok(())
     }
 
@@ -124,6 +144,12 @@ impl Step<'_> {
         };
         let user = self.state.users.get(name).cloned();
         let mut user = user.ok_or_else(|| missing(format!("there is no user `{name}`")))?;
+        let before = user.clone();
+        // Stacks keep their permissions when someone leaves.
+        let named_permits = rights
+            .as_ref()
+            .map(|rights| rights.permits.clone())
+            .unwrap_or_default();
         let rights = rights.unwrap_or_else(|| user.clone());
         for (pattern, role) in rights.roles {
             if user.roles.remove(&pattern) != Some(role) {
@@ -133,11 +159,22 @@ impl Step<'_> {
             }
         }
         for permit in rights.permits {
-            if !user.permits.remove(&permit) {
+            let mut stacks = self
+                .state
+                .rights
+                .iter()
+                .filter(|(stack, _)| before.deploys(stack));
+            if !user.permits.remove(&permit)
+                && !stacks.any(|(_, rights)| rights.permits().any(|own| permit.covers(own)))
+            {
                 return Err(missing(format!(
                     "user `{name}` does not have the permission `{permit}`"
                 )));
             }
+        }
+        if before.highest_role() != Some(Role::Admin) {
+            self.revoke_from_stacks(&before, &named_permits);
+            self.return_borrowed_objects(&before, &user);
         }
         if user.roles.is_empty() {
             self.state.users.remove(name);

@@ -37,7 +37,10 @@ impl Step<'_> {
         let without_history = Vec::from_iter(
             without_history.map(|(name, stack)| (name.clone(), stack.config_files.clone())),
         );
+        let stacks = import.stacks.keys().filter(|name| !name.is_standalone());
+        let stacks = Vec::from_iter(stacks.filter(|_| self.state.has_stack_rights()).cloned());
         self.import(import);
+        stacks.iter().for_each(|name| self.adopt_confinement(name));
         for (name, config_files) in without_history {
             self.start_history(&name, config_files);
         }

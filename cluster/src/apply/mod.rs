@@ -36,6 +36,8 @@ mod report;
 mod resource;
 mod restore;
 mod restricted;
+mod rights;
+mod rights_upgrade;
 mod rollback;
 mod rollout;
 mod routes;

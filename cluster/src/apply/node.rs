@@ -114,7 +114,11 @@ impl Step<'_> {
                 // Each manager has collected them since its own start, so they differ.
                 self.state.facts = Default::default();
             }
+            let had_stack_rights = self.state.has_stack_rights();
             self.state.cluster_version = version;
+            if self.state.has_stack_rights() && !had_stack_rights {
+                self.move_rights_to_stacks();
+            }
             // A second start would bring back the homes that a user has forgotten.
             if !has_tracked {
                 self.start_tracking();
