@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::access::{Role, Target, Unverified};
+use cluster::access::{Admitted, Role, Target, Unverified};
 use cluster::compose_spec::{self, Project};
 use cluster::{
     ApplyStack, ResourceAction, ServiceKey, SourceAction, StackName, StackSpec, VolumeName, jobs,
@@ -97,18 +97,19 @@ impl Call {
             return Ok(put);
         };
         let admitted = self.decide(move |state, caller| {
-            let unverified = state.admit_stack(caller, &user, &mut put)?;
-            Ok((put, unverified))
+            let admitted = state.admit_stack(caller, &user, &mut put)?;
+            Ok((put, admitted))
         });
-        let (put, mut unverified) = admitted.await?;
+        let (put, mut admitted) = admitted.await?;
         if is_dry_run {
             // Nothing was uploaded, pulled or built for it, and nothing will run.
-            unverified = Unverified {
-                services: unverified.services,
+            admitted.change = None;
+            admitted.unverified = Unverified {
+                services: admitted.unverified.services,
                 ..Unverified::default()
             };
         }
-        self.verify(put.spec.clone(), unverified).await?;
+        self.complete_admission(put.spec.clone(), admitted).await?;
         Ok(put)
     }
 
@@ -119,14 +120,17 @@ impl Call {
         let user = self.caller.limited().cloned().unwrap_or_default();
         let admitted =
             self.decide(move |state, caller| state.admit_one_off(caller, &user, &key, spec));
-        let (alone, unverified) = admitted.await?;
+        let (alone, admitted) = admitted.await?;
         request.service_spec_json = to_json(&alone.services[&request.service]);
         incoming.replace(&request);
-        self.verify(alone, unverified).await
+        self.complete_admission(alone, admitted).await
     }
 
-    /// Checks what the state could not.
-    async fn verify(&self, spec: StackSpec, unverified: Unverified) -> Result<(), Status> {
+    /// Checks what the state could not, and then gives the stack its rights.
+    async fn complete_admission(&self, spec: StackSpec, admitted: Admitted) -> Result<(), Status> {
+        let Admitted {
+            unverified, change, ..
+        } = admitted;
         let target = match self.guard.read(|state| state.cluster.is_some()).await? {
             true => compose_spec::Target::Cluster,
             false => compose_spec::Target::Node,
@@ -146,6 +150,9 @@ impl Call {
         }
         for (id, name) in &unverified.image_ids {
             self.check_image_id(id, name).await?;
+        }
+        if let Some(change) = change {
+            self.guard.change(change).await?;
         }
         Ok(())
     }

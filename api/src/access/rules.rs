@@ -250,6 +250,7 @@ fn of_node(method: &str) -> Option<Rule> {
         "DiskUsage" => query(Read, "df").narrowed(filters::disk_usage),
         "Proxy" => query(Read, "route ls").narrowed(filters::proxy),
         "CheckPorts" => query(Operate, "check ports").filtered(filters::port_owners),
+        "Memory" => change(Admin, "node set").about(demands::memory),
         "Record" => change(Admin, "engine record"),
         "VolumeSend" => change(Admin, "volume export"),
         "VolumeReceive" => change(Admin, "volume import"),
@@ -300,7 +301,8 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
 
         // The service itself limits these to the caller's own entries.
         ("access.v1.Access", "Identify" | "SignIn") => query(Read, "sign in").probe(),
-        ("access.v1.Access", "ListUsers") => query(Read, "access ls"),
+        ("access.v1.Access", "PrepareStack") => query(Deploy, "up").about(demands::prepare_stack),
+        ("access.v1.Access", "ListUsers" | "ListStacks") => query(Read, "access ls"),
         ("access.v1.Access", "ReadLog") => query(Read, "access log"),
         ("access.v1.Access", "SignOut") => query(Read, "sign out"),
         ("access.v1.Access", "CreateLink") => change(Read, "ui login").about(demands::link),

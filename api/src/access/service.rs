@@ -6,7 +6,8 @@ use tonic::{Request, Response, Status};
 use super::{Guard, denied};
 use crate::access_control::access_server::Access;
 use crate::access_control::{
-    ChangeRequest, Empty, Identity, Link, LinkRequest, Log, LogRequest, Token, Users,
+    ChangeRequest, Empty, Identity, Link, LinkRequest, Log, LogRequest, PrepareRequest, Prepared,
+    Stacks, Token, Users,
 };
 use crate::convert::{from_json, to_json};
 
@@ -53,6 +54,31 @@ impl Access for AccessService {
             dashboard_url: state.dashboard_url().unwrap_or_default(),
         });
         users.await.map(Response::new)
+    }
+
+    async fn list_stacks(&self, request: Request<Empty>) -> Answer<Stacks> {
+        let caller = user_of(&request)?;
+        let stacks = self
+            .0
+            .read(move |state| to_json(&state.rights_for(&caller)));
+        Ok(Response::new(Stacks {
+            rights_json: stacks.await?,
+        }))
+    }
+
+    async fn prepare_stack(&self, request: Request<PrepareRequest>) -> Answer<Prepared> {
+        let caller = caller_of(&request);
+        let query = from_json(&request.get_ref().query_json, "the query")?;
+        let decided = self
+            .0
+            .read(move |state| state.stack_settings(&caller, &query));
+        let (settings, reservation) = decided.await?;
+        if let Some(reservation) = reservation {
+            self.0.change(reservation).await?;
+        }
+        Ok(Response::new(Prepared {
+            settings_json: to_json(&settings),
+        }))
     }
 
     async fn change(&self, request: Request<ChangeRequest>) -> Answer<Empty> {

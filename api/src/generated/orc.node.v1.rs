@@ -197,6 +197,28 @@ pub struct LimitsRequest {
     #[prost(bytes = "vec", tag = "2")]
     pub service_json: ::prost::alloc::vec::Vec<u8>,
 }
+/// 0 removes a ceiling.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemoryRequest {
+    #[prost(uint64, optional, tag = "1")]
+    pub reserved_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub restricted_bytes: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemoryReply {
+    #[prost(message, optional, tag = "1")]
+    pub all: ::core::option::Option<GroupMemory>,
+    #[prost(message, optional, tag = "2")]
+    pub confined: ::core::option::Option<GroupMemory>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMemory {
+    #[prost(uint64, tag = "1")]
+    pub used_bytes: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub limit_bytes: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1415,6 +1437,25 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Limits"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes the memory ceilings that the request names, and returns how much of them is in use.
+        pub async fn memory(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MemoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::MemoryReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/orc.node.v1.Node/Memory");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "Memory"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Pauses or resumes the processes of a container. The desired state does not change.
         pub async fn pause(
             &mut self,
@@ -2515,6 +2556,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::LimitsRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Changes the memory ceilings that the request names, and returns how much of them is in use.
+        async fn memory(
+            &self,
+            request: tonic::Request<super::MemoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::MemoryReply>, tonic::Status>;
         /// Pauses or resumes the processes of a container. The desired state does not change.
         async fn pause(
             &self,
@@ -3313,6 +3359,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LimitsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/Memory" => {
+                    #[allow(non_camel_case_types)]
+                    struct MemorySvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::MemoryRequest>
+                    for MemorySvc<T> {
+                        type Response = super::MemoryReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MemoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::memory(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MemorySvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
