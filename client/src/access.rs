@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::access_control::{ChangeRequest, Empty, LinkRequest, LogRequest, Token};
+use api::access_control::{ChangeRequest, Empty, LinkRequest, LogRequest, PrepareRequest, Token};
 use api::convert::{from_json, to_json};
 use cluster::StackName;
-use cluster::access::{Action, AuditEntry, AuditQuery, Caller, Role, User, dashboard_service};
+use cluster::access::{
+    Action, AuditEntry, AuditQuery, Caller, RightsView, Role, StackQuery, StackSettings, User,
+    dashboard_service,
+};
 use tonic::{Code, Response, Status};
 
 use crate::convergence::Goal;
@@ -51,6 +54,31 @@ impl Client {
                 .map_err(|status| incompatible_reply(&status))?,
             dashboard_url: Some(users.dashboard_url).filter(|url| !url.is_empty()),
         })
+    }
+
+    /// Returns the permissions and the confinement of the stacks that this client has a role on.
+    #[doc(hidden)]
+    pub async fn stack_rights(&mut self) -> Outcome<BTreeMap<StackName, RightsView>> {
+        let reply = self.access.list_stacks(Empty {}).await;
+        let stacks = self
+            .access_reply(reply, "cannot list the rights of stacks")
+            .await?;
+        from_json(&stacks.rights_json, "the rights").map_err(|status| incompatible_reply(&status))
+    }
+
+    /// The defaults are safe, because the engine checks each build and deployment. They apply if the engine is of an
+    /// earlier release, or cannot answer for a reason that the next request reports better.
+    pub(crate) async fn stack_settings(&mut self, query: &StackQuery) -> Outcome<StackSettings> {
+        let query_json = to_json(query);
+        match self
+            .access
+            .prepare_stack(PrepareRequest { query_json })
+            .await
+        {
+            Ok(reply) => from_json(&reply.get_ref().settings_json, "the settings")
+                .map_err(|status| incompatible_reply(&status)),
+            Err(_) => Ok(StackSettings::default()),
+        }
     }
 
     #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{AwaitCopiesRequest, OutlookRequest};
-use api::node::{CheckPathsReply, DiskUsageReply, Done};
+use api::node::{CheckPathsReply, DiskUsageReply, Done, MemoryReply, MemoryRequest};
 use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::{ClusterView, Outlook};
 use cluster::{Node, NodeId, NodeState, Timestamp};
@@ -142,6 +142,16 @@ impl Nodes {
         let ask = async |(name, mut client): (_, Client)| {
             let reply = client.node.disk_usage(client.request(Done {})).await;
             (name, reply.or_refused("cannot measure the disk"))
+        };
+        join_all(self.clients().map(ask)).await
+    }
+
+    /// Changes the memory ceilings that a request names, and returns the memory usage of each node.
+    #[doc(hidden)]
+    pub async fn memory(&self, request: MemoryRequest) -> Vec<(&str, Outcome<MemoryReply>)> {
+        let ask = async |(name, mut client): (_, Client)| {
+            let reply = client.node.memory(client.request(request)).await;
+            (name, reply.or_refused("cannot change the memory ceilings"))
         };
         join_all(self.clients().map(ask)).await
     }

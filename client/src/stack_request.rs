@@ -41,6 +41,7 @@ impl StackRequest {
     ) -> Outcome<Self> {
         let mut project = project.clone();
         crate::build::name_images(&mut project);
+        site.rename_images(&mut project);
         let mounts = Packed::take_at(site, &mut project, loaded)?;
         let mut contents = Contents {
             loaded,

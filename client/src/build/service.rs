@@ -12,7 +12,7 @@ use crate::limits::DOCKERFILE_BYTES;
 use crate::project::variable;
 
 /// Marks an additional context that is an image, as for `docker build --build-context`.
-const IMAGE_CONTEXT: &str = "docker-image://";
+pub(crate) const IMAGE_CONTEXT: &str = "docker-image://";
 
 impl BuildOptions {
     /// Reads the `build` section of a service. Returns `None` if it has none.

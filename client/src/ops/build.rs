@@ -59,10 +59,13 @@ impl RunningStep {
 /// Also returns the service whose command failed, and the image with the state before it. `quiet` hides progress and notes.
 pub async fn build_all(
     client: &Client,
-    builds: Vec<BuildOptions>,
+    mut builds: Vec<BuildOptions>,
     quiet: bool,
     output: &dyn Report,
 ) -> (Outcome<Vec<Finished>>, Option<(String, String)>) {
+    builds
+        .iter_mut()
+        .for_each(|build| client.site.rename_build(build));
     let mut renderer = match quiet || builds.iter().any(|build| build.dry_run) {
         false => output.progress(),
         true => Box::new(Quiet),

@@ -92,8 +92,14 @@ impl NeededImages<'_> {
                 .image
                 .clone()
                 .unwrap_or_else(|| image_name(&project.name, name));
+            let private = client.site.private_image_name(&image);
+            let may_pull = service.image.is_some() && private.is_none();
+            let image = private.unwrap_or(image);
             let wanted = client.name_for_platform(&image, service).await?;
-            if self.needs_build(client, service, &wanted, output).await? {
+            if self
+                .needs_build(client, service, (&wanted, may_pull), output)
+                .await?
+            {
                 builds.extend(BuildOptions::of_service(
                     self.loaded,
                     project,
@@ -190,7 +196,7 @@ impl NeededImages<'_> {
         &self,
         client: &mut Client,
         service: &Service,
-        image: &str,
+        (image, may_pull): (&str, bool),
         output: &dyn Report,
     ) -> Outcome<bool> {
         let policy = self.policy(service);
@@ -200,7 +206,7 @@ impl NeededImages<'_> {
         if !client.images(Some(image.to_owned())).await?.is_empty() {
             return Ok(false);
         }
-        if service.image.is_none() || policy == Some("never") || self.dry_run {
+        if !may_pull || policy == Some("never") || self.dry_run {
             return Ok(true);
         }
         output.note(&format!(

@@ -61,6 +61,20 @@ pub(super) fn without_own(project: &Project, directory: &Path) -> Project {
     copy
 }
 
+/// Returns whether a project mounts its own files, and only by relative paths and for reading.
+pub(crate) fn can_all_be_sent(project: &Project, directory: &Path) -> bool {
+    let can_be_sent = |(name, index, path): (&String, usize, &Path)| {
+        let mount = &project.services[name].volumes[index];
+        let is_relative = mount
+            .source
+            .iter()
+            .any(|source| project.relative_sources.contains(source));
+        mount.kind == MountKind::Bind && mount.read_only && is_relative && path.exists()
+    };
+    let mut mounts = own_mounts(project, directory).peekable();
+    mounts.peek().is_some() && mounts.all(can_be_sent)
+}
+
 /// Returns errors for the mounts that cannot travel.
 pub(crate) fn check(site: &Site, loaded: &Loaded) -> Vec<Diagnostic> {
     let found = loaded
@@ -118,10 +132,10 @@ pub(crate) struct Packed {
 }
 
 impl Packed {
-    /// Replaces the mounts of a project with bundles. Does nothing for an engine on this host.
+    /// Replaces the mounts of a project with bundles. An engine on this host needs that only for a confined stack.
     pub(crate) fn take_at(site: &Site, project: &mut Project, loaded: &Loaded) -> Outcome<Self> {
         let (mut packed, directory) = (Self::default(), &loaded.project_directory);
-        if site.host().is_none() {
+        if !site.sends_mounts(project, loaded) {
             return Ok(packed);
         }
         // These come from flags, because those of the files were refused before.

@@ -127,7 +127,11 @@ fn of_limited_user(
     loaded: &Loaded,
     project: &compose_spec::Project,
 ) -> Vec<Diagnostic> {
-    let mut found = attributes::limits(project, Kind::Restricted(Some(&loaded.project_directory)));
+    let unpermitted = without_permitted(project);
+    let mut found = attributes::limits(
+        &unpermitted,
+        Kind::Restricted(Some(&loaded.project_directory)),
+    );
     // The client sends these files, wherever they are.
     let is_sent = |found: &attributes::Found<'_>| match found.path()[..] {
         ["services", service, "volumes", index, ..] => {
@@ -151,6 +155,15 @@ fn of_limited_user(
             .hint(ADMIN_HINT)
     };
     found.iter().map(error).collect()
+}
+
+/// Returns a project without the values that a permission can allow. Only the engine knows the permissions.
+pub(super) fn without_permitted(project: &compose_spec::Project) -> compose_spec::Project {
+    let mut project = project.clone();
+    for service in project.services.values_mut() {
+        **service = attributes::permitted::without_permitted(service);
+    }
+    project
 }
 
 /// Returns the diagnostics of the loader and of the support table.
@@ -196,7 +209,10 @@ impl SourceRights {
             }
         }
         if self.is_restricted {
-            for found in attributes::limits(project, Kind::Restricted(Some(&self.root))) {
+            for found in attributes::limits(
+                &without_permitted(project),
+                Kind::Restricted(Some(&self.root)),
+            ) {
                 errors.push(error(&found.path(), found.refusal()));
             }
         }

@@ -5,9 +5,10 @@
 mod connect;
 mod findings;
 mod selected;
+mod stack_settings;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use cluster::{RevisionNote, RevisionOrigin};
 use compose_spec::Target;
@@ -27,6 +28,8 @@ pub struct Site {
     engine: Engine,
     /// The source that the files come from; `None` for the files of a user.
     source: Option<SourceRights>,
+    /// The last answer to [`Site::prepare_stack`].
+    stack: Arc<Mutex<cluster::access::StackSettings>>,
 }
 
 #[derive(Clone, Debug)]
@@ -93,14 +96,19 @@ impl Site {
     }
 
     pub(crate) fn new(engine: Engine) -> Self {
-        let source = None;
-        Self { engine, source }
+        let (source, stack) = Default::default();
+        Self {
+            engine,
+            source,
+            stack,
+        }
     }
 
     /// Returns the same engine for the files of a repository, which may do less than those of a user.
     pub(crate) fn for_source(&self, root: &Path, is_restricted: bool) -> Self {
         Self {
             engine: self.engine.clone(),
+            stack: Arc::default(),
             source: Some(SourceRights {
                 root: root.to_owned(),
                 is_restricted,

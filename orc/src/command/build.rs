@@ -15,6 +15,7 @@ use client::build::{BuildOptions, agents, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
 use client::files::DiskFiles;
 use client::ops::build::build_all;
+use client::ops::images::{BuildPolicy, ImageOptions};
 use client::report::Report;
 use compose_spec::{Loaded, Span};
 use rustix::fs::{MemfdFlags, Mode, OFlags};
@@ -207,12 +208,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
+    let (site, is_dry_run) = (client.site().clone(), global.dry_run || args.check);
+    site.prepare_stack(&loaded, &always_building(), is_dry_run)
+        .await?;
     // A name that orc has chosen belongs to no registry.
     let names = builds.iter().flat_map(|build| {
         let is_chosen = project.services[&build.name].image.is_none();
         build.names.iter().skip(is_chosen.into()).cloned()
     });
     let names: Vec<String> = names.collect();
+    if args.push {
+        site.check_pushable(&names)?;
+    }
     let (built, state) =
         until_interrupted(build_all(&client, builds, args.quiet, output), output).await?;
     if let Some((service, image)) = state.filter(|_| args.shell) {
@@ -227,6 +234,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return super::push::push_all(&client, names, false, output).await;
     }
     Ok(())
+}
+
+fn always_building() -> ImageOptions {
+    ImageOptions {
+        build: BuildPolicy::Always,
+        ..ImageOptions::default()
+    }
 }
 
 /// Waits for builds, unless the user presses Ctrl-C. The engine stops a build whose client has gone.

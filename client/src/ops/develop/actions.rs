@@ -110,6 +110,7 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         .and_then(|build| build.names.first())
         .cloned()
         .unwrap_or_default();
+    let name = client.site.private_image_name(&name).unwrap_or(name);
     let former = client.images(Some(name)).await?.pop().map(|image| image.id);
     build_all(&client, builds, true, &output)
         .await

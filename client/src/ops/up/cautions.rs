@@ -1,10 +1,12 @@
-//! Warns about requests that are valid, but put data at risk.
+//! Warns about requests that are valid, but put data at risk or will not work as intended.
 
 use std::path::Path;
 
+use cluster::access::RightsView;
 use cluster::view::StackView;
 use cluster::{ApplyStack, RevisionOrigin};
 
+use crate::Client;
 use crate::ops::lifecycle::warn_of_writers;
 use crate::report::Report;
 
@@ -49,4 +51,28 @@ fn origin(directory: &Path) -> &Path {
         .ancestors()
         .find(is_repository)
         .unwrap_or(directory)
+}
+
+/// Warns about the services that name their host, although their stack is confined and must not connect to it.
+pub(super) async fn warn_of_host_access(
+    client: &mut Client,
+    put: &ApplyStack,
+    output: &dyn Report,
+) {
+    let mut services = put.spec.services.iter();
+    let Some((name, _)) = services.find(|(name, spec)| put.selects(name) && spec.names_its_host())
+    else {
+        return;
+    };
+    let (stack, stacks) = (
+        &put.spec.name,
+        client.stack_rights().await.unwrap_or_default(),
+    );
+    if put.note.origin == RevisionOrigin::Up
+        && stacks.get(stack).is_some_and(RightsView::is_kept_from_host)
+    {
+        output.warning(&format!(
+            "`{name}` cannot connect to the host, because the stack is confined; an admin can allow it with `orc access grant --stack {stack} host:services`"
+        ));
+    }
 }

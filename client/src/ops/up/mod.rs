@@ -196,6 +196,7 @@ impl Up {
         let reply = reply.or_refused(&format!("cannot apply stack `{}`", put.spec.name))?;
         self.watch.wait_for_version(reply.version).await?;
         orphans::warn(self.watch.view(), output);
+        cautions::warn_of_host_access(&mut self.client, &put, output).await;
         Ok(())
     }
 

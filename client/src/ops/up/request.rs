@@ -179,8 +179,14 @@ pub async fn load_at(
             .cloned()
             .collect(),
     )?;
-    let request = build_request(site, options, &loaded, &ProviderVariables::default())?;
+    let mut request = build_request(site, options, &loaded, &ProviderVariables::default())?;
     project::refuse_errors(&findings)?;
+    if site
+        .prepare_stack(&loaded, &options.images, options.dry_run)
+        .await?
+    {
+        request = build_request(site, options, &loaded, &ProviderVariables::default())?;
+    }
     let providers = Providers::of(&loaded);
     if providers.is_empty() {
         return Ok((request, loaded));

@@ -169,6 +169,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let files = FilesWithOverrides::new(&to_load);
     let (mut loaded, findings) = site.load_selected(&to_load, args.no_deps, &files, output)?;
     project::refuse_errors(&findings)?;
+    site.prepare_stack(&loaded, &args.build.options(None), false)
+        .await?;
     let provided = Providers::of(&loaded).up(output).await?;
     loaded
         .project

@@ -1,0 +1,173 @@
+//! Adapts a project to the rights of its stack, so that the same file gives the same containers whoever deploys it.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use cluster::access::{StackQuery, StackSettings};
+use cluster::attributes::{self, Kind};
+use compose_spec::{Loaded, MountKind, Project};
+
+use super::Site;
+use crate::build::{BuildOptions, IMAGE_CONTEXT, image_name};
+use crate::failure::{Failure, Outcome};
+use crate::ops::images::{BuildPolicy, ImageOptions};
+use crate::remote::mounts;
+
+impl Site {
+    /// Asks the engine how to build and deploy a project. Later requests and builds at this site follow the answer.
+    /// Returns whether it changes them.
+    #[doc(hidden)]
+    pub async fn prepare_stack(
+        &self,
+        loaded: &Loaded,
+        options: &ImageOptions,
+        is_dry_run: bool,
+    ) -> Outcome<bool> {
+        let Some(project) = loaded.project_for_builds() else {
+            return Ok(false);
+        };
+        let mut query = StackQuery::default();
+        query.stack.clone_from(&project.name);
+        (query.always_builds, query.is_dry_run) =
+            (options.build == BuildPolicy::Always, is_dry_run);
+        query.is_confinable = is_confinable(project, loaded);
+        for (name, service) in project
+            .services
+            .iter()
+            .filter(|(_, service)| service.build.is_some())
+        {
+            query.always_builds |= service.pull_policy.as_deref() == Some("build");
+            query.images.insert(
+                service
+                    .image
+                    .clone()
+                    .unwrap_or_else(|| image_name(&project.name, name)),
+            );
+        }
+        let can_send_mounts =
+            self.dirs().is_some() && mounts::can_all_be_sent(project, &loaded.project_directory);
+        let has_engine = self.dirs().is_some() || self.remote().is_some();
+        if !has_engine || query.images.is_empty() && !can_send_mounts {
+            return Ok(false);
+        }
+        let mut client = self.connect().await?;
+        let mut settings = client.stack_settings(&query).await?;
+        // An image that this command pulls, or expects to find, keeps the name in the file.
+        for (name, private) in settings
+            .private_names
+            .clone()
+            .into_iter()
+            .filter(|_| !query.always_builds)
+        {
+            let may_pull = name.contains('/');
+            let is_missing = client.images(Some(private)).await?.is_empty();
+            let is_expected =
+                options.build == BuildPolicy::Never || settings.running_names.contains(&name);
+            if may_pull && options.pull.as_deref() == Some("always")
+                || is_missing && (may_pull || is_expected)
+            {
+                settings.private_names.remove(&name);
+            }
+        }
+        let has_effect =
+            !settings.private_names.is_empty() || settings.is_confined && can_send_mounts;
+        *self.stack_settings() = settings;
+        Ok(has_effect)
+    }
+
+    fn stack_settings(&self) -> MutexGuard<'_, StackSettings> {
+        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the project's own files reach its containers as copies, instead of as mounts of this host.
+    pub(crate) fn sends_mounts(&self, project: &Project, loaded: &Loaded) -> bool {
+        self.host().is_some()
+            || self.stack_settings().is_confined
+                && mounts::can_all_be_sent(project, &loaded.project_directory)
+    }
+
+    /// Returns the name under which the stack builds an image, if that is not the name in the Compose file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn private_image_name(&self, image: &str) -> Option<String> {
+        self.stack_settings().private_names.get(image).cloned()
+    }
+
+    /// Checks that builds set these image names, and not only private ones.
+    #[doc(hidden)]
+    pub fn check_pushable(&self, names: &[String]) -> Outcome {
+        let settings = self.stack_settings();
+        let is_taken = |name: &&String| {
+            settings.private_names.contains_key(*name) && !settings.free_names.contains(*name)
+        };
+        names.iter().find(is_taken).map_or(Ok(()), |name| {
+            Err(Failure::new(format!(
+                "this stack cannot build and push the image name `{name}`"
+            ))
+            .hint("choose another `image`, or give the stack the permission `build:NAME`"))
+        })
+    }
+
+    /// Makes the services of a project use the stack's own image names.
+    pub(crate) fn rename_images(&self, project: &mut Project) {
+        for service in project.services.values_mut() {
+            if let Some(private) = service
+                .image
+                .as_deref()
+                .and_then(|image| self.private_image_name(image))
+            {
+                // No registry has an image with this name.
+                (
+                    service.image,
+                    service.pull_policy,
+                    service.pull_refresh_after,
+                ) = (Some(private), None, None);
+            }
+            let steps = service
+                .pre_start
+                .iter_mut()
+                .flat_map(|step| &mut step.image);
+            let mounts = service
+                .volumes
+                .iter_mut()
+                .filter(|mount| mount.kind == MountKind::Image);
+            for image in steps.chain(mounts.flat_map(|mount| &mut mount.source)) {
+                *image = self
+                    .private_image_name(image)
+                    .unwrap_or_else(|| image.clone());
+            }
+        }
+    }
+
+    /// Does the same for a build.
+    pub(crate) fn rename_build(&self, build: &mut BuildOptions) {
+        let free = build
+            .names
+            .iter()
+            .filter(|name| self.stack_settings().free_names.contains(*name));
+        let free = Vec::from_iter(free.cloned());
+        for name in &mut build.names {
+            *name = self
+                .private_image_name(name)
+                .unwrap_or_else(|| name.clone());
+        }
+        build.names.extend(free);
+        for context in build.contexts.values_mut() {
+            if let Some(private) = context
+                .strip_prefix(IMAGE_CONTEXT)
+                .and_then(|image| self.private_image_name(image))
+            {
+                *context = format!("{IMAGE_CONTEXT}{private}");
+            }
+        }
+    }
+}
+
+/// Returns whether a confined stack could run a project without a permission for a host path.
+fn is_confinable(project: &Project, loaded: &Loaded) -> bool {
+    let directory = &loaded.project_directory;
+    let mut services = project.services.values();
+    let has_host_paths = services.any(|service| attributes::permitted::needs_host_path(service));
+    let unpermitted = super::findings::without_permitted(project);
+    attributes::limits(&unpermitted, Kind::Restricted(Some(directory))).is_empty()
+        && (!has_host_paths || mounts::can_all_be_sent(project, directory))
+}
