@@ -120,7 +120,7 @@ describe! {
             Notify(notify::Command), Route(route::Command), Secret(secret::Command), Trust(trust::Command), Volume(volume::Command);
     }
     access::Command {
-        [Grant, Revoke] => Changes;
+        [Grant, Revoke, Unconfine] => Changes;
         [Key, Log, Ls] => Reads;
     }
     backup::Command {

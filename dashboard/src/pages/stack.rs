@@ -26,9 +26,16 @@ impl View<'_> {
                 .map(|service| service.tasks.len())
                 .sum::<usize>()
                 > LOG_TASKS;
+        let mut tasks = stack
+            .services
+            .values()
+            .flat_map(|service| service.tasks.values())
+            .peekable();
+        let is_confined = tasks.peek().is_some() && tasks.all(|view| view.task.spec.is_confined());
         html! {
             header.title {
                 h1 { (stack.name) } (badge(sum.tone, sum.word)) span.muted { (sum.ready) " of " (sum.wanted) " replicas ready" }
+                @if is_confined { span.tag title="Its containers have no access to their host." { "confined" } }
                 @if self.place.tab == Tab::Overview { div.actions { (self.stack_buttons(stack)) } }
             }
             div { @if let Some(source) = self.model.source_of(&stack.name) { (self.commit(stack, source)) } }
@@ -64,6 +71,7 @@ impl View<'_> {
                         @if followed.is_watched { " · watching for crashes" }
                         @if !followed.detail.is_empty() { " · " (prose(&followed.detail)) }
                     }
+                    (super::previews::failed_build(&stack.name, followed))
                     @if let Some(preview) = &source.preview { (self.preview_origin(source, preview)) }
                 }
                 (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, effect, ..Action::default() }))

@@ -1,13 +1,14 @@
-//! `orc access`: gives users roles on stacks, and shows the audit log.
+//! `orc access`: gives roles to users and permissions to stacks, and shows the audit log.
 
 mod log;
+mod stacks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use client::cluster::Permit;
-use client::cluster::access::{Action, Role, User, check_pattern, check_user_name};
+use client::cluster::access::{Action, Role, StackChange, User, check_pattern, check_user_name};
+use client::cluster::{Permit, StackName};
 use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
 
@@ -20,41 +21,60 @@ use crate::output::table::Table;
 /// The subcommands of `orc access`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Give a user a role on stacks, or further permissions
+    /// Give a user a role on stacks, or give a stack permissions
     ///
     /// The roles are `read` (status and logs), `operate` (also start, stop, scale, sync, jobs and
     /// backups), `deploy` (also `up`, `down`, `exec`, restores and secrets) and `admin`
     /// (everything, on the whole cluster).
+    ///
+    /// Granting `deploy` confines the matching stacks, and lists the permissions that they keep.
     #[command(after_help = "\
 Examples:
-  orc access grant ci deploy 'shop*'         Let ci deploy all stacks that start with shop
-  orc access grant ci domain:example.org     Let those stacks have routes for a domain
-  orc access grant alice admin               Let alice do everything")]
+  orc access grant ci deploy 'shop*'                  Let ci deploy stacks that start with shop
+  orc access grant --stack shop domain:example.org    Let shop have routes for a domain
+  orc access grant alice admin                        Let alice do everything")]
     Grant {
+        /// Give the permissions to the stack NAME instead of a user
+        #[arg(long)]
+        stack: bool,
         /// Name of the user; granting the first role creates the user
-        #[arg(value_parser = user_name)]
+        #[arg(value_name = "NAME")]
         user: String,
         /// A role followed by stack names, in which `*` matches any text; or permissions
         ///
-        /// A permission has the form KIND:NAME. The kinds are those of `orc git grant`, and `build`
-        /// for an image name that does not start with the name of the stack.
+        /// A permission has the form KIND:NAME, with the kinds of `orc git grant`. A user can give
+        /// their own permissions to any stack that they deploy.
         #[arg(required = true, value_name = "RIGHTS")]
         rights: Vec<String>,
     },
     /// Take roles or permissions away, or remove a user
     ///
     /// Open shells, port forwards and dashboard pages that depend on the role end within seconds.
-    /// Running stacks are not affected.
+    /// Running stacks are not affected. A permission is also taken from the stacks that the user
+    /// deploys.
     #[command(after_help = "\
 Examples:
-  orc access revoke ci deploy 'shop*'    Take one role away
-  orc access revoke ci                   Remove the user")]
+  orc access revoke ci deploy 'shop*'             Take one role away
+  orc access revoke ci                            Remove the user
+  orc access revoke --stack shop host:services    Take a permission from a stack")]
     Revoke {
+        /// Take the permissions from the stack NAME instead of a user
+        #[arg(long)]
+        stack: bool,
         /// Name of the user
+        #[arg(value_name = "NAME")]
         user: String,
         /// A role followed by stack names, or permissions [default: all]
         #[arg(value_name = "RIGHTS")]
         rights: Vec<String>,
+    },
+    /// Lift the confinement of a stack, so that it can have privileged services
+    ///
+    /// The next `orc up` runs the stack's images without a user namespace, including those that
+    /// users have built. A user's next build or deployment confines the stack again.
+    Unconfine {
+        /// Name of the stack
+        stack: String,
     },
     /// Print the line for `authorized_keys` that makes an SSH key act as a user
     Key {
@@ -67,7 +87,10 @@ Examples:
     /// List users with their roles and permissions
     #[command(alias = "list")]
     Ls {
-        /// Only print user names
+        /// List stacks with their permissions and confinement instead
+        #[arg(long)]
+        stacks: bool,
+        /// Only print names
         #[arg(short, long)]
         quiet: bool,
         #[command(flatten)]
@@ -83,14 +106,27 @@ Examples:
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     match command {
-        Command::Grant { user, rights } => {
-            let action = Action::Grant {
-                user: user.clone(),
-                rights: parse_rights(rights)?,
-            };
-            change(user, &action, global, output).await
+        Command::Grant {
+            stack: true,
+            user,
+            rights,
+        } => {
+            let change = StackChange::Grant(stacks::permits(rights)?);
+            stacks::change(user, change, global, output).await
         }
-        Command::Revoke { user, rights } => {
+        Command::Revoke {
+            stack: true,
+            user,
+            rights,
+        } => {
+            let change = StackChange::Revoke(stacks::permits(rights)?);
+            stacks::change(user, change, global, output).await
+        }
+        Command::Unconfine { stack } => {
+            stacks::change(stack, StackChange::Unconfine, global, output).await
+        }
+        Command::Grant { user, rights, .. } => grant(user, rights, global, output).await,
+        Command::Revoke { user, rights, .. } => {
             let rights = (!rights.is_empty())
                 .then(|| parse_rights(rights))
                 .transpose()?;
@@ -107,8 +143,17 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             ));
             Ok(())
         }
-        Command::Ls { quiet, format } => {
+        Command::Ls {
+            stacks,
+            quiet,
+            format,
+        } => {
             let mut client = global.connect().await?;
+            if *stacks {
+                let stacks = client.stack_rights().await?;
+                client.warn_if_stale(output);
+                return stacks::list(&stacks, *quiet, format, output);
+            }
             let users = client.users().await?.by_name;
             client.warn_if_stale(output);
             list(&users, *quiet, format, output)
@@ -167,10 +212,30 @@ fn parse_rights(words: &[String]) -> Outcome<User> {
     Ok(rights)
 }
 
+async fn grant(user: &str, rights: &[String], global: &Global, output: &Output) -> Outcome {
+    if let Err(reason) = check_user_name(user) {
+        output.failure(
+            &Failure::new(format!(
+                "`{}` is not a valid user name",
+                user.escape_debug()
+            ))
+            .hint(reason),
+        );
+        // This is the code of other invalid arguments.
+        return Err(Failure::Exit(2));
+    }
+    let action = Action::Grant {
+        user: user.to_owned(),
+        rights: parse_rights(rights)?,
+    };
+    change(user, &action, global, output).await
+}
+
 /// Applies a change, and says what the user may do afterwards.
 async fn change(name: &str, action: &Action, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
+    let before = stacks::of(&mut client).await;
     client
         .change_access(action, "cannot change the rights")
         .await?;
@@ -182,9 +247,15 @@ async fn change(name: &str, action: &Action, global: &Global, output: &Output) -
         .unwrap_or_default();
     output.note(&match users.get(name) {
         Some(user) if user.permits.is_empty() => format!("{name}: {}", roles_text(user)),
-        Some(user) => format!("{name}: {}; {}", roles_text(user), permits_text(user)),
+        Some(user) => format!(
+            "{name}: {}; {}",
+            roles_text(user),
+            permits_text(&user.permits)
+        ),
         None => format!("{name}: no access"),
     });
+    let is_granted = |stack: &StackName| matches!(action, Action::Grant { rights, .. } if rights.deploys(stack) && !rights.roles.values().any(|role| *role == Role::Admin));
+    stacks::report(&before, &stacks::of(&mut client).await, is_granted, output);
     Ok(())
 }
 
@@ -200,8 +271,8 @@ fn roles_text(user: &User) -> String {
     Vec::from_iter(Role::ALL.into_iter().rev().filter_map(of_role)).join(", ")
 }
 
-fn permits_text(user: &User) -> String {
-    Vec::from_iter(user.permits.iter().map(Permit::to_string)).join(" ")
+fn permits_text(permits: &BTreeSet<Permit>) -> String {
+    Vec::from_iter(permits.iter().map(Permit::to_string)).join(" ")
 }
 
 fn list(users: &BTreeMap<String, User>, quiet: bool, format: &Form, output: &Output) -> Outcome {
@@ -211,7 +282,7 @@ fn list(users: &BTreeMap<String, User>, quiet: bool, format: &Form, output: &Out
     }
     let (mut table, mut rows) = (Table::new(&["USER", "ROLES", "PERMISSIONS"]), Vec::new());
     for (name, user) in users {
-        table.row([name.clone(), roles_text(user), permits_text(user)]);
+        table.row([name.clone(), roles_text(user), permits_text(&user.permits)]);
         let roles = user
             .roles
             .iter()
@@ -284,7 +355,7 @@ mod tests {
             let words = Vec::from_iter(line.split(' ').map(str::to_owned));
             match (parse_rights(&words), expect) {
                 (Ok(user), Ok(text)) => assert_eq!(
-                    format!("{}; {}", roles_text(&user), permits_text(&user)),
+                    format!("{}; {}", roles_text(&user), permits_text(&user.permits)),
                     text
                 ),
                 (Err(failure), Err(part)) => {

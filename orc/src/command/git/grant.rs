@@ -25,8 +25,9 @@ pub(crate) struct Args {
     /// KIND is `network`, `volume`, `secret`, `config`, `image`, `name` (a container or DNS name),
     /// `subnet`, `stack` (the name and leftover volumes of a removed stack), `domain` (route
     /// hostnames, including subdomains), `login` (another stack's authentication service, as
-    /// STACK/SERVICE), `target` (a backup target), `port` (a host port below 1024, or a range) or
-    /// `host` (`host:services` allows connections to the node).
+    /// STACK/SERVICE), `target` (a backup target), `port` (a host port below 1024, or a range),
+    /// `host` (`host:services` allows connections to the node), `path` (a host path, optionally
+    /// with `:ro`) or `log` (a log collector, as HOST:PORT).
     #[arg(value_name = "KIND:NAME")]
     permits: Vec<Permit>,
 }
