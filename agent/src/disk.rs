@@ -125,6 +125,27 @@ fn measure_disks(paths: &BTreeSet<PathBuf>, data_dir: &Path) -> BTreeMap<String,
         .collect()
 }
 
+/// Measures the largest volumes by name, and the largest containers with their logs by id. Blocking.
+pub(crate) fn largest(data_dir: &Path) -> BTreeMap<String, u64> {
+    let mut sizes = BTreeMap::<String, u64>::new();
+    for directory in ["volumes", "snapshots", "containers"] {
+        for entry in std::fs::read_dir(data_dir.join(directory))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            *sizes.entry(name).or_default() += disk_usage(&entry.path());
+        }
+    }
+    let mut sizes = Vec::from_iter(sizes);
+    sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    sizes
+        .into_iter()
+        .take(crate::limits::LARGEST_REPORTED)
+        .collect()
+}
+
 /// Returns the reply for `orc df`.
 pub(crate) async fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> {
     let disks = node.data_disks().await.into_iter().flatten();

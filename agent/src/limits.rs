@@ -313,3 +313,13 @@ pub(crate) const FORWARDING_PEM_BYTES: usize = 4 << 20;
 pub(crate) const MOUNT_RECORDS: usize = 10_000;
 /// The number of subdirectories up to which a mount without files counts as empty.
 pub(crate) const EMPTY_DIRECTORIES: usize = 256;
+/// The OOM score of build steps. When memory runs out, the kernel kills them first.
+pub(crate) const BUILD_OOM_SCORE_ADJ: i32 = 1_000;
+/// The lowest OOM score of previews and restore tests, which come next.
+pub(crate) const EXPENDABLE_OOM_SCORE_ADJ: i32 = 900;
+/// The default CPU weight, which is also the highest of a confined container.
+pub(crate) const DEFAULT_CPU_SHARES: u64 = 1_024;
+/// The time between two measurements of what fills a nearly full disk.
+pub(crate) const LARGEST_CHECK: Duration = Duration::from_secs(300);
+/// The volumes and containers that such a report lists.
+pub(crate) const LARGEST_REPORTED: usize = 50;

@@ -41,6 +41,11 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns all containers of this engine, sorted by id.
     async fn list(&self) -> Result<Vec<Found>>;
 
+    /// Returns whether the containers are subject to the node's [`runtime::Ceilings`].
+    fn has_ceilings(&self) -> bool {
+        false
+    }
+
     /// Returns whether containers can name this OCI runtime.
     async fn has_oci_runtime(&self, name: &str) -> bool;
 

@@ -26,6 +26,10 @@ impl Backend for Native {
         self.runtime.list().await
     }
 
+    fn has_ceilings(&self) -> bool {
+        true
+    }
+
     async fn has_oci_runtime(&self, name: &str) -> bool {
         self.runtime.has_oci_runtime(name)
     }

@@ -21,15 +21,18 @@ impl Build {
         Err(match (&exit.error, exit.signal) {
             _ if self.builder.disk_space().1 < FULL_DISK_BYTES => problem(NO_SPACE.to_owned()),
             (Some(error), _) => problem(format!("cannot run `{command}`: {error}")),
-            _ if exit.oom => problem(format!("`{command}` ran out of memory")).hint(
-                match self.request.memory_bytes {
-                    0 => format!(
-                        "the step shared the {} of this host",
-                        size_text(crate::machine::memory_bytes())
-                    ),
-                    bytes => format!("the step had {}", size_text(bytes)),
-                },
-            ),
+            _ if exit.oom => problem(format!("`{command}` ran out of memory"))
+                .hint(match self.request.memory_bytes {
+                0 if *self.builder.runtime.ceilings().borrow() != Default::default() => {
+                    "this node has a memory ceiling; `orc status` names the limit that was reached"
+                        .to_owned()
+                }
+                0 => format!(
+                    "the step shared the {} of this host",
+                    size_text(crate::machine::memory_bytes())
+                ),
+                bytes => format!("the step had {}", size_text(bytes)),
+            }),
             (_, Some(signal)) => problem(format!("`{command}` was killed by signal {signal}")),
             _ => problem(format!("`{command}` exited with code {}", exit.code)),
         })

@@ -77,8 +77,6 @@ pub(crate) struct Builder {
     directory: PathBuf,
     /// Whether this host is a node of a cluster, whose other nodes need the images.
     is_node: bool,
-    /// Whether containers can have a CPU weight.
-    can_weigh_cpu: bool,
     /// Numbers that were given to builds, steps and containers.
     count: AtomicU64,
     digests: FileDigests,
@@ -148,6 +146,11 @@ struct Built {
 type Findings = Vec<Diagnostic>;
 
 impl Builder {
+    /// Returns the built-in runtime, which runs build steps with every backend.
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
     /// Creates the builder. `directory` holds the content of cache mounts.
     pub(crate) fn new(
         runtime: Runtime,
@@ -168,7 +171,6 @@ impl Builder {
             digests: FileDigests::open(&directory.join("digests.json")),
             directory,
             is_node: config.member.is_some(),
-            can_weigh_cpu: config.abilities.check_cgroups(Some("cpu")).is_ok(),
             count: AtomicU64::default(),
             locks: Locks::default(),
             addresses: tokio::sync::Mutex::default(),

@@ -41,7 +41,8 @@ impl Builder {
         let (subject, grant) = (restriction.subject(), restriction.grant_command());
         let refuse = |reason: &str| {
             Err(format!(
-                "{subject}, and image `{name}` {reason}; to allow it, run `{grant} image:{name}`"
+                "{subject}, and image `{name}` {reason}; to allow it, run `{grant} image:{}`",
+                without_tag(name)
             ))
         };
         let is_given =
@@ -89,8 +90,9 @@ impl Builder {
             Ok(()) => Ok(()),
             // The registry may only be out of reach. The sync is tried again.
             Err(error) => Err(format!(
-                "{subject}, and image `{name}` cannot be pulled without a login ({}); if it is private, run `{grant} image:{name}`",
+                "{subject}, and image `{name}` cannot be pulled without a login ({}); if it is private, run `{grant} image:{}`",
                 chain(&error),
+                without_tag(name),
             )),
         }
     }
@@ -118,5 +120,15 @@ impl Build {
             Some(restriction) => super::key(&["restricted", &restriction.cache, name]),
             None => name.to_owned(),
         }
+    }
+}
+
+/// A permission for one tag would not cover the next release.
+fn without_tag(name: &str) -> &str {
+    let (repository, tag) = name.rsplit_once(':').unwrap_or((name, ""));
+    if tag.contains('/') || name.contains('@') {
+        name
+    } else {
+        repository
     }
 }

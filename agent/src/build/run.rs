@@ -26,8 +26,6 @@ const CAPABILITIES: [&str; 7] = [
 const SCRIPT: &str = "/dev/orc-build-script";
 /// The same as in Docker, because some programs write it into their results.
 const HOSTNAME: &str = "buildkitsandbox";
-/// The lowest weight. The build of a preview gets only the CPU time that other containers leave.
-const PREVIEW_CPU_SHARES: u64 = 2;
 
 impl Build {
     /// Runs the command and returns the id of the image with its changes.
@@ -187,9 +185,14 @@ impl Build {
         config.log.disabled = true;
         config.resources.memory_bytes = Some(self.request.memory_bytes).filter(|bytes| *bytes > 0);
         config.resources.shm_bytes = Some(self.request.shm_bytes).filter(|bytes| *bytes > 0);
-        let is_preview = (self.restriction.as_ref()).is_some_and(|it| it.is_for_preview());
-        let yields = is_preview && self.builder.can_weigh_cpu;
-        config.resources.cpu_shares = yields.then_some(PREVIEW_CPU_SHARES);
+        config.resources.oom_score_adj = Some(crate::limits::BUILD_OOM_SCORE_ADJ);
+        config.cgroup_parent =
+            self.restriction
+                .as_ref()
+                .map(|restriction| match restriction.is_for_preview() {
+                    true => runtime::PREVIEW_GROUP.to_owned(),
+                    false => runtime::CONFINED_GROUP.to_owned(),
+                });
         match &run.command {
             Command::Arguments(args) => config.args.clone_from(args),
             Command::Script(text) => {

@@ -1,7 +1,9 @@
-//! Looks after the disk: keeps and fetches the images that the leader orders, removes old ones, and reports the result.
+//! Looks after the host: keeps and fetches the images that the leader orders, removes old ones, and reports the state of
+//! the disks, the memory and the network.
 
 mod clean;
 mod fetch;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -84,6 +86,7 @@ impl Keeper {
             () = keeper.fetch() => {}
             () = keeper.watch_disk() => {}
             () = keeper.watch_network() => {}
+            () = keeper.watch_memory() => {}
             () = keeper.clean() => {}
             () = keeper.node.record_usage() => {}
             _ = stopped.wait_for(|stopped| *stopped) => {}
@@ -189,11 +192,12 @@ impl Shared {
     }
 
     async fn watch_disk(&self) {
-        let mut next_data_check = Instant::now();
+        let (mut next_data_check, mut next_measurement) = (Instant::now(), Instant::now());
         loop {
             // The kernel has no event for free space.
             tokio::time::sleep(self.disk_period()).await;
             self.node.archive.expire().await;
+            self.node.builder.runtime().scan_for_oom_kills().await;
             let space = self.node.space();
             self.store.send_if_modified(|store| {
                 let is_full = space.is_full(store.is_full);
@@ -202,6 +206,18 @@ impl Shared {
             if Instant::now() >= next_data_check {
                 self.check_data_disks().await;
                 next_data_check = Instant::now() + crate::limits::DATA_DISK_CHECK;
+            }
+            if !self.store.borrow().is_full {
+                next_measurement = Instant::now();
+                self.store
+                    .send_if_modified(|store| !std::mem::take(&mut store.largest).is_empty());
+            } else if Instant::now() >= next_measurement {
+                let data_dir = self.node.data_dir.clone();
+                let largest =
+                    host_ops::task::spawn_blocking(move || crate::disk::largest(&data_dir));
+                let largest = largest.await.unwrap_or_default();
+                self.store.send_modify(|store| store.largest = largest);
+                next_measurement = Instant::now() + crate::limits::LARGEST_CHECK;
             }
         }
     }

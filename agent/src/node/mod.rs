@@ -11,6 +11,7 @@ mod host_files;
 mod images;
 mod load;
 mod logs;
+mod memory;
 mod ports;
 mod processes;
 mod recording;
@@ -115,6 +116,10 @@ impl Node for NodeService {
         done.map(Response::new)
     }
 
+    async fn memory(&self, request: Request<MemoryRequest>) -> Answer<MemoryReply> {
+        memory::set_or_show(self, request.into_inner()).await
+    }
+
     async fn pause(&self, request: Request<PauseRequest>) -> Answer<Done> {
         let request = request.into_inner();
         processes::pause(&*self.runtime, &self.events, &request)
@@ -180,9 +185,8 @@ impl Node for NodeService {
         &self,
         request: Request<ImagePullRequest>,
     ) -> Answer<Self::ImagePullStream> {
-        let images = self.images.clone();
         Ok(Response::new(images::stream_pull(
-            images,
+            self.images.clone(),
             self.peers.clone(),
             self.credentials.clone(),
             self.tracker.clone(),

@@ -87,10 +87,10 @@ pub(super) fn container(config: &ContainerConfig, holder: &str) -> Value {
         "NetworkMode": network, "Runtime": annotations.remove(RUNTIME), "Annotations": annotations,
         "Mounts": Vec::from_iter(config.mounts.iter().filter_map(bind)), "Tmpfs": Map::from_iter(config.mounts.iter().filter_map(tmpfs)),
         "CgroupnsMode": mode(config.host.cgroup), "IpcMode": mode(config.host.ipc), "PidMode": mode(config.host.pid), "UTSMode": mode(config.host.uts),
-        "CapAdd": config.cap_add, "CapDrop": config.cap_drop, "Privileged": config.privileged, "GroupAdd": config.groups,
+        "CapAdd": config.capabilities_on_host(), "CapDrop": config.cap_drop, "Privileged": config.privileged, "GroupAdd": config.groups,
         "SecurityOpt": Vec::from_iter(options.iter().flatten()),
         "MaskedPaths": unmasked, "ReadonlyPaths": unmasked, "ReadonlyRootfs": config.read_only, "Init": config.init, "Sysctls": config.sysctls,
-        "CgroupParent": config.cgroup_parent, "DeviceCgroupRules": config.device_rules,
+        "CgroupParent": cgroup_parent(config), "DeviceCgroupRules": config.device_rules,
         "Devices": Vec::from_iter(config.devices.iter().map(|device| json!({"PathOnHost": device.source, "PathInContainer": device.target, "CgroupPermissions": device.access}))),
         "DeviceRequests": device_requests(config),
         "Ulimits": Vec::from_iter(config.ulimits.iter().map(|own| json!({"Name": own.name, "Soft": limit(own.soft), "Hard": limit(own.hard)}))),
@@ -118,6 +118,14 @@ fn device_requests(config: &ContainerConfig) -> Vec<Value> {
     let names = &config.device_names;
     let named = (!names.is_empty()).then(|| json!({"Driver": "cdi", "DeviceIDs": names}));
     gpus.chain(named).collect()
+}
+
+/// Docker knows nothing of the groups of confined containers, and its systemd driver would refuse their names.
+fn cgroup_parent(config: &ContainerConfig) -> Option<&str> {
+    config
+        .cgroup_parent
+        .as_deref()
+        .filter(|_| !config.is_confined())
 }
 
 fn resources(config: &ContainerConfig) -> Value {

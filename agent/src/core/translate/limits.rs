@@ -1,7 +1,11 @@
 //! Translates resources and limits.
 
+use cluster::Task;
 use cluster::compose_spec::{BlkioConfig, Service};
+use runtime::limits::DEFAULT_OOM_SCORE_ADJ;
 use runtime::{BlockIo, BlockRate, BlockRateKind, Resources, Ulimit};
+
+use crate::limits::{DEFAULT_CPU_SHARES, EXPENDABLE_OOM_SCORE_ADJ};
 
 /// Translates `deploy.resources.limits` and the older attributes. compose-spec has checked that
 /// they agree.
@@ -58,6 +62,31 @@ pub(crate) fn resources(compose: &Service) -> Result<Resources, String> {
             .transpose()?,
         block_io: block_io(compose.blkio_config.as_ref()),
     })
+}
+
+/// Returns the limits of a task, with priorities that keep it from outranking the stacks of admins.
+pub(super) fn resources_of_task(task: &Task) -> Result<Resources, String> {
+    let mut resources = resources(&task.spec.compose)?;
+    if task.spec.is_confined() {
+        resources.oom_score_adj = resources
+            .oom_score_adj
+            .map(|score| score.max(DEFAULT_OOM_SCORE_ADJ));
+        resources.cpu_shares = resources
+            .cpu_shares
+            .map(|shares| shares.min(DEFAULT_CPU_SHARES));
+    }
+    if task.spec.is_preview() || task.service.stack.is_copy() {
+        resources.oom_score_adj = resources.oom_score_adj.max(Some(EXPENDABLE_OOM_SCORE_ADJ));
+    }
+    Ok(resources)
+}
+
+pub(super) fn cgroup_parent(task: &Task) -> Option<String> {
+    match (task.spec.is_confined(), task.spec.is_preview()) {
+        (false, _) => task.spec.compose.cgroup_parent.clone(),
+        (true, false) => Some(runtime::CONFINED_GROUP.to_owned()),
+        (true, true) => Some(runtime::PREVIEW_GROUP.to_owned()),
+    }
 }
 
 fn written(text: &str) -> Result<u64, String> {

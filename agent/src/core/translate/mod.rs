@@ -273,8 +273,8 @@ pub(super) fn container(
             pid: is_host(compose.pid.as_deref()),
             uts: is_host(compose.uts.as_deref()),
         },
-        resources: limits::resources(compose)?,
-        cgroup_parent: compose.cgroup_parent.clone(),
+        resources: limits::resources_of_task(task)?,
+        cgroup_parent: limits::cgroup_parent(task),
         devices: devices::by_path(compose),
         leased: task.exclusive.then_some(runtime::Leased {
             stop_signal: origin.stop_signal,

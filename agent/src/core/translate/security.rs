@@ -1,6 +1,7 @@
 //! Translates `security_opt` and `userns_mode`.
 
 use cluster::Task;
+use cluster::attributes::permitted::without_permitted;
 use cluster::attributes::user_namespace::{OPTIONAL, obstacles};
 use cluster::compose_spec::SecurityOption;
 use runtime::{Need, Seccomp, UserNamespace};
@@ -60,7 +61,11 @@ impl Security {
 /// Fails if the service asks for both.
 pub(crate) fn user_namespace(task: &Task) -> Result<Option<UserNamespace>, String> {
     let compose = &task.spec.compose;
-    let need = match (compose.userns_mode.as_deref(), obstacles(compose).next()) {
+    let obstacle = match task.spec.is_confined() {
+        true => obstacles(&without_permitted(compose)).next(),
+        false => obstacles(compose).next(),
+    };
+    let need = match (compose.userns_mode.as_deref(), obstacle) {
         (Some("auto" | OPTIONAL), Some(attribute)) => {
             return Err(format!("`{attribute}` needs the host's user namespace"));
         }
