@@ -1,10 +1,10 @@
-//! What a node reports about its disks, images and network, and the images that the leader wants there.
+//! What a node reports about its disks, memory, images and network, and the images that the leader wants there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeId, ServiceSpec, StackName, State};
+use crate::{NodeId, ServiceSpec, StackName, State, TaskId, Timestamp};
 
 /// Separates the name of an image that a source builds from the hash in its tag.
 pub const SOURCE_TAG: &str = ":source-";
@@ -29,6 +29,50 @@ pub struct Store {
     /// What the node cannot repair in its network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_fault: Option<NetworkFault>,
+    /// While the disk is nearly full: the bytes of its largest volumes by name, and of its largest containers by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub largest: BTreeMap<String, u64>,
+    /// The memory that containers must leave to the host.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub reserved_memory_bytes: u64,
+    /// The last out-of-memory kill of some containers, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub oom_kills: Vec<OomKill>,
+}
+
+/// A process that the kernel has killed for lack of memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct OomKill {
+    /// `None` for a build step.
+    pub(crate) task: Option<TaskId>,
+    pub(crate) limit: MemoryLimit,
+    pub(crate) at: Timestamp,
+}
+
+impl OomKill {
+    /// Creates the report of a kill.
+    #[must_use]
+    pub fn new(task: Option<TaskId>, limit: MemoryLimit, at: Timestamp) -> Self {
+        Self { task, limit, at }
+    }
+}
+
+/// The limit whose exhaustion has led to a kill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum MemoryLimit {
+    /// The container's own limit.
+    Container,
+    /// The ceiling of all confined containers.
+    Restricted,
+    /// The ceiling that the host's reserve sets for all containers.
+    Reserve,
+    /// The host's memory.
+    Host,
 }
 
 /// The reason why the containers on a node may be cut off.
@@ -105,6 +149,46 @@ impl State {
     #[must_use]
     pub fn is_low_on_disk(&self, node: NodeId) -> bool {
         self.stores.get(&node).is_some_and(|store| store.is_full)
+    }
+
+    /// Returns the memory that the containers of a node can use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn usable_memory_bytes(&self, node: &crate::Node) -> u64 {
+        let reserved = self
+            .stores
+            .get(&node.id)
+            .map_or(0, |store| store.reserved_memory_bytes);
+        node.description.memory_bytes.saturating_sub(reserved)
+    }
+
+    /// Returns the stacks that use the most of a node's nearly full disk, the largest first.
+    pub(crate) fn largest_stacks(&self, node: NodeId) -> Vec<(String, u64)> {
+        let mut sizes = BTreeMap::<String, u64>::new();
+        for (name, bytes) in self
+            .stores
+            .get(&node)
+            .into_iter()
+            .flat_map(|store| &store.largest)
+        {
+            let volume = self.volumes.get(&crate::VolumeName(name.clone()));
+            let owner = match (volume, self.task_with_id(name)) {
+                (Some(volume), _) => match self.owner_of_volume(volume) {
+                    stack if stack.is_standalone() => format!("volume {name}"),
+                    stack => stack.0.clone(),
+                },
+                (None, Some(task)) if task.service.stack.is_standalone() => {
+                    format!("container {}", task.container_name())
+                }
+                (None, Some(task)) => task.service.stack.0.clone(),
+                (None, None) => continue,
+            };
+            let sum = sizes.entry(owner).or_default();
+            *sum = sum.saturating_add(*bytes);
+        }
+        let mut sizes = Vec::from_iter(sizes);
+        sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        sizes
     }
 
     /// Returns the mount points of a node's other nearly full disks.

@@ -287,6 +287,13 @@ impl Store {
         self.full_data_disks = disks.take(limits::REPORTED_VOLUMES).collect();
         self.network_fault
             .take_if(|_| version < crate::ClusterVersion::HOSTS);
+        if version < crate::ClusterVersion::MEMORY_REPORTS {
+            (self.largest, self.reserved_memory_bytes, self.oom_kills) = Default::default();
+        }
+        let largest = std::mem::take(&mut self.largest).into_iter();
+        let largest = largest.filter(|(name, _)| name.len() <= limits::REPORTED_TEXT);
+        self.largest = largest.take(limits::REPORTED_USERS).collect();
+        self.oom_kills.truncate(limits::REPORTED_USERS);
         match &mut self.network_fault {
             Some(crate::NetworkFault::Broken { cause }) => cut(cause),
             Some(crate::NetworkFault::Firewall { name, command }) => {

@@ -22,6 +22,7 @@ pub enum Kind {
     ClockWrong,
     DiskLow,
     DataDiskLow,
+    OutOfMemory,
     NodeCertificateExpiring,
     NodeOutdated,
     PortUnavailable,
@@ -82,6 +83,7 @@ impl Kind {
             | Self::ClockWrong
             | Self::DiskLow
             | Self::DataDiskLow
+            | Self::OutOfMemory
             | Self::NodeOutdated
             | Self::ImageMissing
             | Self::ServiceStarting
@@ -120,6 +122,7 @@ impl Kind {
             Self::ClockWrong => ("clock_wrong", "clock_right", 8, "The clocks of all nodes agree again"),
             Self::DiskLow => ("disk_low", "disk_ok", 0, "The disk of {} has free space again"),
             Self::DataDiskLow => ("data_disk_low", "data_disk_ok", 0, "The data disks of {} have free space again"),
+            Self::OutOfMemory => ("out_of_memory", "memory_ok", 0, "{} has had no further out-of-memory kill"),
             Self::NodeCertificateExpiring => ("node_certificate_expiring", "node_certificate_renewed", 15, "Node {} has a new certificate"),
             Self::PortUnavailable => ("port_unavailable", "port_available", 15, "The port conflict on {} has ended"),
             Self::RollbackFailed => ("rollback_failed", "rollback_resolved", 0, "{} is no longer stopped by a failed rollback"),

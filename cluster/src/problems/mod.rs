@@ -5,6 +5,7 @@
 mod data;
 mod jobs;
 mod kind;
+mod memory;
 mod nodes;
 mod routes;
 mod services;

@@ -12,6 +12,8 @@ use crate::{
     Timestamp, age,
 };
 
+/// The stacks that the problem of a nearly full disk names.
+const LARGEST_STACKS: usize = 3;
 const PORT_CONFLICT: &str = "cannot publish port ";
 
 /// Returns an entry of [`crate::NodeDescription::port_problems`]. That field is stored as text, so this module both
@@ -271,12 +273,25 @@ impl Survey {
                 Some(_) => (", and gets no new tasks", format!(" --node {name}")),
                 None => ("", String::new()),
             };
-            let problem = node_problem(
+            let mut problem = node_problem(
                 Kind::DiskLow,
                 node,
                 self.now,
                 format!("{name} has a nearly full disk{effect}"),
             );
+            let largest = state
+                .largest_stacks(node.id)
+                .into_iter()
+                .take(LARGEST_STACKS);
+            let size = |done_bytes| crate::step::Transfer {
+                done_bytes,
+                total_bytes: 0,
+            };
+            let largest =
+                Vec::from_iter(largest.map(|(name, bytes)| format!("{name} ({})", size(bytes))));
+            if !largest.is_empty() {
+                problem.detail = format!("most is used by {}", largest.join(", "));
+            }
             self.add(problem.hint(format!(
                 "see `orc df`, and run `orc image prune --all --cache{flag}`"
             )));

@@ -62,7 +62,8 @@ impl Survey {
                 let subject = Subject::Stack {
                     name: stack.clone(),
                 };
-                let hint = "delete a branch, remove a preview with `orc git rm`, or raise `max` in `orc.yaml`";
+                let hint =
+                    "delete a branch, remove a preview with `orc git rm`, or remove the cause";
                 self.add(Problem::new(Kind::PreviewSkipped, subject, self.now, message).hint(hint));
             }
         }
@@ -90,10 +91,7 @@ impl Survey {
                 _ => continue,
             };
             let message = match &source.preview {
-                Some(preview) => format!(
-                    "the preview of stack {} for branch `{}` {result}",
-                    preview.stack, preview.branch
-                ),
+                Some(preview) => format!("the preview of branch `{}` {result}", preview.branch),
                 None => format!("the sync of stack {stack} from source `{name}` {result}"),
             };
             let mut problem = Problem::new(

@@ -43,6 +43,7 @@ impl Survey {
         self.check_networks(state);
         self.check_disks(state);
         self.check_data_disks(state);
+        self.check_oom_kills(state);
         for (key, service) in state.services() {
             let replicas = state.replicas(&key, service);
             // A view copies all tasks, which is too slow for the healthy majority of a large cluster.

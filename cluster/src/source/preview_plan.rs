@@ -9,7 +9,7 @@ use super::{
     PREVIEW_VARIABLE, Permit, Preview, PreviewEnd, Source, SourceCredentials, SourceSettings,
     SyncDecision, SyncStep,
 };
-use crate::{StackName, State, Timestamp, limits};
+use crate::{ClusterVersion, StackName, State, Timestamp, limits};
 
 /// Branches that a message about skipped previews names.
 const NAMED_BRANCHES: usize = 3;
@@ -112,6 +112,8 @@ impl State {
                     format!("`max` is {}", rule.max)
                 } else if total >= limits::PREVIEWS {
                     format!("all sources together can have {}", limits::PREVIEWS)
+                } else if let Some(node) = self.node_with_full_disk() {
+                    format!("the disk of {node} is nearly full")
                 } else if self.is_name_taken(&preview.name(), &plan) {
                     format!("the name `{}` is taken", preview.name())
                 } else {
@@ -123,6 +125,17 @@ impl State {
             }
         }
         plan
+    }
+
+    /// A preview's build and data could take the rest of a disk that production needs.
+    fn node_with_full_disk(&self) -> Option<&str> {
+        let mut nodes = self
+            .nodes
+            .values()
+            .filter(|_| self.cluster_version >= ClusterVersion::MEMORY_REPORTS);
+        nodes
+            .find(|node| self.is_low_on_disk(node.id) && self.is_up(node.id))
+            .map(|node| node.name())
     }
 
     /// Returns whether a preview exists, or must wait until its predecessor is gone.

@@ -450,3 +450,39 @@ fn previews_wait_until_all_nodes_know_them() {
         );
     }
 }
+
+#[test]
+fn a_nearly_full_disk_holds_back_new_previews_and_names_the_largest_stack() {
+    let (mut bench, node) = (Bench::new(|_| {}), crate::NodeId(1));
+    let description = crate::NodeDescription {
+        name: "n1".to_owned(),
+        ..Default::default()
+    };
+    bench
+        .change(ChangeKind::PutNode { node, description })
+        .unwrap();
+    assert_eq!(bench.list("a1"), "a");
+    let largest = [
+        (format!("{}_data", bench.name("a")), 9 << 30),
+        ("shop_data".to_owned(), 1 << 30),
+    ];
+    let store = crate::Store {
+        is_full: true,
+        largest: largest.into(),
+        ..Default::default()
+    };
+    bench.change(ChangeKind::PutStore(node, store)).unwrap();
+    assert_eq!(bench.list("a2 b1"), "a");
+    assert_eq!(
+        bench.skipped(),
+        "no preview for `p/b`: the disk of n1 is nearly full"
+    );
+    assert_eq!(
+        bench.state.largest_stacks(node),
+        [(bench.name("a"), 9 << 30), ("shop".to_owned(), 1 << 30)]
+    );
+    bench
+        .change(ChangeKind::PutStore(node, Default::default()))
+        .unwrap();
+    assert_eq!(bench.settle(), "ab");
+}

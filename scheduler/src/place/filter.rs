@@ -268,7 +268,7 @@ pub(crate) fn check(
     if let Some(port) = ports.find(|port| taken.iter().any(|other| other.collides_with(port))) {
         return Err(Reason::HostPort(port.host_port));
     }
-    check_resources(node, &usage.total, demand)?;
+    check_resources(state, node, &usage.total, demand)?;
     // This comes last, because a task without another place ignores it.
     match state.is_full(node.id) && state.nodes.len() > 1 {
         true => Err(Reason::Full),
@@ -324,7 +324,12 @@ fn label_name(key: &str) -> Option<&str> {
         .or_else(|| key.strip_prefix("engine.labels."))
 }
 
-fn check_resources(node: &Node, used: &Demand, demand: &Demand) -> Result<(), Reason> {
+fn check_resources(
+    state: &cluster::State,
+    node: &Node,
+    used: &Demand,
+    demand: &Demand,
+) -> Result<(), Reason> {
     for (name, requested) in &demand.resources {
         // A resource without an amount (`--resource licence=x`) exists once.
         let total = node.member.resources.get(name);
@@ -338,7 +343,7 @@ fn check_resources(node: &Node, used: &Demand, demand: &Demand) -> Result<(), Re
             });
         }
     }
-    let total = node.description.memory_bytes;
+    let total = state.usable_memory_bytes(node);
     let free = total.saturating_sub(used.memory_bytes);
     let requested = demand.memory_bytes;
     if requested > free {

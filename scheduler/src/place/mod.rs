@@ -90,11 +90,8 @@ pub(crate) fn choose(
     service: &Service,
     (slot, predecessor): (u32, Predecessor<'_>),
 ) -> Result<NodeId, WaitReason> {
-    let mut pins = placement(round, key, service)
-        .0
-        .requirements
-        .pins()
-        .to_vec();
+    let (known, _) = placement(round, key, service);
+    let mut pins = known.requirements.pins().to_vec();
     let own = slot_pin(round, key, service, slot);
     pins.extend(own.clone());
     if let Some(reason) = pins::blocker(round, &pins) {
@@ -120,7 +117,8 @@ pub(crate) fn choose(
     });
     let only = service.slots.get(&slot).and_then(|slot| slot.node);
     let only = only.filter(|_| service.spec.is_global());
-    let best = match only.or(pins.first().map(|pin| pin.node)) {
+    let fixed = only.or(pins.first().map(|pin| pin.node));
+    let best = match fixed {
         Some(node) => ranking.admits(load, node, requirements).then_some(node),
         None => ranking.best(load, requirements).map(|best| {
             let is_as_good = |node: &NodeId| {
@@ -130,6 +128,13 @@ pub(crate) fn choose(
             holders.find(is_as_good).unwrap_or(best)
         }),
     };
+    // The reservations of a confined stack keep only the new replicas of other confined stacks away.
+    let outranks_confined = state.has_confined_stacks()
+        && (!state.is_confined(&key.stack) || !matches!(predecessor, Predecessor::None));
+    let best = best.or_else(|| {
+        outranks_confined
+            .then(|| ranking.best_despite_confined(load, requirements, &key.stack, fixed))?
+    });
     let explain = |nodes: &mut dyn Iterator<Item = &cluster::Node>| {
         let reasons = nodes.filter_map(|node| ranking.check(load, node, requirements).err());
         let reasons = Vec::from_iter(reasons);

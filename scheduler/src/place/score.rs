@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    Bundle, Demand, HostNeed, Node, NodeId, Place, Service, ServiceKey, State, Task, TaskId,
+    Bundle, Demand, HostNeed, Node, NodeId, Place, Service, ServiceKey, StackName, State, Task,
+    TaskId,
 };
 
 use super::filter::{self, Reason, Requirements, label};
@@ -186,6 +187,55 @@ impl<'a> Ranking<'a> {
             self.replicas.get(&node.id).copied().unwrap_or(0),
             requirements,
         )
+    }
+
+    /// Returns the best node, or the `fixed` one, if the confined stacks other than `own` reserved nothing.
+    pub(super) fn best_despite_confined(
+        &self,
+        load: &Load<'_>,
+        requirements: &Requirements,
+        own: &StackName,
+        fixed: Option<NodeId>,
+    ) -> Option<NodeId> {
+        let nodes = self
+            .state
+            .nodes
+            .values()
+            .filter(|node| fixed.is_none_or(|id| id == node.id));
+        let fitting =
+            nodes.filter(|node| self.fits_despite_confined(load, node, requirements, own));
+        fitting
+            .map(|node| node.id)
+            .min_by_key(|id| (self.replicas_on(*id), load.of(*id).tasks))
+    }
+
+    fn fits_despite_confined(
+        &self,
+        load: &Load<'_>,
+        node: &Node,
+        requirements: &Requirements,
+        own: &StackName,
+    ) -> bool {
+        if !matches!(
+            self.check(load, node, requirements),
+            Err(Reason::Memory { .. } | Reason::Cpu { .. })
+        ) {
+            return false;
+        }
+        let mut usage = load.of(node.id).clone();
+        let tasks = self
+            .state
+            .tasks_on(node.id)
+            .filter(|task| self.state.is_counted(task));
+        for task in tasks.filter(|task| {
+            task.service.stack != *own && self.state.is_confined(&task.service.stack)
+        }) {
+            let (reserved, total) = (Demand::of(&task.spec), &mut usage.total);
+            total.cpu_nanos = total.cpu_nanos.saturating_sub(reserved.cpu_nanos);
+            total.memory_bytes = total.memory_bytes.saturating_sub(reserved.memory_bytes);
+        }
+        let replicas = self.replicas.get(&node.id).copied().unwrap_or(0);
+        filter::check(self.state, node, &usage, replicas, requirements).is_ok()
     }
 
     /// Returns whether a node exists and can run one more task.

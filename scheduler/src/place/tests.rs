@@ -1,9 +1,10 @@
 //! Messages when no node fits.
 
+use cluster::access::{Action, Role, User};
 use cluster::{Availability, ChangeKind, NodeId};
 use serde_json::json;
 
-use crate::testing::{Bench, one};
+use crate::testing::{Bench, one, stack};
 
 #[test]
 fn too_many_replicas_per_node_wait_permanently() {
@@ -111,6 +112,41 @@ fn services_get_the_gpus_that_no_other_service_uses() {
         assert_eq!(
             crate::testing::places(&bench)[3..],
             ["one-1 on a", "two-1 on b"]
+        );
+    }
+}
+
+#[test]
+fn the_reservations_of_a_confined_stack_keep_only_other_confined_stacks_away() {
+    let mut bench = Bench::with_nodes(1);
+    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
+    let roles = [("guest*".to_owned(), Role::Deploy)].into();
+    let (user, rights) = (
+        "ci".to_owned(),
+        User {
+            roles,
+            ..User::default()
+        },
+    );
+    bench
+        .apply(ChangeKind::Access(Box::new(Action::Grant { user, rights })))
+        .unwrap();
+    for (name, is_placed) in [
+        ("guest1", true),
+        ("guest2", false),
+        ("shop", true),
+        ("blog", false),
+    ] {
+        let web = json!({"image": "x", "deploy": {"resources": {"reservations": {"cpus": 3}}}});
+        bench
+            .up(stack(json!({"name": name, "services": {"web": web}})))
+            .unwrap();
+        bench.converge();
+        let mut tasks = bench.state.tasks.values();
+        assert_eq!(
+            tasks.any(|task| task.service.stack.0 == name),
+            is_placed,
+            "{name}"
         );
     }
 }
