@@ -41,3 +41,5 @@ pub(crate) const HINT_STACKS: usize = 10;
 pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
 /// The size of a file with a public SSH key.
 pub(crate) const SSH_KEY_BYTES: u64 = 16 << 10;
+/// The longest wait for the memory usage of a node.
+pub(crate) const MEMORY_WAIT: Duration = Duration::from_secs(1);

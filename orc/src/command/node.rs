@@ -1,5 +1,8 @@
 //! `orc node`: lists, changes and removes the nodes of a cluster.
 
+pub(super) mod memory;
+mod set;
+
 use std::collections::BTreeMap;
 
 use client::cluster::view::{ClusterView, GroupView, NodeView};
@@ -39,9 +42,9 @@ pub(crate) enum Command {
         #[arg(required = true)]
         nodes: Vec<String>,
     },
-    /// Change the labels and resources of a node
+    /// Change the labels, resources and memory ceilings of a node
     #[command(alias = "update")]
-    Set(SetArgs),
+    Set(set::Args),
     /// Stop scheduling new tasks on a node; existing tasks keep running
     Cordon {
         /// Node name or ID
@@ -94,35 +97,18 @@ Examples:
     },
 }
 
-/// Flags of `orc node set`.
-#[derive(Debug, clap::Args)]
-pub(crate) struct SetArgs {
-    /// Add or change a placement label; `NAME-` removes it
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_change, required_unless_present = "resource")]
-    label: Vec<Change>,
-    /// Add or change a generic resource, such as `gpu=2`; `NAME-` removes it
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_change)]
-    resource: Vec<Change>,
-    /// Node name or ID
-    node: String,
-}
-
-/// The new value of a label or resource; `None` removes it.
-type Change = (String, Option<String>);
-
-fn parse_change(text: &str) -> Result<Change, String> {
-    match (text.split_once('='), text.strip_suffix('-')) {
-        (Some((name, value)), _) if !name.is_empty() => {
-            Ok((name.to_owned(), Some(value.to_owned())))
-        }
-        (None, Some(name)) if !name.is_empty() => Ok((name.to_owned(), None)),
-        _ => Err("expected `NAME=VALUE`, or `NAME-` to remove it".to_owned()),
-    }
-}
-
 /// Runs the subcommand.
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
+    // A single machine has ceilings, but no cluster.
+    if let Command::Set(args) = command {
+        args.ceilings
+            .apply(&mut client, args.node.as_deref(), output)
+            .await?;
+        if !args.changes_member() {
+            return Ok(());
+        }
+    }
     let cluster = client.cluster().await?;
     client.warn_if_stale(output);
     match command {
@@ -132,19 +118,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 nodes.iter().map(|name| find_node(&cluster, name)).collect();
             format.details(&found?.into_iter().map(details).collect::<Vec<_>>(), output)
         }
-        Command::Set(args) => {
-            let node = &find_node(&cluster, &args.node)?.node;
-            let action = MembershipAction::SetNode {
-                node: node.id,
-                labels: args.label.iter().cloned().collect(),
-                resources: args.resource.iter().cloned().collect(),
-                availability: None,
-            };
-            let doing = format!("cannot change node {}", node.name());
-            client.set_membership(&action, &doing).await?;
-            show_done(node.name(), "changed", "", output);
-            Ok(())
-        }
+        Command::Set(args) => set::change_member(args, &cluster, &mut client, output).await,
         Command::Cordon { node } => {
             let node = &find_node(&cluster, node)?.node;
             set_availability(&mut client, node, Availability::Cordoned).await?;
@@ -379,22 +353,5 @@ fn docker_availability(node: &Node) -> &'static str {
         Availability::Active => "Active",
         Availability::Cordoned => "Pause",
         Availability::Drained => "Drain",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::parse_change;
-
-    #[test]
-    fn a_change_sets_or_removes_a_value() {
-        let set = |name: &str, value: &str| Ok((name.to_owned(), Some(value.to_owned())));
-        assert_eq!(parse_change("disk=ssd"), set("disk", "ssd"));
-        assert_eq!(parse_change("range=1-"), set("range", "1-"));
-        assert_eq!(parse_change("disk="), set("disk", ""));
-        assert_eq!(parse_change("disk-"), Ok(("disk".to_owned(), None)));
-        for text in ["disk", "=x", "-", ""] {
-            assert!(parse_change(text).is_err(), "{text}");
-        }
     }
 }

@@ -39,14 +39,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         true => Some(client.cluster().await?),
         false => None,
     };
+    let memory = super::node::memory::Usage::of_nodes(&mut client, cluster.as_ref()).await;
     let is_ok = !problems.iter().any(Problem::is_error);
     match &args.format {
         format if !format.is_table() => {
             let stacks = Value::from_iter(stacks.iter().map(StackSummary::to_json));
             let problems = Value::from_iter(problems.iter().map(problem_json));
             let cluster = cluster.map(|cluster| cluster.id);
-            let status =
-                json!({"Ok": is_ok, "Cluster": cluster, "Stacks": stacks, "Problems": problems});
+            let status = json!({"Ok": is_ok, "Cluster": cluster, "Stacks": stacks, "Memory": memory.to_json(), "Problems": problems});
             format.objects(&[status], output)?;
         }
         _ => {
@@ -57,6 +57,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     .map_or("single machine".to_owned(), headline),
             );
             print_stacks(&stacks, limit(STATUS_STACKS), output);
+            memory.print(limit(STATUS_STACKS), output);
             print_problems(&problems, limit(STATUS_PROBLEMS), output);
         }
     }
