@@ -5,7 +5,7 @@ use std::path::Path;
 use client::failure::{Failure, Outcome};
 use client::ops::up::{MovedTags, Up};
 use client::report::Messages;
-use cluster::{SourceAction, StackName, State, SyncStep};
+use cluster::{ClusterVersion, FailedBuild, SourceAction, StackName, State, SyncStep};
 use tonic::Status;
 
 use crate::limits::PREVIEW_BUILD_TIMEOUT;
@@ -17,12 +17,28 @@ impl Follower {
     pub(crate) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
         let action = match step {
             SyncStep::Apply { stack, inputs } => {
-                let failure = self.apply(name, stack, inputs).await.err();
-                failure.map(|failure| SourceAction::Reject {
-                    stack: stack.clone(),
-                    inputs: inputs.clone(),
-                    reason: failure.in_one_line(),
-                })
+                let mut build = None;
+                let Err(failure) = self.apply(name, stack, inputs, &mut build).await else {
+                    return Ok(());
+                };
+                let (stack, inputs, reason) =
+                    (stack.clone(), inputs.clone(), failure.in_one_line());
+                let version = self.0.sources.read(|state| state.cluster_version).await?;
+                Some(
+                    match build.filter(|_| version >= ClusterVersion::PREVIEW_TOOLS) {
+                        Some(build) => SourceAction::RejectBuild {
+                            stack,
+                            inputs,
+                            reason,
+                            build,
+                        },
+                        None => SourceAction::Reject {
+                            stack,
+                            inputs,
+                            reason,
+                        },
+                    },
+                )
             }
             other => other.action(),
         };
@@ -32,8 +48,14 @@ impl Follower {
         }
     }
 
-    /// Applies a stack, as `orc up` does.
-    async fn apply(&self, name: &str, stack: &StackName, inputs: &str) -> Outcome {
+    /// Applies a stack, as `orc up` does. Sets `failed_build` if a build is the reason for a failure.
+    async fn apply(
+        &self,
+        name: &str,
+        stack: &StackName,
+        inputs: &str,
+        failed_build: &mut Option<FailedBuild>,
+    ) -> Outcome {
         let applied = stack.clone();
         let is_preview = self.0.sources.read(move |state| state.is_preview(&applied));
         let is_preview = is_preview.await.unwrap_or_default();
@@ -45,7 +67,7 @@ impl Follower {
         lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
         let mut up = up?;
         let result = async {
-            self.restrict(name, &prepared, &mut up.client).await?;
+            self.restrict(name, &mut prepared, &mut up.client).await?;
             if !is_preview || prepared.built_images().next().is_none() {
                 return Self::finish(up, &mut prepared).await;
             }
@@ -63,6 +85,11 @@ impl Follower {
             finish.await.map_err(late)?
         };
         let result = result.await;
+        if result.is_err()
+            && let Ok(mut client) = self.client().await
+        {
+            *failed_build = prepared.failed_build(&mut client).await;
+        }
         result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
     }
 

@@ -81,3 +81,7 @@ pub(crate) const WEBHOOK_CLOCK_SECONDS: u64 = 300;
 pub(crate) const SOPS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Shorter values of decrypted files are hidden only where a message quotes them.
 pub(crate) const HIDDEN_BYTES: usize = 4;
+/// The last lines of a failed build's output that the state keeps.
+pub(crate) const FAILED_BUILD_LINES: usize = 30;
+/// The size of those lines together.
+pub(crate) const FAILED_BUILD_BYTES: usize = 4 << 10;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use client::Client;
 use client::failure::{Failure, Outcome};
-use cluster::{ChangeKind, Refusal, RolloutStep, Source, SourceAction, StackName, State};
+use cluster::{ChangeKind, Refusal, RolloutStep, Source, StackName, State};
 use tokio::sync::Mutex;
 use tonic::Status;
 

@@ -104,12 +104,21 @@ impl State {
                 .images
                 .extend(self.known_image_ids(stack).into_iter().map(str::to_owned));
         }
+        let followed = self.sources.values().flat_map(|source| &source.stacks);
+        let rejections = followed
+            .filter(|(stack, _)| caller.sees(stack))
+            .flat_map(|(_, followed)| &followed.rejection);
+        visible.images.extend(
+            rejections
+                .flat_map(|rejection| &rejection.build)
+                .map(|build| build.image.clone()),
+        );
         let foreign = self.images_built_outside(|stack: &StackName| caller.sees(stack));
         visible.foreign_images = foreign.into_iter().map(repository).collect();
         // An image has its name before the first revision uses it.
         for name in self.built_names() {
             let is_own = caller.limited().is_some_and(|user| {
-                user.has(&Permit::for_build(name))
+                self.has_permit_anywhere(user, &Permit::for_build(name))
                     || self.is_named_after_stack(user, name, &['-', '_'])
             });
             if is_own && !visible.foreign_images.contains(&repository(name)) {

@@ -7,11 +7,12 @@ use crate::apply::preview::action_for_preview;
 use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
-    Definitions, Event, Followed, Permit, Refusal, Rejection, Removal, Retry, Source, SourceAction,
-    SourceSettings, StackName, StopOptions, SyncState, Timestamp, limits,
+    Definitions, Event, FailedBuild, Followed, Permit, Refusal, Rejection, Removal, Retry, Source,
+    SourceAction, SourceSettings, StackName, StopOptions, SyncState, Timestamp, limits,
 };
 
 impl Step<'_> {
+    #[expect(clippy::too_many_lines, reason = "one arm for each action")]
     pub(super) fn change_source(
         &mut self,
         name: String,
@@ -59,8 +60,27 @@ impl Step<'_> {
                 inputs,
                 reason,
             } => {
-                reject(find(&mut source, &name, &stack)?, &inputs, reason, self.at);
+                reject(
+                    find(&mut source, &name, &stack)?,
+                    &inputs,
+                    (reason, None),
+                    self.at,
+                );
                 self.audit_source(&name, "up", &stack, AuditResult::Failed);
+            }
+            SourceAction::RejectBuild {
+                stack,
+                inputs,
+                reason,
+                build,
+            } => {
+                reject(
+                    find(&mut source, &name, &stack)?,
+                    &inputs,
+                    (reason, Some(build)),
+                    self.at,
+                );
+                self.audit_source(&name, "build", &stack, AuditResult::Failed);
             }
             SourceAction::Prune(stack) => self.prune(&name, &mut source, &stack)?,
             SourceAction::SetPreviews(settings) => {
@@ -101,6 +121,10 @@ impl Step<'_> {
         if settings.url != source.settings.url {
             source.branches.clear();
             self.move_previews(name, None);
+        }
+        if source.settings.restricted && !settings.restricted {
+            let owned = source.stacks.iter().filter(|(_, stack)| stack.is_owned);
+            self.unconfine_stacks_of_source(owned.map(|(name, _)| name.clone()).collect());
         }
         let is_mapped = settings.restricted && self.state.has_boundaries();
         if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
@@ -349,7 +373,12 @@ fn end_suspensions(source: &mut Source, is_over: impl Fn(Option<Timestamp>) -> b
     }
 }
 
-fn reject(stack: &mut Followed, inputs: &str, reason: String, at: Timestamp) {
+fn reject(
+    stack: &mut Followed,
+    inputs: &str,
+    (reason, build): (String, Option<FailedBuild>),
+    at: Timestamp,
+) {
     if stack.definition.inputs != inputs || stack.has_applied(inputs) {
         return;
     }
@@ -362,5 +391,6 @@ fn reject(stack: &mut Followed, inputs: &str, reason: String, at: Timestamp) {
         reason,
         attempts: before.saturating_add(1),
         retry_at: at.plus_ms(delay_ms),
+        build,
     });
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Commit, Definitions, Permit, PreviewSettings, Retry, SourceSettings, Suspension};
+use super::{
+    Commit, Definitions, FailedBuild, Permit, PreviewSettings, Retry, SourceSettings, Suspension,
+};
 use crate::{StackName, Timestamp, Version};
 
 /// A change of a source: first requests of users, then steps of a sync.
@@ -46,6 +48,14 @@ pub enum SourceAction {
         inputs: String,
         /// The reason.
         reason: String,
+    },
+    /// Does the same, for a build that has failed.
+    #[doc(hidden)]
+    RejectBuild {
+        stack: StackName,
+        inputs: String,
+        reason: String,
+        build: FailedBuild,
     },
     /// Ends the suspensions whose time is over.
     EndSuspensions,

@@ -156,6 +156,23 @@ pub struct Rejection {
     pub attempts: u32,
     /// The time of the next attempt.
     pub retry_at: Timestamp,
+    /// The build that has failed, if that is the reason.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<FailedBuild>,
+}
+
+/// A build of a commit that has failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct FailedBuild {
+    /// The name of the service.
+    pub service: String,
+    /// The name under which the node that built it keeps the whole output.
+    pub image: String,
+    /// The end of the output, as plain text.
+    pub last_lines: String,
 }
 
 /// The future of a stack that its source no longer defines.

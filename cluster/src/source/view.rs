@@ -136,6 +136,10 @@ pub struct FollowedView {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_previews: Vec<String>,
+    /// See [`super::Rejection::build`].
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_build: Option<super::FailedBuild>,
 }
 
 impl State {
@@ -228,6 +232,7 @@ impl State {
                 .map(|applied| name.logs_command(applied.revision)),
             warnings,
             skipped_previews: Vec::new(),
+            failed_build: (stack.rejection.as_ref()).and_then(|rejection| rejection.build.clone()),
         }
     }
 

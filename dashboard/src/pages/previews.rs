@@ -1,6 +1,6 @@
 //! The previews of a stack, and the origin of a stack that is a preview.
 
-use cluster::{PreviewView, SourceView, StackName, age, short_commit};
+use cluster::{FollowedView, PreviewView, SourceView, StackName, age, short_commit};
 use maud::{Markup, html};
 
 use super::health::Tone;
@@ -36,6 +36,7 @@ impl View<'_> {
                     @if let Some((name, _)) = deployed { a href=(self.link(name, Tab::Overview, "")) { (preview.branch) } } @else { (preview.branch) }
                     @for url in &preview.urls { p.fault { a href=(url) rel="noreferrer" target="_blank" { (url) } } }
                     @if let Some(text) = problem.or(detail.map(|(_, it)| &it.detail)) { p.fault.bad { (prose(text)) } }
+                    @if let Some((name, followed)) = followed { (failed_build(name, followed)) }
                 }
                 @if names_stack { td.wide { (preview.stack) } }
                 td { @match (problem, followed) {
@@ -66,5 +67,18 @@ impl View<'_> {
         let left = preview.expires_at.map(|at| at.ms_since(self.now) / 1000);
         left.map(|left| format!("in {}", age(left)))
             .unwrap_or_default()
+    }
+}
+
+/// Shows the end of the output of a stack's failed build, if it has one.
+pub(super) fn failed_build(stack: &StackName, followed: &FollowedView) -> Markup {
+    html! {
+        @if let Some(build) = &followed.failed_build {
+            details.build open {
+                summary { "Build output of " code { (build.service) } }
+                pre { (build.last_lines) }
+                p.muted { code { "orc -p " (stack) " logs --build" } " prints all of it." }
+            }
+        }
     }
 }

@@ -273,6 +273,10 @@ impl Build {
         })
     }
 
+    pub(super) fn service(&self) -> &str {
+        &self.options.name
+    }
+
     fn failed(&self) -> String {
         format!("cannot build `{}`", self.options.name)
     }

@@ -17,10 +17,12 @@ use client::Client;
 use client::failure::{Failure, Outcome};
 use client::source::located;
 use client::stack_request::StackRequest;
+use cluster::FailedBuild;
 use cluster::compose_spec::{Code, Diagnostic, Files, Loaded, Project};
 
 use super::files::CommitFiles;
 use super::inputs::Recorder;
+use super::limits::{FAILED_BUILD_BYTES, FAILED_BUILD_LINES};
 use super::storage::Storage;
 use build::Build;
 use mounts::Mounts;
@@ -35,6 +37,8 @@ pub(super) struct Prepared {
     files: CommitFiles,
     mounts: Mounts,
     builds: Vec<Build>,
+    /// The position of the build that has begun, but has not succeeded.
+    unfinished_build: Option<usize>,
 }
 
 /// The files that a project was loaded from.
@@ -90,6 +94,7 @@ pub(super) fn prepare(
         files: files.commit().clone(),
         mounts,
         builds,
+        unfinished_build: None,
     })
 }
 
@@ -132,14 +137,44 @@ impl Prepared {
         self.mounts
             .check_missing(&self.request.put.spec.name.0, client)
             .await?;
-        for build in &self.builds {
+        for (index, build) in self.builds.iter().enumerate() {
+            self.unfinished_build = Some(index);
             build.provide(&self.files, client).await?;
+            self.unfinished_build = None;
         }
         Ok(())
+    }
+
+    /// Describes the build at which [`Self::provide`] has failed or was canceled.
+    pub(super) async fn failed_build(&self, client: &mut Client) -> Option<FailedBuild> {
+        let build = &self.builds[self.unfinished_build?];
+        let mut log = client.build_log(build.image.clone()).await.ok()?;
+        let mut end = Vec::new();
+        while let Some(part) = log.message().await.ok()? {
+            end.extend(part.data);
+            // A secret that is cut in half would not be masked, so much more is read than kept.
+            end.drain(..end.len().saturating_sub(16 * FAILED_BUILD_BYTES));
+        }
+        let mut failed = FailedBuild::default();
+        (failed.service, failed.image) = (build.service().to_owned(), build.image.clone());
+        failed.last_lines = last_lines(&self.hidden.mask(&String::from_utf8_lossy(&end)));
+        Some(failed)
     }
 
     /// Gives the engine the mounted files. This comes last: builds and pulls can take longer than it keeps unused blobs.
     pub(super) async fn upload(&mut self, client: &mut Client) -> Outcome {
         self.mounts.upload(&self.files, client).await
     }
+}
+
+/// Returns the end of a program's output, without its colors and other control sequences.
+fn last_lines(output: &str) -> String {
+    let plain = anstream::adapter::strip_str(output).to_string();
+    let lines = plain
+        .split(['\n', '\r'])
+        .filter(|line| !line.trim().is_empty());
+    let mut lines = Vec::from_iter(lines.rev().take(FAILED_BUILD_LINES));
+    lines.reverse();
+    let text = lines.join("\n");
+    text[text.ceil_char_boundary(text.len().saturating_sub(FAILED_BUILD_BYTES))..].to_owned()
 }

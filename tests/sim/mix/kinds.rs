@@ -98,7 +98,7 @@ impl Kind {
             SourceAction::Retry(_) => Self::Retry,
             SourceAction::Permit(..) => Self::Permit,
             SourceAction::Read { .. } => Self::Read,
-            SourceAction::Reject { .. } => Self::Reject,
+            SourceAction::Reject { .. } | SourceAction::RejectBuild { .. } => Self::Reject,
             SourceAction::EndSuspensions => Self::EndSuspensions,
             SourceAction::Prune(_) => Self::Prune,
             SourceAction::SetPreviews(_)
