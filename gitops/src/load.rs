@@ -275,14 +275,17 @@ impl CommitReader<'_> {
             None => mistake,
         })?;
         let project = client::project::project(&loaded).map_err(Failure::in_one_line)?;
-        let mut project = project.clone();
+        let (original, mut project) = (project, project.clone());
         if self.source.preview.is_some() {
             warnings.extend(crate::preview::adapt(&mut project));
         }
         let mut prepared = prepare(&self.site, files, &loaded, &project, &self.storage)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
+        if self.source.preview.is_some() {
+            crate::preview::allow_restores(original, &mut prepared.request.put.spec);
+        }
         if self.source.has_user_namespaces {
-            crate::restricted::add_user_namespaces(&mut prepared.request.put.spec, &loaded, root)?;
+            crate::restricted::check_user_namespaces(&prepared.request.put.spec, &loaded, root)?;
         }
         prepared
             .request

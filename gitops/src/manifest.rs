@@ -14,7 +14,8 @@ impl CommitReader<'_> {
         &self,
     ) -> Result<Option<(Manifest, Vec<ResourceAction>, PreviewRules)>, String> {
         if let Some(preview) = &self.source.preview {
-            let manifest = crate::preview::manifest(preview, &self.files, self.files.root());
+            let manifest =
+                crate::preview::manifest(preview, &self.commit.id, &self.files, self.files.root());
             return Ok(Some((manifest, Vec::new(), PreviewRules::new())));
         }
         let children = |directory: &Path| self.files.children(directory);

@@ -2,16 +2,31 @@
 //! The state enforces the rules again.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use cluster::Preview;
 use cluster::compose_spec::manifest::{Manifest, has_compose_file};
 use cluster::compose_spec::{Files, Project, Service, default_files};
 use cluster::view::{PortChoice, port_choice};
+use cluster::{Preview, StackSpec};
 use serde_json::Value;
 
+/// The variable that has the id of a preview's commit.
+const COMMIT_VARIABLE: &str = "ORC_COMMIT";
+
 /// Returns the manifest of a preview. It comes from the rule, so the branch's own `orc.yaml` has no effect.
-pub(crate) fn manifest(preview: &Preview, files: &dyn Files, root: &Path) -> Manifest {
+pub(crate) fn manifest(
+    preview: &Preview,
+    commit: &str,
+    files: &dyn Files,
+    root: &Path,
+) -> Manifest {
     let mut entry = preview.entry();
+    for value in entry.env.values_mut() {
+        *value = value.replace(&format!("${{{COMMIT_VARIABLE}}}"), commit);
+    }
+    entry
+        .env
+        .insert(COMMIT_VARIABLE.to_owned(), commit.to_owned());
     let directory = root.join(&entry.path);
     if let Some(file) = &preview.rule.override_file {
         if entry.files.is_empty() && has_compose_file(files, &directory) {
@@ -84,6 +99,19 @@ pub(crate) fn adapt(project: &mut Project) -> Vec<String> {
         warnings.extend(removed.into_iter().map(describe));
     }
     warnings
+}
+
+/// Lets the services that have lost their `x-backup` restore backups. Their hashes stay the same.
+pub(crate) fn allow_restores(original: &Project, stack: &mut StackSpec) {
+    for (name, spec) in &mut stack.services {
+        if let Some(rule) = original
+            .services
+            .get(name)
+            .and_then(|service| service.extensions.0.get("x-backup"))
+        {
+            Arc::make_mut(spec).set_restore_rule(rule.clone());
+        }
+    }
 }
 
 fn remove_fixed_ports(service: &mut Service) -> Vec<String> {

@@ -66,6 +66,20 @@ impl Call {
         snapshot: &mut Snapshot,
     ) -> Result<(), Status> {
         self.check_data_access(&service.stack).await?;
+        let stack = service.stack.clone();
+        // Everyone who can push to its branch gets the data.
+        if self
+            .guard
+            .read(move |state| state.is_preview(&stack))
+            .await?
+        {
+            let message = "only an admin can load a backup into a preview";
+            return Err(crate::refusal::status(
+                tonic::Code::PermissionDenied,
+                message,
+                None,
+            ));
+        }
         let repository = snapshot.repository();
         *snapshot = match &repository {
             Some(repository) => self.find_in_repository(repository, &snapshot.id).await?,

@@ -6,8 +6,9 @@ use crate::access::AuditResult;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::view::{PortChoice, port_choice};
 use crate::{
-    Branch, Event, Permit, Preview, PreviewEnd, Refusal, Removal, ServiceSpec, Source,
-    SourceAction, StackName, StackSpec, State, StopOptions, Timestamp, VolumeSpec, limits,
+    Branch, ClusterVersion, Event, Permit, Preview, PreviewEnd, Refusal, Removal, ServiceSpec,
+    Source, SourceAction, StackName, StackSpec, State, StopOptions, Timestamp, Volume, VolumeSpec,
+    limits,
 };
 
 impl Step<'_> {
@@ -136,6 +137,23 @@ impl Step<'_> {
         let result = result.and_then(|()| match self.state.volumes.contains_key(&directory) {
             true => self.remove_volume(&directory),
             false => Ok(()),
+        });
+        // The data that restores have replaced may be a copy of production's.
+        let prefixes = [format!("{stack}_"), format!("{directory}-")];
+        let is_replaced = |volume: &&Volume| {
+            let has_prefix = prefixes
+                .iter()
+                .any(|prefix| volume.spec.name.0.starts_with(prefix));
+            has_prefix
+                && volume.tracking.is_undeclared
+                && self.state.cluster_version >= ClusterVersion::PREVIEW_TOOLS
+        };
+        let replaced = self.state.volumes.values().filter(is_replaced);
+        let replaced = Vec::from_iter(replaced.map(|volume| volume.spec.name.clone()));
+        let result = result.and_then(|()| {
+            replaced
+                .iter()
+                .try_for_each(|name| self.remove_volume(name))
         });
         // A volume that another stack uses, or that is being moved, stays.
         let result = result.map_or(AuditResult::Failed, |()| AuditResult::Accepted);

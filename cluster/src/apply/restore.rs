@@ -36,7 +36,13 @@ impl State {
         let Some(repository) = snapshot.repository() else {
             return Ok(());
         };
-        match self.restricted_directory(&service.stack) {
+        // Only admins can restore into a preview.
+        let is_preview = self.is_preview(&service.stack)
+            && self.cluster_version >= ClusterVersion::PREVIEW_TOOLS;
+        match self
+            .restricted_directory(&service.stack)
+            .filter(|_| !is_preview)
+        {
             _ if repository.service().is_none() => Err(conflict(format!(
                 "`{}` is not a repository of backups",
                 repository.path.escape_debug()

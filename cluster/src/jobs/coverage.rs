@@ -12,7 +12,7 @@ impl ServiceSpec {
     /// Returns which mounts the service's dump covers.
     #[must_use]
     pub fn dump_scope(&self) -> DumpScope {
-        match self.backup().map(|rule| rule.dump_covers) {
+        match self.restore_rule().map(|rule| rule.dump_covers) {
             Some(paths) if !paths.is_empty() => DumpScope::Declared { paths },
             _ => self.guessed_dump_scope(),
         }

@@ -256,6 +256,37 @@ impl ServiceSpec {
         counts.then(|| self.compose.backup().ok()?)?
     }
 
+    /// The extension that has the `x-backup` of a preview, which can restore backups but makes none.
+    const RESTORE_RULE: &str = "x-orc-restore";
+
+    /// Lets the service of a preview restore backups, with the value of the `x-backup` that it has lost.
+    #[doc(hidden)]
+    pub fn set_restore_rule(&mut self, rule: serde_json::Value) {
+        self.compose
+            .extensions
+            .0
+            .insert(Self::RESTORE_RULE.to_owned(), rule);
+    }
+
+    /// Returns the rule that a restore follows.
+    pub(crate) fn restore_rule(&self) -> Option<Backup> {
+        let Some(rule) = self
+            .compose
+            .extensions
+            .0
+            .get(Self::RESTORE_RULE)
+            .filter(|_| self.is_preview() && self.one_off.is_none())
+        else {
+            return self.backup();
+        };
+        let mut compose = self.compose.clone();
+        compose
+            .extensions
+            .0
+            .insert("x-backup".to_owned(), rule.clone());
+        compose.backup().ok()?
+    }
+
     /// Returns the job that this one-off is a run of.
     #[must_use]
     pub fn job_of_run(&self, stack: &StackName) -> Option<JobKey> {
@@ -292,19 +323,28 @@ impl State {
             }
             return all;
         }
-        let service = self
+        let Some(spec) = self
             .service(key)
-            .filter(|own| !own.removing && own.spec.has_jobs());
-        let Some(spec) = service.map(|own| &own.spec) else {
+            .filter(|own| !own.removing)
+            .map(|own| &own.spec)
+        else {
             return BTreeMap::new();
         };
         // A spec with an invalid job is refused.
-        let jobs = spec.compose.jobs().unwrap_or_default().into_iter();
+        let jobs = spec
+            .has_jobs()
+            .then(|| spec.compose.jobs().unwrap_or_default());
+        let jobs = jobs.into_iter().flatten();
         let mut all = BTreeMap::from_iter(jobs.map(|(name, job)| (name, Work::Command(job))));
         if let Some(rule) = spec.backup() {
             all.insert(BACKUP.to_owned(), Work::Backup(rule.clone()));
             all.insert(RESTORE.to_owned(), Work::Restore(rule.clone()));
             all.insert(VERIFY.to_owned(), Work::Verify(rule));
+        } else if self.cluster_version >= crate::ClusterVersion::PREVIEW_TOOLS {
+            all.extend(
+                spec.restore_rule()
+                    .map(|rule| (RESTORE.to_owned(), Work::Restore(rule))),
+            );
         }
         all
     }

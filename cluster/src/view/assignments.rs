@@ -250,6 +250,7 @@ impl State {
             data_check: self.checks_data(key).then(|| service.data_check.clone()),
             routed_grace_ms: periods.max().filter(|_| !routed.is_empty()),
             routed,
+            is_preview: service.spec.is_preview() || self.is_preview(&key.stack),
         }
     }
 }

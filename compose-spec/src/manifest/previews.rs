@@ -24,7 +24,7 @@ keys! {
         max: Count,
         /// Remove a preview this long after the last push to its branch. By default, it stays as long as its branch.
         expire: Timeout,
-        /// Variables for interpolation, instead of the stack's `env`. Values can contain `${ORC_PREVIEW}`.
+        /// Variables for interpolation, instead of the stack's `env`. Values can contain `${ORC_PREVIEW}` and `${ORC_COMMIT}`.
         env: Named<Text>,
         /// Files with variables for interpolation, instead of the stack's `env_files`. Defaults to `.env`.
         env_files: Vec<Text>,
@@ -122,13 +122,15 @@ impl Parse for Previews {
             report.add(error.hint("for example, `branches: \"preview/*\"`"));
         }
         for Text { text, span } in keys.env.iter().flat_map(|env| env.0.values().flatten()) {
-            let rest = text.replace("${ORC_PREVIEW}", "");
-            if rest.contains("$ORC_PREVIEW") || rest.contains("${ORC_PREVIEW") {
-                report.error(
-                    Code::Value,
-                    *span,
-                    "write the variable as `${ORC_PREVIEW}` here",
-                );
+            for name in ["ORC_PREVIEW", "ORC_COMMIT"] {
+                let rest = text.replace(&format!("${{{name}}}"), "");
+                if rest.contains(&format!("${name}")) || rest.contains(&format!("${{{name}")) {
+                    report.error(
+                        Code::Value,
+                        *span,
+                        format!("write the variable as `${{{name}}}` here"),
+                    );
+                }
             }
         }
         Some(Self(keys))

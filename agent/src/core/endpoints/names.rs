@@ -41,8 +41,11 @@ impl NodeView<'_> {
         key: &ServiceKey,
         service: &ServiceEndpoints,
     ) -> Names {
+        let is_own =
+            (self.assigned.networks.get(network)).is_some_and(|network| network.stack == key.stack);
         let mut found = Names {
             group: Some(key.stack.0.clone()),
+            is_private: service.is_preview && !is_own,
             ..Names::default()
         };
         let targets = self.targets(service).into_iter();

@@ -142,7 +142,10 @@ impl Checker<'_> {
         } else if let Some((other, _)) =
             (seen.owners).insert(id.clone(), (self.name.to_owned(), route.redirect.is_some()))
         {
-            let hint = "give one of them another `path`, or a `share` such as `5%`";
+            let hint = match other == self.name {
+                true => "to replace the routes of an earlier file, write `x-routes: !override`",
+                false => "give one of them another `path`, or a `share` such as `5%`",
+            };
             self.add(
                 &[ROUTES, index],
                 format!("service `{other}` already has the route `{id}`"),

@@ -2,7 +2,7 @@
 
 use client::Client;
 use client::cluster::jobs::{
-    Action, BACKUP, JobKey, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
+    Action, BACKUP, JobKey, JobView, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
 };
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{
@@ -28,7 +28,7 @@ pub(crate) struct Args {
     node: Option<String>,
     /// Restore from the backups of another service
     ///
-    /// This also finds the backups of a service or stack that you have renamed.
+    /// This also finds the backups of a renamed service or stack, and loads a backup into a preview.
     /// `orc backup ls --all` lists the available names.
     #[arg(long, value_name = "STACK/SERVICE")]
     from: Option<String>,
@@ -40,7 +40,18 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let (mut client, stack, overview) = job::open(global, output).await?;
-    let view = select(&overview, &stack, std::slice::from_ref(&args.service))?[0];
+    let restore_job = overview.job(&JobKey::new(
+        &ServiceKey::new(&stack, &args.service),
+        RESTORE,
+    ));
+    let view = match (
+        select(&overview, &stack, std::slice::from_ref(&args.service)),
+        restore_job,
+    ) {
+        (Ok(views), _) => views[0],
+        (Err(_), Some(view)) if view.target.is_some() => of_preview(view, args, output)?,
+        (Err(failure), _) => return Err(failure),
+    };
     let key = &view.key.service;
     let target = args.choice.target.as_deref();
     let backups = match &args.from {
@@ -73,6 +84,20 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     ))?;
     service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
     await_health(&mut client, key, output).await
+}
+
+/// Checks a restore into a preview, which has no backup job.
+fn of_preview<'a>(view: &'a JobView, args: &Args, output: &Output) -> Outcome<&'a JobView> {
+    if args.from.is_none() {
+        return Err(
+            Failure::new("a preview has no backups of its own").hint(format!(
+                "name the backups to load with `--from STACK/{}`",
+                args.service
+            )),
+        );
+    }
+    output.warning("everyone who can push to the preview's branch can read this data");
+    Ok(view)
 }
 
 /// Returns the names of the nodes that cannot confirm the stop of a service's containers.
