@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cluster::State;
 use cluster::access::{AuditEntry, AuditResult, Caller, Credential, Role, Target};
+use cluster::{StackName, State};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
@@ -132,7 +132,20 @@ impl Call {
                     .map_or(id.clone(), |task| task.container_name()),
                 Target::Volume(name) => name.to_string(),
                 Target::Network(name) => name.to_string(),
-                Target::File(name) | Target::Source(name) => name.clone(),
+                Target::File(name) | Target::Source(name) | Target::Preview(StackName(name)) => {
+                    name.clone()
+                }
+                Target::Stack(stack)
+                    if demand.action == "rollback" && result == AuditResult::Accepted =>
+                {
+                    let restored = state
+                        .histories
+                        .get(stack)
+                        .and_then(|history| history.restored_revision());
+                    restored
+                        .map(|number| format!("to r{number}"))
+                        .unwrap_or_default()
+                }
                 Target::Any | Target::Cluster | Target::Stack(_) | Target::Image(_) => {
                     String::new()
                 }

@@ -71,6 +71,14 @@ pub(super) fn apply(bytes: &Bytes, demand: Demand) -> Demanded {
     let demand = match put.note.origin {
         _ if request.dry_run => demand.named("plan").recorded_if(false),
         RevisionOrigin::Rollback => demand.named("rollback"),
+        // `orc run` creates the networks, volumes and dependencies of its container.
+        _ if put.partial && put.services.is_empty() => {
+            let names = Vec::from_iter(put.spec.services.into_keys());
+            return Ok(demand
+                .named("prepare run")
+                .stack(put.spec.name.0)
+                .detail(names.join(" ")));
+        }
         _ => demand,
     };
     Ok(demand.stack(put.spec.name.0).detail(put.services.join(" ")))
@@ -107,7 +115,16 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
             jobs::Action::Start(key, Cause::Command) => {
                 demand.needs(Role::Operate, "job run").job(key)
             }
-            jobs::Action::Start(key, Cause::Restore(..)) => deploy("backup restore").job(key),
+            jobs::Action::Start(key, Cause::Restore(snapshot, _)) => {
+                let origin = snapshot.repository().map(|name| format!(" of {name}"));
+                let detail = format!(
+                    "{} from {}{}",
+                    key.service.service,
+                    snapshot.short_id(),
+                    origin.unwrap_or_default()
+                );
+                deploy("backup restore").job(key).detail(detail)
+            }
             jobs::Action::StartWith { job, options } if options.accepts_size => {
                 admin("accept backup size").job(job)
             }
@@ -149,6 +166,14 @@ pub(super) fn run_output(bytes: &Bytes, demand: Demand) -> Demanded {
         [stack, _, _] if !stack.is_empty() => demand.stack(stack.to_owned()),
         // The job of a backup target belongs to no stack.
         _ => demand.on(Target::Cluster),
+    })
+}
+
+pub(super) fn memory(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::MemoryRequest = decode(bytes)?;
+    Ok(match request.reserved_bytes.or(request.restricted_bytes) {
+        Some(_) => demand.detail("memory ceilings"),
+        None => demand.needs(Role::Read, "status").recorded_if(false),
     })
 }
 
@@ -288,22 +313,32 @@ pub(super) fn source(bytes: &Bytes, demand: Demand) -> Demanded {
     let (demand, stack) = match from_json(&request.action_json, "the action")? {
         SourceAction::Suspend(stack, _) => (demand.needs(Role::Operate, "git suspend"), stack),
         SourceAction::Resume(stack) => (demand.needs(Role::Operate, "git resume"), stack),
-        SourceAction::Unfollow => (demand.named("git rm"), None),
+        SourceAction::Unfollow => {
+            return Ok(demand
+                .needs(Role::Deploy, "git rm")
+                .on(Target::Preview(StackName(request.name))));
+        }
         SourceAction::Permit(permits, is_given) => {
             let demand = demand.named(if is_given { "git grant" } else { "git revoke" });
-            (
-                demand.detail(Vec::from_iter(permits.iter().map(ToString::to_string)).join(" ")),
-                None,
-            )
+            (demand.detail(permits_text(&permits)), None)
         }
         SourceAction::SetPreviews(settings) => {
-            let permits = Vec::from_iter(settings.permits.iter().map(ToString::to_string));
             let demand = demand.named("git set --previews");
-            (demand.detail(permits.join(" ")), None)
+            (demand.detail(permits_text(&settings.permits)), None)
         }
         _ => (demand.named("git set"), None),
     };
     Ok(of_source(demand, request.name, stack))
+}
+
+fn permits_text(permits: &std::collections::BTreeSet<cluster::Permit>) -> String {
+    Vec::from_iter(permits.iter().map(ToString::to_string)).join(" ")
+}
+
+pub(super) fn prepare_stack(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: crate::access_control::PrepareRequest = decode(bytes)?;
+    let query: access::StackQuery = from_json(&request.query_json, "the query")?;
+    Ok(demand.stack(query.stack))
 }
 
 pub(super) fn link(bytes: &Bytes, demand: Demand) -> Demanded {
@@ -317,7 +352,7 @@ pub(super) fn link(bytes: &Bytes, demand: Demand) -> Demanded {
 }
 
 pub(super) fn access(bytes: &Bytes, demand: Demand) -> Demanded {
-    use access::Action;
+    use access::{Action, StackChange};
     let request: crate::access_control::ChangeRequest = decode(bytes)?;
     let describe = |user: String, rights: access::User| {
         let roles = rights
@@ -334,6 +369,24 @@ pub(super) fn access(bytes: &Bytes, demand: Demand) -> Demanded {
         Action::Revoke { user, rights } => demand
             .named("access revoke")
             .detail(describe(user, rights.unwrap_or_default())),
+        Action::Stack {
+            stack,
+            change: StackChange::Grant(permits),
+        } => demand
+            .named("access grant")
+            .stack(stack.0)
+            .detail(permits_text(&permits)),
+        Action::Stack {
+            stack,
+            change: StackChange::Revoke(permits),
+        } => demand
+            .named("access revoke")
+            .stack(stack.0)
+            .detail(permits_text(&permits)),
+        Action::Stack {
+            stack,
+            change: StackChange::Unconfine,
+        } => demand.named("access unconfine").stack(stack.0),
         Action::SetDashboard(Some(settings)) => demand.named("ui enable").detail(settings.host),
         Action::SetDashboard(None) => demand.named("ui disable"),
         // Not even an admin may write entries or sessions.

@@ -75,10 +75,12 @@ pub enum Target {
     Network(NetworkName),
     /// An external secret or config, by its key.
     File(String),
-    /// The image of a build. Like [`Target::Any`], because [`State::check_image_name`] decides for each of its names.
+    /// The image of a build. Like [`Target::Any`], because [`State::admit_build`] decides for each of its names.
     Image(String),
     /// All stacks of a source.
     Source(String),
+    /// A preview, by the name of its source. Only admins have a role on any other source with this name.
+    Preview(StackName),
 }
 
 impl Caller {
@@ -262,8 +264,24 @@ impl State {
             Target::Network(name) => Some(&self.networks.get(name)?.stack),
             Target::File(key) => self.stack_in_name(key.split_once('/')?.1, &['_']),
             Target::Image(name) => self.stack_in_name(name, &['-', '_']),
-            Target::Any | Target::Cluster | Target::Source(_) => None,
+            Target::Source(name) => self.stack_of_preview(name),
+            Target::Preview(name) => self.is_preview_source(&name.0).then_some(name),
+            Target::Any | Target::Cluster => None,
         }
+    }
+
+    fn is_preview_source(&self, name: &str) -> bool {
+        self.sources
+            .get(name)
+            .is_some_and(|source| source.preview.is_some())
+    }
+
+    pub(super) fn stack_of_preview(&self, name: &str) -> Option<&StackName> {
+        let source = self
+            .sources
+            .get(name)
+            .filter(|source| source.preview.is_some());
+        source?.stacks.keys().next()
     }
 
     /// Accepts only the usual spelling of an id, so that a node cannot take the text for another container.
@@ -306,6 +324,11 @@ impl State {
             Target::Volume(name) => on_owner(format!("volume `{name}`")),
             Target::Network(name) => on_owner(format!("network `{name}`")),
             Target::File(key) => self.check_file_change(caller, user, key),
+            Target::Preview(_) if owner.is_none() => caller.require(Role::Admin, None),
+            Target::Preview(stack) => caller.require(role, Some(stack)),
+            Target::Source(name) if self.is_preview_source(name) => {
+                caller.require(role, Some(&StackName(name.clone())))
+            }
             Target::Source(name) => {
                 let source = self.sources.get(name);
                 let stacks = Vec::from_iter(source.iter().flat_map(|source| source.stacks.keys()));

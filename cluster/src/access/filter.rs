@@ -111,7 +111,9 @@ impl Caller {
                 .take()
                 .map(|_| "the commit is invalid".to_owned());
         }
+        // A preview has no stack until its commit is read.
         !view.stacks.is_empty()
+            || view.preview.is_some() && self.sees(&StackName(view.name.clone()))
     }
 
     /// Replaces each mention of a stack that the caller has no role on, or of one of its services.
@@ -254,11 +256,13 @@ impl View for Vec<Problem> {
                 caller.scrub(text);
             }
             problem.tasks.retain(|task| visible.tasks.contains(task));
-            // These details name the host paths of other stacks, and the hosts of receivers.
+            // These details name other stacks, their host paths, and the hosts of receivers.
             if caller.limited().is_some()
                 && matches!(
                     problem.kind,
-                    crate::problems::Kind::DataDiskLow | crate::problems::Kind::ReceiverFailing
+                    crate::problems::Kind::DiskLow
+                        | crate::problems::Kind::DataDiskLow
+                        | crate::problems::Kind::ReceiverFailing
                 )
             {
                 problem.detail.clear();

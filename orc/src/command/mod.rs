@@ -88,6 +88,15 @@ pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
         let command = (&cli.command, effect);
         run_async(remote_file::localize(&mut cli.global, command, output))?;
     }
+    // No stack has a slash in its name.
+    if cli
+        .global
+        .project_name
+        .as_ref()
+        .is_some_and(|name| name.contains('/'))
+    {
+        run_async(git::select_preview(&mut cli.global))?;
+    }
     let global = &cli.global;
     if effect.changes_engine()
         && let Some((context, _)) = global.remote()?

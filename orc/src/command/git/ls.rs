@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::previews::{self, Row};
-use super::{suspend, unknown_source};
+use super::{resolve_name, suspend, unknown_source};
 use crate::command::ps::time;
 use crate::command::volume::list::paths;
 use crate::global::Global;
@@ -38,11 +38,26 @@ pub(super) async fn run(
     let now = Timestamp(client::now_ms());
     let mut data = None;
     let views = sources.list().await?;
-    let rows = match &args.source {
+    let source = args
+        .source
+        .as_ref()
+        .map(|text| resolve_name(&views, text))
+        .transpose()?;
+    let rows = match &source {
         None => Vec::from_iter(views.iter().filter_map(Row::of)),
         Some(name) => previews::of_source(&views, name),
     };
-    let (table, objects) = match &args.source {
+    // A user may be allowed to see some previews, but not their source.
+    let is_hidden = !rows.is_empty()
+        && source
+            .iter()
+            .any(|name| views.iter().all(|view| view.name != *name));
+    let (table, objects) = match &source {
+        Some(_) if is_hidden => {
+            previews::warn(&rows, output);
+            let previews = Vec::from_iter(rows.iter().map(|row| row.source.clone()));
+            list_sources(&previews, now)
+        }
         None => {
             let main = views.iter().filter(|view| view.preview.is_none());
             warn(main.flat_map(|view| &view.stacks), output);
@@ -73,7 +88,7 @@ pub(super) async fn run(
         Form::Table => {
             let is_preview = rows
                 .iter()
-                .any(|row| Some(row.name()) == args.source.as_ref());
+                .any(|row| is_hidden || Some(row.name()) == source.as_ref());
             let previews = (!rows.is_empty()).then(|| previews::table(&rows, now));
             let tables = (!is_preview).then_some(table).into_iter().chain(previews);
             output.data(
@@ -96,12 +111,21 @@ pub(super) fn warn<'a>(
         for text in stack.warnings.iter().chain(&stack.skipped_previews) {
             output.warning(&format!("stack `{name}`: {text}"));
         }
+        if stack.failed_build.is_some() {
+            mention_failed_build(&name.0, output);
+        }
         if let Some(command) = &stack.logs_command {
             output.note(&format!(
                 "`{command}` prints the logs of the commit that was rolled back"
             ));
         }
     }
+}
+
+pub(super) fn mention_failed_build(stack: &str, output: &Output) {
+    output.note(&format!(
+        "`orc -p {stack} logs --build` prints the output of the failed build"
+    ));
 }
 
 /// Warns about the ports of a source's stacks that a node cannot publish now.

@@ -54,6 +54,7 @@ Examples:
 Examples:
   orc git sync               Sync all sources
   orc git sync infra/shop    Sync one stack of the source `infra`
+  orc git sync fix/login     Sync the preview of the branch `fix/login`
   orc git sync --pull        Also deploy new images for unchanged tags")]
     Sync(Lazy<sync::Args>),
     /// Show what a commit would change; exit with code 2 if there are changes
@@ -97,6 +98,60 @@ Examples:
 struct Selection {
     source: String,
     stack: Option<StackName>,
+}
+
+impl Selection {
+    /// Replaces the name of a branch with that of its preview. Sources and their stacks come first.
+    async fn resolve(&self, sources: &mut Sources) -> Outcome<Self> {
+        let views = sources.list().await?;
+        let mut named = views.iter().filter(|view| view.name == self.source);
+        if named.any(|view| {
+            self.stack
+                .iter()
+                .all(|stack| view.stacks.contains_key(stack))
+        }) {
+            return Ok(self.clone());
+        }
+        let text = match &self.stack {
+            Some(stack) => format!("{}/{stack}", self.source),
+            None => self.source.clone(),
+        };
+        let preview = previews::of_branch(&views, &text)?;
+        Ok(preview.map_or_else(
+            || self.clone(),
+            |source| Self {
+                source,
+                stack: None,
+            },
+        ))
+    }
+}
+
+/// Returns the name of a source, or that of the preview of a branch.
+fn resolve_name(views: &[SourceView], text: &str) -> Outcome<String> {
+    match views.iter().any(|view| view.name == text) {
+        true => Ok(text.to_owned()),
+        false => Ok(previews::of_branch(views, text)?.unwrap_or_else(|| text.to_owned())),
+    }
+}
+
+/// Replaces a branch in `-p` with the name of its preview.
+pub(super) async fn select_preview(global: &mut Global) -> Outcome {
+    let (site, text) = (
+        global.site()?,
+        global.project_name.as_deref().unwrap_or_default(),
+    );
+    if site.running().await?.is_some() {
+        let preview = previews::of_branch(&site.sources().await?.list().await?, text)?;
+        let unknown = || {
+            Failure::new(format!(
+                "`{text}` is neither the name of a stack nor a branch with a preview"
+            ))
+            .hint("see `orc ls` and `orc git ls`")
+        };
+        global.project_name = Some(preview.ok_or_else(unknown)?);
+    }
+    Ok(())
 }
 
 impl FromStr for Selection {

@@ -1,8 +1,9 @@
-//! The previews in the output of `orc git ls`.
+//! Finds previews by their branch, and shows them in the output of `orc git ls`.
 
 use std::collections::BTreeSet;
 
 use client::cluster::{FollowedView, PreviewView, SyncState, Timestamp, age, short_commit};
+use client::failure::{Failure, Outcome};
 use client::source::SourceView;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use crate::output::table::Table;
 /// A source that is a preview.
 #[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
-    source: &'a SourceView,
+    pub(super) source: &'a SourceView,
     pub(super) preview: &'a PreviewView,
 }
 
@@ -68,6 +69,24 @@ impl<'a> Row<'a> {
     }
 }
 
+/// Returns the name of the preview that `BRANCH` or `STACK/BRANCH` stands for, if there is one.
+pub(super) fn of_branch(views: &[SourceView], text: &str) -> Outcome<Option<String>> {
+    let qualified = |row: &Row<'_>| format!("{}/{}", row.preview.stack, row.preview.branch);
+    let rows = views.iter().filter_map(Row::of);
+    match Vec::from_iter(rows.filter(|row| row.preview.branch == text || qualified(row) == text))[..]
+    {
+        [] => Ok(None),
+        [row] => Ok(Some(row.name().clone())),
+        ref rows => {
+            let names = Vec::from_iter(rows.iter().map(|row| format!("`{}`", qualified(row))));
+            Err(
+                Failure::new(format!("branch `{text}` has several previews"))
+                    .hint(format!("name one of {}", names.join(", "))),
+            )
+        }
+    }
+}
+
 /// Returns the previews of a source, or the one with this name.
 pub(super) fn of_source<'a>(views: &'a [SourceView], name: &str) -> Vec<Row<'a>> {
     let rows = views.iter().filter_map(Row::of);
@@ -102,4 +121,12 @@ pub(super) fn warn(rows: &[Row<'_>], output: &Output) {
         texts.extend(warnings.map(|text| format!("preview of `{}`: {text}", row.preview.stack)));
     }
     texts.iter().for_each(|text| output.warning(text));
+    for row in rows {
+        if row
+            .stack()
+            .is_some_and(|stack| stack.failed_build.is_some())
+        {
+            ls::mention_failed_build(row.name(), output);
+        }
+    }
 }

@@ -4,7 +4,7 @@ use client::cluster::{SourceAction, start_order};
 use client::failure::Outcome;
 use client::source::Sources;
 
-use super::{previews, unknown_source};
+use super::{previews, resolve_name, unknown_source};
 use crate::command::down;
 use crate::global::Global;
 use crate::output::Output;
@@ -17,7 +17,7 @@ pub(crate) struct Args {
     /// This has no effect for a preview.
     #[arg(long)]
     down: bool,
-    /// Name of the source or preview
+    /// Name of the source, or the name or branch of a preview
     source: String,
 }
 
@@ -29,7 +29,8 @@ pub(super) async fn run(
     output: &Output,
 ) -> Outcome {
     let views = sources.list().await?;
-    let view = views.iter().find(|view| view.name == args.source);
+    let name = resolve_name(&views, &args.source)?;
+    let view = views.iter().find(|view| view.name == name);
     let view = view.ok_or_else(|| unknown_source(&args.source))?;
     let previews = previews::of_source(&views, &view.name);
     let volumes = match view.preview.iter().any(|preview| preview.deletes_volumes) {

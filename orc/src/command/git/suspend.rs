@@ -47,7 +47,7 @@ pub(super) async fn run(
     sources: &mut Sources,
     output: &Output,
 ) -> Outcome {
-    let Selection { source, stack } = &args.selection;
+    let Selection { source, stack } = &args.selection.resolve(sources).await?;
     let suspension = suspension(
         site,
         args.message.clone().unwrap_or_default(),
@@ -66,8 +66,10 @@ pub(super) async fn run(
 
 /// Ends suspensions, and waits until the stacks match their commit.
 pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Output) -> Outcome {
-    let mut selections = Vec::from_iter(args.selection.clone());
-    if selections.is_empty() {
+    let mut selections = Vec::new();
+    if let Some(selection) = &args.selection {
+        selections.push(selection.resolve(sources).await?);
+    } else {
         let mut views = sources.list().await?;
         views.retain(|view| {
             // A preview shares the suspension of its source.
@@ -142,7 +144,14 @@ pub(crate) fn with_override(
     if result.is_err() && followed().is_some_and(|(_, view)| !view.is_outdated) {
         change(SourceAction::Resume(only))?;
     } else {
-        output.warning(&format!("stack `{stack}` is suspended, and gets no commits until `orc git resume {source}/{stack}`"));
+        let selection = if source == stack {
+            source
+        } else {
+            format!("{source}/{stack}")
+        };
+        output.warning(&format!(
+            "stack `{stack}` is suspended, and gets no commits until `orc git resume {selection}`"
+        ));
     }
     result
 }

@@ -26,7 +26,7 @@ pub(crate) struct Args {
     /// Pull images, and update services whose tag points to a new image
     #[arg(long)]
     pull: bool,
-    /// Source, stack or preview to sync [default: all sources]
+    /// Source, stack, preview or branch to sync [default: all sources]
     #[arg(value_name = "SOURCE[/STACK]")]
     selection: Option<Selection>,
 }
@@ -38,7 +38,11 @@ pub(super) async fn run(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let (views, only) = match &args.selection {
+    let selection = match &args.selection {
+        Some(selection) => Some(selection.resolve(sources).await?),
+        None => None,
+    };
+    let (views, only) = match &selection {
         Some(selection) => (
             vec![find(sources, &selection.source).await?],
             selection.stack.as_ref(),
@@ -189,6 +193,11 @@ pub(super) async fn wait(
         }
     }
     renderer.finish();
+    for build in selected(&view, only).filter_map(|(_, stack)| stack.failed_build.as_ref()) {
+        for line in build.last_lines.lines() {
+            output.note(&format!("{} | {line}", build.service));
+        }
+    }
     ls::warn(selected(&view, only), output);
     verdict(&view, only, renderer.shows_full_texts())
 }
