@@ -46,7 +46,9 @@ pub(super) fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<(), Violation
         if !world.has(Sabotage::UncheckedRollbacks) {
             let admitted =
                 state.admit_stack(&caller, caller.limited().expect("no admin"), &mut of_user);
-            admitted.map_err(|refusal| refusal.to_string())?;
+            if let Some(change) = admitted.map_err(|refusal| refusal.to_string())?.change {
+                world.submit(&ChangeKind::Access(Box::new(change)));
+            }
         }
         world.deploy_shop(of_user)
     })?;

@@ -2,7 +2,7 @@
 
 use super::restricted::{mount, site};
 use super::*;
-use crate::access::{Action, Credential, Role, Target, User};
+use crate::access::{Action, Caller, Credential, Role, Target, User};
 use crate::{ClusterVersion, StoredFile};
 
 pub(super) fn change(state: &mut State, action: Action) -> Result<Vec<Event>, Refusal> {
@@ -33,15 +33,29 @@ fn blog(mut web: Value, mut project: Value) -> ApplyStack {
     request(project)
 }
 
-/// Applies a request as `ci`, and returns the refusal.
-fn deploy(state: &mut State, mut request: ApplyStack) -> String {
-    let caller = state
-        .authenticate(&Credential::Name("ci".into()), Timestamp(0))
-        .unwrap();
+pub(super) fn caller(state: &State, user: &str) -> Caller {
+    state
+        .authenticate(&Credential::Name(user.into()), Timestamp(0))
+        .unwrap()
+}
+
+fn deploy(state: &mut State, request: ApplyStack) -> String {
+    deploy_as(state, "ci", request)
+}
+
+/// Applies a request as a user, and returns the refusal.
+pub(super) fn deploy_as(state: &mut State, user: &str, mut request: ApplyStack) -> String {
+    let caller = caller(state, user);
     let stack = Target::Stack(request.spec.name.clone());
     let result = (state.authorize(&caller, Role::Deploy, &stack))
         .and_then(|()| state.admit_stack(&caller, caller.limited().unwrap(), &mut request))
-        .and_then(|_| up(state, request));
+        .and_then(|admitted| {
+            admitted
+                .change
+                .into_iter()
+                .try_for_each(|action| change(state, action).map(drop))
+        })
+        .and_then(|()| up(state, request));
     result
         .err()
         .map(|refusal| refusal_text(&refusal))
@@ -70,25 +84,31 @@ fn a_user_gets_neither_the_node_nor_the_objects_of_other_stacks() {
         (with_volume(bind), "needs the role `admin`"),
         (
             with_volume(json!({"name": "shop_db_data"})),
-            "ci volume:shop_db_data`",
+            "--stack blog volume:shop_db_data`",
         ),
         (
             with_volume(json!({"name": "blog-new.db.1.0123456789abcdef"})),
-            "ci volume:blog-new.db",
+            "--stack blog volume:blog-new.db",
         ),
         (
             with_volume(json!({"name": "blog-admin_data-2"})),
-            "ci volume:blog-admin_data-2`",
+            "--stack blog volume:blog-admin_data-2`",
         ),
-        (only(json!({"image": "shop-db"})), "ci image:shop-db`"),
+        (
+            only(json!({"image": "shop-db"})),
+            "--stack blog image:shop-db`",
+        ),
         (
             only(json!({"ports": [{"target": 1, "published": "1000-1030"}]})),
-            "ci port:1000-1023`",
+            "--stack blog port:1000-1023`",
         ),
-        (only(json!({"x-routes": ["a.test"]})), "ci domain:a.test`"),
+        (
+            only(json!({"x-routes": ["a.test"]})),
+            "--stack blog domain:a.test`",
+        ),
         (
             blog(json!({"secrets": [{"source": "key"}]}), secret),
-            "ci secret:key`",
+            "--stack blog secret:key`",
         ),
     ] {
         let mut state = team();
@@ -98,7 +118,7 @@ fn a_user_gets_neither_the_node_nor_the_objects_of_other_stacks() {
     }
     let mut state = team();
     assert_eq!(deploy(&mut state, with_volume(json!({}))), "");
-    let spec = &state.stacks[&StackName("blog".into())].services["web"].spec;
+    let spec = super::rights::spec_of_new_task(&state, "blog");
     assert!(spec.is_kept_from_host() && spec.compose.userns_mode.is_some());
 }
 
@@ -114,14 +134,14 @@ fn a_path_that_an_admin_has_mounted_stays_out_of_reach_after_down() {
     );
     state.stacks.remove(&StackName("blog".into()));
     let external = || with_volume(json!({"name": "blog_data", "external": true}));
-    assert!(deploy(&mut state, external()).contains("volume:blog_data"));
+    assert!(deploy(&mut state, external()).contains("`driver_opts`"));
     state
         .users
         .get_mut("ci")
         .unwrap()
         .permits
         .insert("volume:blog_data".parse().unwrap());
-    assert!(deploy(&mut state, external()).contains("needs the role `admin`"));
+    assert!(deploy(&mut state, external()).contains("`driver_opts`"));
 }
 
 #[test]
@@ -165,16 +185,15 @@ fn a_user_plants_no_volume_or_image_for_another_stack() {
         request(json!({"name": "blog-new", "services": {"web": web}, "volumes": {"data": {}}}));
     assert!(refusal(&mut state, other).contains("a stack that user `ci` deploys"));
 
-    let caller = state
-        .authenticate(&Credential::Name("ci".into()), Timestamp(0))
-        .unwrap();
+    let caller = caller(&state, "ci");
     for name in ["shop-db", "postgres", "registry.example/blog-web"] {
-        assert!(state.check_image_name(&caller, name).is_err(), "{name}");
+        assert!(state.admit_build(&caller, name).is_err(), "{name}");
     }
-    let permit = state.check_image_name(&caller, "blog-new-web").unwrap();
-    state.users.get_mut("ci").unwrap().permits.extend(permit);
+    for action in state.admit_build(&caller, "blog-new-web").unwrap() {
+        change(&mut state, action).unwrap();
+    }
     let other = one_service("blog-new", json!({"image": "blog-new-web"}));
-    assert!(refusal(&mut state, other).contains("belongs to user `ci`"));
+    assert!(refusal(&mut state, other).contains("belongs to stack `blog`"));
 }
 
 #[test]

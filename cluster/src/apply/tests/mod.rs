@@ -9,6 +9,7 @@ mod membership;
 mod replica;
 mod report;
 mod restricted;
+mod rights;
 mod routes;
 
 use std::collections::BTreeMap;

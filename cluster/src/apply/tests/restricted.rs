@@ -274,14 +274,13 @@ fn low_ports_and_the_host_need_a_permit_unless_an_earlier_release_has_restricted
         )
     };
     assert_needs("port:80", "blog", project());
-    let web = ServiceKey::new(&StackName("blog".into()), "web");
     let mut state = site();
     assert_eq!(push(&mut state, "blog", (json!({}), json!({}))), "");
-    assert!(state.service(&web).unwrap().spec.is_kept_from_host());
+    assert!(super::rights::spec_of_new_task(&state, "blog").is_kept_from_host());
 
     let mut state = site();
     state.cluster_version = ClusterVersion::DATA;
     apply(&mut state, ChangeKind::RaiseVersion(ClusterVersion::ROLES)).unwrap();
     assert_eq!(push(&mut state, "blog", project()), "");
-    assert!(!state.service(&web).unwrap().spec.is_kept_from_host());
+    assert!(!super::rights::spec_of_new_task(&state, "blog").is_kept_from_host());
 }
