@@ -27,6 +27,8 @@ mod reap;
 mod replicas;
 mod rollout;
 #[cfg(test)]
+mod teams;
+#[cfg(test)]
 mod testing;
 mod update;
 mod wait;

@@ -9,6 +9,7 @@ use cluster::{
 use crate::{Decision, decide, simulated_reports};
 
 /// A cluster state with a clock.
+#[derive(Clone)]
 pub(crate) struct Bench {
     pub(crate) state: State,
     pub(crate) now: Timestamp,
