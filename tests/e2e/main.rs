@@ -43,6 +43,7 @@ mod lifecycle;
 mod limits;
 mod logging;
 mod manual;
+mod memory;
 mod monitoring;
 mod mounts;
 mod names;

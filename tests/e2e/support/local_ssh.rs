@@ -1,6 +1,6 @@
 //! Replaces `ssh` for scenarios about what happens after the login, so that they need no SSH server.
 
-use super::Machine;
+use super::{Machine, Outcome};
 
 /// Runs the remote command here, without the data directory of the scenario. `FORCED` has the flags of a forced command.
 const SSH: &str = r#"#!/bin/sh
@@ -15,5 +15,14 @@ impl Machine {
         self.file("ssh", SSH)
             .shell("install -D ssh /run/ssh/ssh")
             .ok();
+    }
+
+    /// Runs a command with the SSH key of a user.
+    pub(crate) fn run_as(&self, user: &str, words: &str) -> Outcome {
+        self.install_local_ssh();
+        self.shell(&format!(
+            "ln -sf {} /run/ssh/orc && PATH=/run/ssh:$PATH FORCED='--as {user}' orc -H ssh://server$ORC_DATA_DIR {words}",
+            self.orc_path()
+        ))
     }
 }

@@ -135,7 +135,11 @@ fn the_role_deploy_does_not_lead_to_root() {
     for (attributes, top, refusal) in [
         ("privileged: true", "", "needs the role `admin`"),
         ("volumes: ['/:/host']", "", "needs the role `admin`"),
-        ("ports: ['80:80']", "", "orc access grant ci port:80"),
+        (
+            "ports: ['80:80']",
+            "",
+            "orc access grant --stack shop port:80",
+        ),
         (
             "volumes: ['data:/data']",
             "volumes: {data: {name: blog_data, external: true}}",
@@ -144,7 +148,7 @@ fn the_role_deploy_does_not_lead_to_root() {
         (
             "build: {context: app, tags: [blog-db]}",
             "",
-            "orc access grant ci build:",
+            "that user `ci` cannot deploy",
         ),
     ] {
         laptop.compose(&stack(attributes, top));
@@ -188,6 +192,8 @@ fn the_role_deploy_does_not_lead_to_root() {
         &format!("x-jobs: {{call: {{command: '{request}', schedule: '@yearly'}}}}, hostname: new"),
         "",
     ));
+    assert_eq!(reaches_host(), [true, true], "the stack keeps its access");
+    server.run("access revoke --stack shop host:services").ok();
     assert_eq!(reaches_host(), [false, false]);
     ci(&site, "exec -T web demo cat /proc/self/uid_map")
         .exits(0)

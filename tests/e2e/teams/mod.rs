@@ -3,6 +3,7 @@
 mod calls;
 mod dashboard;
 mod deploying;
+mod sharing;
 mod wire;
 
 use crate::remote::Site;

@@ -76,7 +76,7 @@ impl Rpc {
             number.filter(|_| words[1] == name).zip(Some(words[0]))
         });
         match found.expect(path) {
-            (number, "bool" | "uint32") => {
+            (number, "bool" | "uint32" | "uint64") => {
                 [varint(number << 3), varint(value.parse().expect(value))].concat()
             }
             (number, "string" | "bytes") => delimited(number, value.as_bytes()),

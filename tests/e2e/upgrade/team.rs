@@ -3,7 +3,7 @@
 //! `/run/team` holds what lives outside of the data directory: the backup target, the Git repository, and the listings
 //! that the release has printed.
 
-use crate::support::{GitServer, Machine, Outcome, eventually, eventually_some};
+use crate::support::{GitServer, Machine, eventually, eventually_some};
 
 const BOOKS: &str = "
 name: books
@@ -29,15 +29,6 @@ fn stack(release: &str) -> String {
   web: {{image: orc/demo, command: demo sleep, restart: always, environment: [RELEASE={release}], volumes: ['data:/data']}}
 volumes: {{data: {{}}}}"
     )
-}
-
-/// Runs a command with the SSH key of a user.
-fn run_as(machine: &Machine, user: &str, words: &str) -> Outcome {
-    machine.install_local_ssh();
-    machine.shell(&format!(
-        "ln -sf {} /run/ssh/orc && PATH=/run/ssh:$PATH FORCED='--as {user}' orc -H ssh://server/run/data {words}",
-        machine.orc_path()
-    ))
 }
 
 /// Waits for the stack of the preview, and returns its name.
@@ -91,10 +82,10 @@ pub(super) fn fill(machine: &Machine) {
         "",
     );
 
-    run_as(machine, "ci", "-p books down").exits(1);
+    machine.run_as("ci", "-p books down").exits(1);
     for release in ["1", "2"] {
         machine.compose(&stack(release));
-        run_as(machine, "ci", "-p blog up -d --wait --rollback").ok();
+        machine.run_as("ci", "-p blog up -d --wait --rollback").ok();
     }
     machine.shell("rm compose.yaml").ok();
     for listing in LISTINGS {
@@ -149,12 +140,13 @@ fn check_watch_and_roles(machine: &Machine) {
         .never_says("failed");
     prints(machine, "blog", "web", "env RELEASE", "2");
     for user in ["ci", "oncall"] {
-        run_as(machine, user, "-p books down")
+        machine
+            .run_as(user, "-p books down")
             .exits(1)
             .says(&format!("orc access grant {user}"));
     }
-    run_as(machine, "oncall", "-p books ps").exits(0).says("db");
-    run_as(machine, "ci", "-p blog rollback").ok();
+    machine.run_as("oncall", "-p books ps").exits(0).says("db");
+    machine.run_as("ci", "-p blog rollback").ok();
     prints(machine, "blog", "web", "env RELEASE", "1");
 }
 

@@ -47,7 +47,9 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     eventually("`status` and `why` report the rejection", || {
         let why = machine.orc(&["-p", name.as_str().expect("a name"), "why"]);
         let status = machine.run("status");
-        status.ok().contains("for branch `preview/a` was rejected")
+        status
+            .ok()
+            .contains("preview of branch `preview/a` was rejected")
             && why.ok().contains("does not own secret")
     });
 

@@ -1,6 +1,7 @@
 //! Previews: each matching branch runs as a copy of a stack, next to production.
 
 mod cluster;
+mod developers;
 mod limits;
 
 use serde_json::Value;

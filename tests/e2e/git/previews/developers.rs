@@ -1,0 +1,106 @@
+//! What developers do with previews, without a role on production.
+
+use super::{answers, end, exec, file, follow, lacks, preview, previews, push, serves};
+use crate::support::{Dashboard, GitServer, Machine, eventually};
+
+#[test]
+#[ignore = "slow"]
+fn a_developer_debugs_resets_and_removes_a_preview_by_its_branch() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-developer");
+    let server = GitServer::local(&machine);
+    follow(&machine, &server, "volumes: delete", "--interval 1s");
+    machine.run("access grant dev deploy shop-preview-*").ok();
+    let dev = |words: &str| machine.run_as("dev", words);
+
+    machine.file(
+        "source/Dockerfile",
+        "FROM orc/demo\nRUN [\"demo\", \"cat\", \"/<b>\"]",
+    );
+    let built = file("built", "").replace("image: orc/demo", "build: .");
+    push(&machine, "preview/a", &built);
+    preview(&machine, "preview/a", "Detail", "cannot build `web`");
+    dev("-p preview/a logs --build")
+        .exits(0)
+        .says("No such file");
+    dev("git sync preview/a").exits(1).says("No such file");
+    dev("git ls infra").exits(0).says("logs --build");
+    let dashboard = Dashboard::start(&machine, &["ui", "--read-only"]);
+    eventually("the dashboard has the output as text", || {
+        let page = dashboard.ask(&dashboard.link, &[]);
+        page.contains("No such file") && !page.contains("<b>")
+    });
+    drop(dashboard);
+
+    let commit = push(
+        &machine,
+        "preview/a",
+        &file("fixed", "environment: {COMMIT: $ORC_COMMIT}"),
+    );
+    let name = serves(&machine, "preview/a", &commit, "fixed");
+    assert_eq!(exec(&machine, &name, "env COMMIT"), commit);
+    dev("-p shop/preview/a run --rm web demo write /state/row seed").ok();
+    dev("-p preview/a exec -T web demo write /data/row draft").ok();
+    assert_eq!(exec(&machine, &name, "cat /state/row"), "seed");
+    dev("-p preview/a down -v --override").ok();
+    dev(&format!("volume rm git.{name}")).ok();
+    dev("git resume preview/a").ok();
+    for path in ["/data/row", "/state/row"] {
+        lacks(&machine, &name, path);
+    }
+
+    dev("git rm infra").exits(1);
+    dev("git rm preview/a").ok();
+    eventually("the preview is gone", || previews(&machine).is_empty());
+    machine
+        .run(&format!("-p {name} access log"))
+        .says("git sync")
+        .says("git rm");
+    end(&machine);
+}
+
+#[test]
+#[ignore = "downloads restic"]
+fn only_an_admin_loads_a_backup_of_production_into_a_preview() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-restore");
+    let server = GitServer::local(&machine);
+    crate::jobs::add_directory(&machine, "vault");
+    follow(&machine, &server, "volumes: delete", "--interval 1s");
+    let saved = |word| file(word, "x-backup: {to: vault, schedule: '@yearly'}");
+    server.push(&saved("production"), "Add backups");
+    machine.run("git sync").ok();
+    for path in ["/data/row", "/state/row"] {
+        exec(&machine, "shop", &format!("write {path} saved"));
+    }
+    machine.run("-p shop backup run").ok();
+    exec(&machine, "shop", "write /data/row later");
+
+    let commit = push(&machine, "preview/a", &saved("branch"));
+    let name = serves(&machine, "preview/a", &commit, "branch");
+    machine.run("access grant dev deploy shop*").ok();
+    let restore = "-p preview/a backup restore web --from shop/web";
+    machine
+        .run_as("dev", restore)
+        .exits(1)
+        .says("only an admin");
+    machine.run("-p preview/a backup run").exits(1);
+    machine
+        .run("-p preview/a backup restore web")
+        .exits(1)
+        .says("--from");
+    machine.run(restore).exits(0).says("can read this data");
+    let rows =
+        |stack| ["cat /data/row", "cat /state/row"].map(|command| exec(&machine, stack, command));
+    assert_eq!(
+        [rows(&name), rows("shop")],
+        [["saved", "saved"], ["later", "saved"]]
+    );
+    let url = preview(&machine, "preview/a", "State", "healthy")["Urls"][0].clone();
+    answers(&machine, url.as_str().expect("a URL"), "branch");
+    machine.run(restore).exits(0).says("-before-");
+    machine.run("git rm preview/a").ok();
+    eventually("no copy of the data is left", || {
+        !machine.run("volume ls -q").ok().contains(&name)
+    });
+}
