@@ -10,6 +10,7 @@ source "$SUITE/lib/machines.sh"
 source "$SUITE/lib/cluster.sh"
 
 source "$SUITE/checks/hosts.sh"
+source "$SUITE/checks/memory.sh"
 # These groups share one cluster. It starts on the previous release, so the upgrade comes first.
 source "$SUITE/checks/install.sh"
 source "$SUITE/checks/network.sh"
