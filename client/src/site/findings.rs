@@ -341,10 +341,11 @@ mod tests {
     fn a_source_has_the_limits_of_its_engine_and_its_own() {
         let source =
             |is_restricted| with_docker(Target::Node).for_source("/repo".as_ref(), is_restricted);
-        let syslog = "logging: {driver: syslog, options: {syslog-address: 'udp://a:1'}}";
+        let syslog = "logging: {driver: syslog, options: {syslog-address: 'unix:///run/a'}}";
         for (service, of_free, of_restricted) in [
             ("logging: {driver: awslogs}", "", "does not have this log"),
-            ("logging: {driver: fluentd}", "", "`logging.driver` can"),
+            // The engine knows whether the source has a permission for the collector.
+            ("logging: {driver: fluentd}", "", ""),
             ("privileged: true", "", "`privileged` can give access"),
             (
                 "security_opt: [apparmor=unconfined]",
