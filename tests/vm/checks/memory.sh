@@ -3,19 +3,21 @@
 
 define_machine shared debian12 1024
 
-# Starts processes of 50 MiB each, which is less than the database has, until the kernel kills one.
-# shellcheck disable=SC2016
-HOG='for i in $(seq 40); do (dd if=/dev/zero bs=50M count=1 | sleep 600) & sleep 0.2; done; sleep 15'
+# Adds processes of 60 MiB each, which is less than the database has, until the kernel kills one. It then frees the
+# memory, because an emulated machine without any responds only after minutes.
+HOG='until [ -e /killed ]; do rm -f /full; '
+HOG+='(dd if=/dev/zero bs=60M count=1 || touch /killed) | (head -c1 >/dev/null; touch /full; sleep 600) & '
+HOG+='until [ -e /full ]; do sleep 0.1; done; done; killall -q dd'
 
 # push_branch BRANCH COMPOSE_FILE
 push_branch() {
     on shared "echo ${2@Q} >infra/compose.yaml"
     on shared 'echo FROM localhost/toolbox >infra/Dockerfile'
     on shared "cd infra; git checkout -qB $1; git add -A
-        git -c user.name=dev -c user.email=dev@example.org commit -qm $1"
+        git -c user.name=dev -c user.email=dev@example.org commit --allow-empty -qm $1"
 }
 
-shared_sql() { on shared "orc -p database exec -T db psql -qAt -U postgres -c \"$1\""; }
+shared_sql() { on shared "orc -p database exec -T db psql -qAt -h 127.0.0.1 -U postgres -c \"$1\""; }
 
 reports_kill() {
     on shared 'orc status --format json || [ $? = 1 ]' |
@@ -26,7 +28,7 @@ register out_of_memory "debian12 package voting_images" \
     "PostgreSQL and the engine survive a build and a preview that exhaust the memory"
 check_out_of_memory() {
     local engine database idle='services: {web: {build: .}}'
-    local greedy="services: {web: {build: ., command: [sh, -c, '${HOG//$/\$\$}; sleep 600']}}"
+    local greedy="services: {web: {build: ., command: [sh, -c, '$HOG; sleep 600']}}"
     use_machines shared
     install_package shared current
     on shared orc engine install
@@ -38,7 +40,7 @@ check_out_of_memory() {
     on shared "git init -q -b main infra; echo 'stacks: {shop: {path: ., previews: {branches: [try/*]}}}' >infra/orc.yaml"
     push_branch main "$idle"
     on shared "orc git add file://\$PWD/infra --name infra --ref main; orc git grant infra --previews image:localhost/toolbox"
-    engine=$(on shared pgrep --full "'engine run --chil[d]'")
+    engine=$(on shared pgrep --full "'engine ru[n]'")
     # PostgreSQL restarts all its processes if one of them is killed.
     database=$(on shared pgrep --full "'postgres: checkpointe[r]'")
 
@@ -52,7 +54,7 @@ check_out_of_memory() {
     on shared orc status || true
     on shared orc git rm try/hog
 
-    assert_equal "engine" "$(on shared pgrep --full "'engine run --chil[d]'")" "$engine"
+    assert_equal "engine" "$(on shared pgrep --full "'engine ru[n]'")" "$engine"
     assert_equal "database" "$(on shared pgrep --full "'postgres: checkpointe[r]'")" "$database"
     assert_equal "rows" "$(shared_sql 'SELECT count(*) FROM item')" 200000
 

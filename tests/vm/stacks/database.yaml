@@ -1,7 +1,7 @@
 services:
   db:
     image: postgres:17
-    environment: {POSTGRES_HOST_AUTH_METHOD: trust}
+    environment: {POSTGRES_PASSWORD: test, PGPASSWORD: test}
     volumes: ["data:/var/lib/postgresql/data"]
     healthcheck:
       test: [CMD, pg_isready, -q, -h, 127.0.0.1, -U, postgres]
