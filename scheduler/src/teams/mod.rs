@@ -15,6 +15,29 @@ const SEEDS: u64 = 60;
 const TURNS: usize = 60;
 const USERS: [Actor; 2] = [Actor::User("ann"), Actor::User("bob")];
 
+/// Those that are listed several times are more likely.
+const ACTIONS: [&str; 19] = [
+    "grant",
+    "grant",
+    "revoke",
+    "permit",
+    "unconfine",
+    "build",
+    "build any name",
+    "build any name",
+    "up",
+    "up",
+    "up --build",
+    "up --build",
+    "up --build",
+    "rollback",
+    "rollback",
+    "scale",
+    "run",
+    "down",
+    "push",
+];
+
 struct Dice(u64);
 
 impl Dice {
@@ -55,28 +78,7 @@ fn take_turn(world: &mut World, dice: &mut Dice) -> (&'static str, Result<(), St
         author: actor,
         serial: world.serial(),
     };
-    let actions = [
-        "grant",
-        "grant",
-        "revoke",
-        "permit",
-        "unconfine",
-        "build",
-        "build any name",
-        "build any name",
-        "up",
-        "up",
-        "up --build",
-        "up --build",
-        "up --build",
-        "rollback",
-        "rollback",
-        "scale",
-        "run",
-        "down",
-        "push",
-    ];
-    let action = dice.pick(&actions);
+    let action = dice.pick(&ACTIONS);
     let result = match action {
         "grant" => world.set_role(user, &stack, true),
         "revoke" => world.set_role(user, &stack, false),
@@ -237,6 +239,10 @@ fn play(world: &mut World, seed: u64, counts: &mut BTreeMap<String, usize>) -> R
 }
 
 #[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the variable only sets the length of a test"
+)]
 fn code_stays_within_its_authors_roles_and_colleagues_can_take_over() {
     let mut counts = BTreeMap::new();
     let seeds =
