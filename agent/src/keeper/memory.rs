@@ -37,7 +37,7 @@ fn reported(kill: &runtime::OomKill) -> OomKill {
         OomLimit::Reserve => MemoryLimit::Reserve,
         OomLimit::Host => MemoryLimit::Host,
     };
-    // The id of a `pre_start` container begins with that of its task. Only build steps are volatile.
+    // The id of a `pre_start` container begins with the task id. Only build steps are volatile.
     let id = kill.id.split('.').next().filter(|_| !kill.is_volatile);
     let task = id.and_then(|id| id.parse().ok());
     OomKill::new(task, limit, Timestamp(kill.at_ms))

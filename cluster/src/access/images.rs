@@ -107,7 +107,7 @@ impl State {
                 let live = self.live_specs(&stack);
                 if live
                     .iter()
-                    .any(|(_, spec)| spec.images().any(|own| own == image))
+                    .any(|(_, spec)| spec.images().any(|used| used == image))
                 {
                     settings.running_names.insert(image.clone());
                 }
@@ -148,7 +148,7 @@ impl State {
     /// Checks that a build may give an image this name. Returns the changes that must precede the build.
     ///
     /// # Errors
-    /// The name is not that of one of the user's stacks, or a stack runs it that the user must not influence.
+    /// The name belongs to none of the user's stacks, or a stack that the user must not influence runs the image.
     pub fn admit_build(&self, caller: &Caller, image: &str) -> Result<Vec<Action>, Refusal> {
         let Some(user) = caller.limited() else {
             return Ok(Vec::new());
@@ -163,7 +163,7 @@ impl State {
                         name.name, caller.name
                     ),
                     &format!(
-                        "use `orc up --build`, start the name with that of your stack and `-`, or ask an admin for `orc access grant {} {}`",
+                        "use `orc up --build`, start the name with the stack name and `-`, or ask an admin for `orc access grant {} {}`",
                         caller.name,
                         name.for_shell()
                     ),
@@ -258,7 +258,7 @@ impl State {
                 };
                 let is_running = live
                     .iter()
-                    .any(|(_, spec)| spec.images().any(|own| own == image));
+                    .any(|(_, spec)| spec.images().any(|used| used == image));
                 let is_safe =
                     is_confined && builders.iter().all(|user| self.users[*user].deploys(stack));
                 if !is_safe && !is_running && !self.pins_known_image(stack, service, image) {

@@ -119,7 +119,7 @@ impl State {
         // A later volume with that name may be someone else's.
         let restored = restored.filter(|restored| restored.created_at <= volume.created_at);
         let volume = restored.unwrap_or(volume);
-        // Unlike that of other sources, the working directory of a preview has the data of only one stack.
+        // A preview has only one stack, so its working directory belongs to that stack.
         let source = volume
             .spec
             .name

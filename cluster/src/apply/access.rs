@@ -165,7 +165,7 @@ impl Step<'_> {
                 .iter()
                 .filter(|(stack, _)| before.deploys(stack));
             if !user.permits.remove(&permit)
-                && !stacks.any(|(_, rights)| rights.permits().any(|own| permit.covers(own)))
+                && !stacks.any(|(_, rights)| rights.permits().any(|held| permit.covers(held)))
             {
                 return Err(missing(format!(
                     "user `{name}` does not have the permission `{permit}`"

@@ -327,7 +327,7 @@ pub(super) fn has_image_names(rights: &StackRights) -> bool {
 /// Removes a permission and all that it includes. Returns whether there were any.
 fn remove_covered(rights: &mut StackRights, permit: &Permit) -> bool {
     let count = rights.permits().count();
-    rights.granted.retain(|own| !permit.covers(own));
-    rights.kept.retain(|own| !permit.covers(own));
+    rights.granted.retain(|held| !permit.covers(held));
+    rights.kept.retain(|held| !permit.covers(held));
     rights.permits().count() < count
 }

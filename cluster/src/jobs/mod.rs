@@ -325,8 +325,8 @@ impl State {
         }
         let Some(spec) = self
             .service(key)
-            .filter(|own| !own.removing)
-            .map(|own| &own.spec)
+            .filter(|service| !service.removing)
+            .map(|service| &service.spec)
         else {
             return BTreeMap::new();
         };

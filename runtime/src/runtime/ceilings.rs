@@ -98,7 +98,7 @@ impl Runtime {
         self.inner.ceilings.subscribe()
     }
 
-    /// Returns the memory of all containers, and that of the confined ones.
+    /// Returns the memory usage of two groups: all containers, and the confined ones.
     #[must_use]
     pub fn group_memory(&self) -> [GroupMemory; 2] {
         group_memory(&self.inner, *self.inner.ceilings.borrow())

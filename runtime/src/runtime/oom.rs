@@ -104,6 +104,7 @@ impl Runtime {
             ready.clear_ready();
             if is_about_memory {
                 self.scan_for_oom_kills().await;
+                // A scan reads the cgroup of every container, so a burst of kills must not cause one each.
                 tokio::time::sleep(OOM_SCAN_PAUSE).await;
             }
         }

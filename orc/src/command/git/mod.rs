@@ -101,7 +101,7 @@ struct Selection {
 }
 
 impl Selection {
-    /// Replaces the name of a branch with that of its preview. Sources and their stacks come first.
+    /// Replaces a branch name with its preview's name. Sources and their stacks come first.
     async fn resolve(&self, sources: &mut Sources) -> Outcome<Self> {
         let views = sources.list().await?;
         let mut named = views.iter().filter(|view| view.name == self.source);
@@ -127,7 +127,7 @@ impl Selection {
     }
 }
 
-/// Returns the name of a source, or that of the preview of a branch.
+/// Returns the source that a source name or a branch name selects.
 fn resolve_name(views: &[SourceView], text: &str) -> Outcome<String> {
     match views.iter().any(|view| view.name == text) {
         true => Ok(text.to_owned()),
