@@ -100,6 +100,9 @@ impl ClusterVersion {
     /// Stores the output of a source's failed build, and lets previews restore backups.
     #[doc(hidden)]
     pub const PREVIEW_TOOLS: Self = Self(0, 5);
+    /// Scaling keeps the replicas that exist, `--no-recreate` adds replicas of the new version, and a removed container
+    /// frees its name.
+    pub(crate) const EXISTING_REPLICAS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 

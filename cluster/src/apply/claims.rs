@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use crate::apply::conflict;
 use crate::apply::conflict::describe;
 use crate::view::{PortChoice, PublishedPort, port_choice};
-use crate::{ApplyStack, Refusal, Service, ServiceKey, ServiceSpec, State};
+use crate::{
+    ApplyStack, ClusterVersion, Refusal, RunState, Service, ServiceKey, ServiceSpec, State,
+};
 
 /// Container names and host ports that only one service can have.
 pub(super) struct Claims {
@@ -27,6 +29,14 @@ impl State {
     /// Returns whether services can run on different nodes.
     pub(super) fn has_several_nodes(&self) -> bool {
         self.cluster.is_some() && self.nodes.len() > 1
+    }
+
+    /// Returns whether a service has no containers, and will get none without another request. It then claims nothing.
+    pub(super) fn is_without_containers(&self, key: &ServiceKey, service: &Service) -> bool {
+        self.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+            && (service.run == RunState::Absent || service.replicas == 0)
+            && !service.spec.has_jobs()
+            && self.tasks_of(key).next().is_none()
     }
 }
 

@@ -30,6 +30,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     for (key, service) in state
         .services()
         .filter(|(key, service)| is_unaffected(state, key, service, request))
+        .filter(|(key, service)| !state.is_without_containers(key, service))
         .filter(|(key, _)| !key.is_proxy() || state.has_routes_after(request))
     {
         claims.check_against(&key, service, request)?;
@@ -131,7 +132,9 @@ pub(super) fn check_services(
     };
     for (other, service) in state.services() {
         // A service without replicas holds no ports, so its one-offs may use them.
-        let has_ports = !service.removing && service.replicas > 0;
+        let has_ports = !service.removing
+            && service.replicas > 0
+            && !state.is_without_containers(&other, service);
         // Docker Compose replaces a stack's container with a standalone one that has the same name.
         if state.has_one_owner() && name.is_standalone() && service.run == crate::RunState::Absent {
             continue;
