@@ -198,6 +198,9 @@ pub struct Service {
     /// Counts forced replacements: its tasks are replaced when it grows, even if the spec did not change
     /// (`--force-recreate`).
     pub force_update: u64,
+    /// The tasks of earlier specs that `--no-recreate` has kept while it added replicas. They count as up to date.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_tasks: BTreeSet<crate::TaskId>,
     /// Whether the reason for the last forced replacement was that the image's name now refers to another image.
     #[serde(default)]
     pub newer_image: bool,

@@ -326,12 +326,12 @@ impl Service {
         (1..=self.replicas).contains(&slot) && !is_skipped
     }
 
-    /// Returns whether a task is up to date: it has the service's hash, was created after the last forced
-    /// replacement, and can stay where it is.
+    /// Returns whether a task is up to date: it has the service's hash or was kept on request, was created after the
+    /// last forced replacement, and can stay where it is.
     #[must_use]
     pub fn is_current(&self, task: &Task) -> bool {
         self.wants_slot(task.slot)
-            && task.spec.hash == self.spec.hash
+            && (task.spec.hash == self.spec.hash || self.kept_tasks.contains(&task.id))
             && !matches!(task.desired, crate::DesiredState::Remove(_))
             && task.force_update == self.force_update
             && !task.outdated

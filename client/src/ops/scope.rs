@@ -103,6 +103,10 @@ impl Scope {
         services.map(|(name, service)| (name.as_str(), &**service))
     }
 
+    pub(super) fn project(&self) -> Option<&Project> {
+        self.file.as_ref().map(|file| &file.project)
+    }
+
     pub(super) fn has_file(&self) -> bool {
         self.file.is_some()
     }
@@ -185,8 +189,8 @@ impl Scope {
         let size = |name: String| {
             let service = view.services.get(&name)?;
             let is_fixed = !service.spec.is_global() && service.spec.autoscale().is_none();
-            let size = slots(service).last().copied()?;
-            (is_fixed && !names.contains(&name)).then_some((name, size))
+            let size = u32::try_from(slots(service).len()).ok()?;
+            (is_fixed && size > 0 && !names.contains(&name)).then_some((name, size))
         };
         let needed = scope.with_dependencies(view, names).into_iter();
         needed.filter_map(size).collect()

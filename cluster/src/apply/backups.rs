@@ -164,7 +164,8 @@ impl Step<'_> {
             let is_replaced = |old: &Service| {
                 old.spec.hash != spec.hash || request.force_recreate.contains(*name)
             };
-            request.selects(name) && old.is_none_or(|old| is_replaced(old) && !request.no_recreate)
+            let takes_spec = |old| !request.no_recreate || self.adds_replicas(name, old, request);
+            request.selects(name) && old.is_none_or(|old| is_replaced(old) && takes_spec(old))
         };
         let services = request.spec.services.iter().filter(is_new);
         let services = services.map(|(name, _)| name.clone()).collect();

@@ -22,7 +22,7 @@ impl Step<'_> {
             };
             // As in Docker Compose, `scale` is an `up` of the service with another number of replicas, so it starts
             // stopped containers.
-            let new = Service {
+            let mut new = Service {
                 replicas: if old.spec.is_global() {
                     old.replicas
                 } else {
@@ -33,6 +33,7 @@ impl Step<'_> {
                 has_migrated: false,
                 ..old.clone()
             };
+            new.stopped_slots = self.keep_existing_slots(key, &mut new);
             if new != old {
                 self.store_service(key, new);
             }

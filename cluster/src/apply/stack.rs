@@ -3,9 +3,11 @@
 mod existing;
 mod networks;
 mod redirected;
+mod resize;
 
 use std::sync::Arc;
 
+use self::existing::Kept;
 pub(super) use self::redirected::former_key;
 use crate::access::Deployer;
 use crate::apply::Step;
@@ -26,6 +28,7 @@ impl Step<'_> {
         self.recreate_redirected(&mut request);
         super::conflict::check_stack(self.state, &request)?;
         self.check_homes(&request)?;
+        self.check_added_replicas(&request)?;
         self.state.check_take_over(&request)?;
         let name = request.spec.name.clone();
         self.store_rights(&name, rights);
@@ -91,23 +94,15 @@ impl Step<'_> {
         request: &ApplyStack,
     ) -> bool {
         let old = self.state.service(key);
-        let kept = old.and_then(|old| self.kept(old, spec, request));
+        let kept = old.and_then(|old| self.kept(key, old, spec, request));
+        let is_kept = kept.is_some();
         let mut new = match old {
-            Some(old) => {
-                let kept = kept.as_ref().map(|kept| &kept.spec);
-                let mut new = updated_service(key, old, (spec, kept), request, self.is_stuck(key));
-                if kept.is_none() && request.force_recreate.contains(&key.service) {
-                    self.outdate_tasks(key, &mut new);
-                }
-                if request.newer_images.contains(&key.service) {
-                    self.keep_tasks_with_image(key, &mut new);
-                }
-                new
-            }
+            Some(old) => self.updated(key, old, (spec, kept.as_ref()), request),
             None => new_service(spec.clone(), request),
         };
         let scaled = request.scale.get(&key.service).copied();
         new.replicas = existing::replicas(old, spec, scaled, kept);
+        let gaps = self.keep_existing_slots(key, &mut new);
         self.skip_migration(key, old, &mut new, request);
         if !old.is_some_and(|old| old.spec.is_global()) {
             new.skipped.clear();
@@ -118,9 +113,11 @@ impl Step<'_> {
         let replaced = old.is_some_and(|old| {
             (old.spec.hash != new.spec.hash || old.force_update != new.force_update)
                 && !restored
+                && !is_kept
                 && !self.has_no_tasks(key)
         });
-        self.stop_new_slots(old, &mut new, restored, request);
+        self.stop_new_slots(old, &mut new, restored || is_kept, request);
+        new.stopped_slots.extend(gaps);
         if request.renew_volumes && replaced {
             new.volume_renewals = self
                 .state
@@ -153,6 +150,32 @@ impl Step<'_> {
             changed |= self.start_for(key, spec, &request.note.origin);
         }
         changed
+    }
+
+    /// Returns an existing service with its new spec, and with the tasks that must be replaced or kept.
+    fn updated(
+        &self,
+        key: &ServiceKey,
+        old: &Service,
+        (spec, kept): (&Arc<ServiceSpec>, Option<&Kept>),
+        request: &ApplyStack,
+    ) -> Service {
+        let kept = kept.map(|kept| &kept.spec);
+        let mut new = updated_service(key, old, (spec, kept), request, self.is_stuck(key));
+        if kept.is_none() {
+            new.kept_tasks.clear();
+            if request.force_recreate.contains(&key.service) {
+                self.outdate_tasks(key, &mut new);
+            }
+        } else if new.spec.hash != old.spec.hash {
+            let tasks = self.state.tasks_of(key).filter(|task| task.is_wanted());
+            let earlier = tasks.filter(|task| task.spec.hash != new.spec.hash);
+            new.kept_tasks = earlier.map(|task| task.id).collect();
+        }
+        if request.newer_images.contains(&key.service) {
+            self.keep_tasks_with_image(key, &mut new);
+        }
+        new
     }
 
     /// Returns whether a task that should take over cannot be prepared.
@@ -236,6 +259,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         },
         stopped_slots: Default::default(),
         force_update: 0,
+        kept_tasks: Default::default(),
         newer_image: false,
         volume_renewals: 0,
         slots: Default::default(),

@@ -72,6 +72,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     {
         return Ok(());
     }
+    if keeps_rollback && !global.dry_run {
+        // `up` would give the added replicas of these services the file's version.
+        let exists = |name| {
+            view.as_ref()
+                .is_some_and(|view| view.services.contains_key(name))
+        };
+        let stored = args.services.iter().filter(|(name, _)| exists(name));
+        let stored = Vec::from_iter(stored.cloned());
+        if !stored.is_empty() {
+            scale(&mut client, &stack, &stored, args.no_deps, output).await?;
+        }
+    }
     let completed = view.as_ref().map(|view| completed_services(view, &names));
     let others = view.map(|view| scope.sizes_of_dependencies(&view, &names));
     let sizes = [args.services.clone(), others.unwrap_or_default()].concat();

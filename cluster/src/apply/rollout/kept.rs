@@ -17,8 +17,11 @@ impl StackView {
                 continue;
             };
             let key = ServiceKey::new(&self.name, name);
-            if keeps_replicas(&key, &old.spec, old.replicas, spec) {
-                request.scale.insert(name.clone(), old.replicas);
+            let is_gap = |slot: &u32| old.stopped_slots.get(slot) == Some(&RunState::Absent);
+            let existing = (1..=old.replicas).filter(|slot| !is_gap(slot));
+            let replicas = existing.map(|_| 1).sum();
+            if keeps_replicas(&key, &old.spec, replicas, spec) {
+                request.scale.insert(name.clone(), replicas);
             }
             let is_started = old.run == RunState::Started && old.stopped_slots.is_empty();
             if is_started && health.has_completed(old) {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::apply::Step;
+use crate::apply::{Step, conflict_with_hint};
 use crate::{
-    ApplyStack, ClusterVersion, RunAction, RunState, Service, ServiceKey, ServiceSpec, Task,
+    ApplyStack, ClusterVersion, Refusal, RunAction, RunState, Service, ServiceKey, ServiceSpec,
+    Task,
 };
 
 /// The spec and the size of a service whose containers stay.
@@ -40,8 +41,9 @@ impl Step<'_> {
     /// Returns what `--no-recreate` keeps of a service, or `None` if the new spec applies.
     pub(super) fn kept(
         &self,
+        key: &ServiceKey,
         old: &Service,
-        spec: &ServiceSpec,
+        spec: &Arc<ServiceSpec>,
         request: &ApplyStack,
     ) -> Option<Kept> {
         if !request.no_recreate || old.removing {
@@ -55,7 +57,14 @@ impl Step<'_> {
             return Some(kept);
         }
         kept.replicas = old.wanted_slots().next_back()?;
-        // All replicas have one spec, so further ones can follow the file only if it has not changed.
+        if self.may_have_gaps(old) {
+            kept.replicas = old.existing_replicas();
+        }
+        if self.adds_replicas(&key.service, old, request) {
+            kept.spec = spec.clone();
+            return Some(kept);
+        }
+        // Only `--scale` starts a second version next to the running one.
         if old.spec.hash == spec.hash {
             kept.replicas = kept.replicas.max(spec.replicas());
         }
@@ -65,6 +74,67 @@ impl Step<'_> {
             own.depends_on.clone_from(&spec.compose.depends_on);
         }
         Some(kept)
+    }
+
+    /// Returns whether `--no-recreate --scale` adds replicas to existing ones. The added replicas follow the file, which is
+    /// how deployment scripts start a new release.
+    pub(in crate::apply) fn adds_replicas(
+        &self,
+        name: &str,
+        old: &Service,
+        request: &ApplyStack,
+    ) -> bool {
+        let existing = old.existing_replicas();
+        let grows = |wanted: &u32| existing > 0 && existing < *wanted;
+        self.state.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+            && request.no_recreate
+            && !old.spec.is_global()
+            && request.scale.get(name).is_some_and(grows)
+    }
+
+    /// Refuses to add replicas whose version cannot run next to the existing ones.
+    pub(super) fn check_added_replicas(&self, request: &ApplyStack) -> Result<(), Refusal> {
+        for (name, spec) in &request.spec.services {
+            let key = ServiceKey::new(&request.spec.name, name);
+            let is_added = |old: &&Service| self.adds_replicas(name, old, request);
+            if let Some(old) = self.state.service(&key).filter(is_added)
+                && request.selects(name)
+                && let Some(obstacle) = self.obstacle_to_two_versions(&key, old, spec)
+            {
+                return Err(conflict_with_hint(
+                    format!("cannot add replicas to `{name}` without recreating it: {obstacle}"),
+                    "run `up` without `--no-recreate` to update all replicas",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn obstacle_to_two_versions(
+        &self,
+        key: &ServiceKey,
+        old: &Service,
+        new: &ServiceSpec,
+    ) -> Option<&'static str> {
+        let spec = &old.spec;
+        let mut tasks = self.state.tasks_of(key).filter(|task| task.is_wanted());
+        if spec.networks != new.networks
+            || spec.wants_virtual_address() != new.wants_virtual_address()
+        {
+            Some("its networks have changed, and all replicas share them")
+        } else if spec.compose.ports != new.compose.ports {
+            Some("its ports have changed, and all replicas share them")
+        } else if spec.volumes != new.volumes || spec.compose.volumes != new.compose.volumes {
+            Some("its mounts have changed, so the replicas would use different data")
+        } else if spec.hash == new.hash {
+            None
+        } else if new.has_shared_pre_start() {
+            Some("only its first replica runs the `pre_start` steps of the new version")
+        } else if old.former.is_some() || !tasks.all(|task| old.is_current(task)) {
+            Some("an earlier update has not finished")
+        } else {
+            None
+        }
     }
 
     /// Takes back a forced replacement for the tasks that have the requested image already. A rollback finds such tasks if
@@ -102,20 +172,20 @@ impl Step<'_> {
         }
     }
 
-    /// Keeps the containers that `create` adds or replaces from starting. `is_restored` means that the new spec is that of
-    /// the containers which still run.
+    /// Keeps the containers that `create` adds or replaces from starting. `keeps_containers` means that the existing
+    /// containers stay although the spec changes.
     pub(super) fn stop_new_slots(
         &self,
         old: Option<&Service>,
         new: &mut Service,
-        is_restored: bool,
+        keeps_containers: bool,
         request: &ApplyStack,
     ) {
         let Some(old) = old.filter(|_| request.no_start && self.knows_any_order()) else {
             return;
         };
-        let is_same =
-            is_restored || old.spec.hash == new.spec.hash && old.force_update == new.force_update;
+        let is_same = keeps_containers
+            || old.spec.hash == new.spec.hash && old.force_update == new.force_update;
         let stopped = RunState::Stopped(request.stop_options.clone());
         let run_of = |slot| match is_same && old.wants_slot(slot) {
             true => (slot, old.run_of(slot).clone()),

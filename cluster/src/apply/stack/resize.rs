@@ -1,0 +1,58 @@
+//! Decides which slots a service has after its number of replicas was set.
+//!
+//! As in Docker Compose, the replicas that exist stay, whatever their numbers. A deployment script that has added `web-2`
+//! and removed `web-1` leaves a service with one replica, and with a gap in its slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::apply::Step;
+use crate::{ClusterVersion, RunState, Service, ServiceKey};
+
+impl Service {
+    /// Returns the number of replicas whose containers were not removed.
+    pub(in crate::apply) fn existing_replicas(&self) -> u32 {
+        self.wanted_slots().map(|_| 1).sum()
+    }
+}
+
+impl Step<'_> {
+    /// Returns whether a service's slots need not be consecutive. The nodes or the load decide the slots of some services,
+    /// and shared `pre_start` steps need the first slot.
+    pub(super) fn may_have_gaps(&self, service: &Service) -> bool {
+        let spec = &service.spec;
+        self.state.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+            && !spec.is_global()
+            && spec.autoscale().is_none()
+            && !spec.has_shared_pre_start()
+    }
+
+    /// Turns `new.replicas` from the requested number of replicas into the last slot. Returns the gaps below that slot,
+    /// which the caller adds to [`Service::stopped_slots`].
+    pub(in crate::apply) fn keep_existing_slots(
+        &self,
+        key: &ServiceKey,
+        new: &mut Service,
+    ) -> BTreeMap<u32, RunState> {
+        let stored = self.state.service(key);
+        let Some(old) = stored.filter(|old| self.may_have_gaps(old) && self.may_have_gaps(new))
+        else {
+            return BTreeMap::new();
+        };
+        // Of two versions, scaling down first removes the one that would have to be replaced.
+        let is_outdated = |slot: &u32| {
+            let mut tasks = self.state.tasks_in_slot(key, *slot);
+            !old.kept_tasks.is_empty()
+                && tasks.any(|task| {
+                    task.spec.hash != new.spec.hash && !new.kept_tasks.contains(&task.id)
+                })
+        };
+        let mut existing = Vec::from_iter(old.wanted_slots());
+        existing.sort_by_key(is_outdated);
+        let free = (1..).filter(|slot| !old.wants_slot(*slot));
+        let candidates = existing.into_iter().chain(free);
+        let slots = BTreeSet::from_iter(candidates.take(new.replicas as usize));
+        new.replicas = slots.last().copied().unwrap_or(0);
+        let gaps = (1..new.replicas).filter(|slot| !slots.contains(slot));
+        gaps.map(|slot| (slot, RunState::Absent)).collect()
+    }
+}
