@@ -1,4 +1,7 @@
 //! Finds out whether a node can run a task.
+//!
+//! Constraints, `max_replicas_per_node` and reservations choose between nodes, so they apply only in a cluster. On a single
+//! machine, the client warns about them.
 
 use std::net::IpAddr;
 
@@ -105,7 +108,7 @@ impl Requirements {
             needs: Needs::default(),
             per_node: placement
                 .and_then(|placement| placement.max_replicas_per_node)
-                .filter(|max| *max > 0),
+                .filter(|max| *max > 0 && !is_single_machine(round.state)),
             has_database_per_node: service.spec.has_database_per_node(),
         };
         requirements.needs.add(round.state, key, service);
@@ -149,8 +152,11 @@ impl Selector {
         let addresses = ports.filter_map(|port| port.host_ip.as_deref()?.parse::<IpAddr>().ok());
         Self {
             platforms: platforms(round.state, spec),
-            // Specs with invalid constraints are refused.
-            constraints: spec.constraints().unwrap_or_default(),
+            constraints: match is_single_machine(round.state) {
+                true => Vec::new(),
+                // Specs with invalid constraints are refused.
+                false => spec.constraints().unwrap_or_default(),
+            },
             addresses: addresses
                 .filter(|address| !address.is_unspecified() && !address.is_loopback())
                 .collect(),
@@ -180,6 +186,10 @@ impl Selector {
             None => Ok(()),
         }
     }
+}
+
+fn is_single_machine(state: &cluster::State) -> bool {
+    state.cluster.is_none() && state.nodes.len() <= 1
 }
 
 /// Returns the `platform` of a service, or else those of its images.
@@ -268,7 +278,9 @@ pub(crate) fn check(
     if let Some(port) = ports.find(|port| taken.iter().any(|other| other.collides_with(port))) {
         return Err(Reason::HostPort(port.host_port));
     }
-    check_resources(state, node, &usage.total, demand)?;
+    if !is_single_machine(state) {
+        check_resources(state, node, &usage.total, demand)?;
+    }
     // This comes last, because a task without another place ignores it.
     match state.is_full(node.id) && state.nodes.len() > 1 {
         true => Err(Reason::Full),

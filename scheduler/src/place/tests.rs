@@ -4,11 +4,12 @@ use cluster::access::{Action, Role, User};
 use cluster::{Availability, ChangeKind, NodeId};
 use serde_json::json;
 
-use crate::testing::{Bench, one, stack};
+use crate::testing::{Bench, found_cluster, one, stack};
 
 #[test]
 fn too_many_replicas_per_node_wait_permanently() {
     let mut bench = Bench::with_nodes(1);
+    found_cluster(&mut bench);
     let placement = json!({"max_replicas_per_node": 1});
     bench
         .up(one(
@@ -119,6 +120,7 @@ fn services_get_the_gpus_that_no_other_service_uses() {
 #[test]
 fn the_reservations_of_a_confined_stack_keep_only_other_confined_stacks_away() {
     let mut bench = Bench::with_nodes(1);
+    found_cluster(&mut bench);
     bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let roles = [("guest*".to_owned(), Role::Deploy)].into();
     let (user, rights) = (

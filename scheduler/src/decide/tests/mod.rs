@@ -2,6 +2,7 @@
 
 mod allocation;
 mod compose;
+mod existing_replicas;
 mod lan;
 mod moves;
 mod nodes;

@@ -107,8 +107,7 @@ fn pulling_does_not_count() {
 
 #[test]
 fn a_service_that_fits_no_node_fails_early() {
-    let deploy = json!({"placement": {"constraints": ["node.hostname == z"]}});
-    let mut bench = update(json!({"image": "new", "deploy": deploy}), true);
+    let mut bench = update(json!({"image": "new", "platform": "windows/amd64"}), true);
     let results = results_after(&mut bench, 0);
     assert!(
         matches!(&results[0], Rollout::RolledBack(reason) if reason.contains("node")),
