@@ -44,7 +44,6 @@ fn request() -> Option<LoadRequest> {
     let mut request = LoadRequest {
         working_dir: std::env::current_dir().ok()?,
         env: std::env::vars().collect(),
-        merge_included: true,
         ..LoadRequest::default()
     };
     let mut words = std::env::args().skip(1);

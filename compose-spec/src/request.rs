@@ -46,8 +46,7 @@ pub struct LoadRequest {
     pub no_consistency: bool,
     /// Do not read `env_file`.
     pub no_env_resolution: bool,
-    /// Merge resources that a file and an included file define differently, like docker compose 5 and later. Otherwise
-    /// they are an error, as in older versions.
+    /// Has no effect: resources that a file and an included file both define are always merged.
     pub merge_included: bool,
     /// Where the project will run; determines [`Loaded::requirements`].
     pub target: Target,

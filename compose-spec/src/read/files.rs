@@ -28,6 +28,13 @@ pub trait Files {
     /// repository can leave those to the host, and still refuse relative paths that lead outside.
     fn announce_absolute(&self, _path: &Path) {}
 
+    /// Returns the local copy of a file that `include` names by a URL, or why there is none. Returns `None` for a path, and if
+    /// these files cannot download anything.
+    #[doc(hidden)]
+    fn download(&self, _reference: &str) -> Option<Result<PathBuf, String>> {
+        None
+    }
+
     /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool {
         self.is_file(path) || self.is_dir(path)

@@ -1,5 +1,6 @@
 //! Resolves `include`: adds the resources of other Compose files to the project.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -63,6 +64,7 @@ impl Loader<'_> {
         let Value::Seq(entries) = includes.value else {
             return true;
         };
+        let own = resource_names(document);
         let mut complete = true;
         for entry in &entries {
             let include = read_entry(entry);
@@ -81,7 +83,7 @@ impl Loader<'_> {
                 continue;
             }
             match self.included(&include, path, scope) {
-                Some(included) => add(document, included, self),
+                Some(included) => add(document, included, &own, self),
                 None => complete = false,
             }
         }
@@ -89,11 +91,10 @@ impl Loader<'_> {
     }
 
     fn included(&mut self, include: &Include, path: &Path, scope: &Scope) -> Option<Node> {
-        let files: Vec<(PathBuf, Span)> = include
-            .paths
-            .iter()
-            .map(|(text, span)| (paths::absolute(&scope.base, Path::new(text)), *span))
-            .collect();
+        let locate =
+            |(text, span): &(String, Span)| Some((self.locate(text, *span, scope)?, *span));
+        let files: Vec<(PathBuf, Span)> =
+            include.paths.iter().map(locate).collect::<Option<_>>()?;
         let mut chain = scope.chain.clone();
         chain.push(path.to_owned());
         for (file, span) in &files {
@@ -136,6 +137,25 @@ impl Loader<'_> {
             &mut self.report,
         );
         Some(included)
+    }
+
+    /// Returns the file that a path or a URL in `include` refers to.
+    fn locate(&mut self, text: &str, span: Span, scope: &Scope) -> Option<PathBuf> {
+        let path = paths::absolute(&scope.base, Path::new(text));
+        let is_url = text.contains("://") || text.starts_with("git@");
+        let message = match self.files.download(text) {
+            Some(Ok(file)) => return Some(file),
+            Some(Err(reason)) => reason,
+            // A source reports only the message, without a hint.
+            None if is_url && !self.files.exists(&path) => {
+                "a stack that is deployed from Git cannot include a URL; add the other repository as a Git \
+                 submodule, and include its file by path"
+                    .to_owned()
+            }
+            None => return Some(path),
+        };
+        self.report.error(Code::File, span, message);
+        None
     }
 
     fn included_environment(
@@ -268,8 +288,19 @@ fn remove_missing_bases(document: &mut Node) {
     }
 }
 
-/// Adds included resources to those of the document.
-fn add(document: &mut Node, mut included: Node, loader: &mut Loader<'_>) {
+/// The sections and names of resources.
+type Names = BTreeSet<(&'static str, String)>;
+
+fn resource_names(document: &Node) -> Names {
+    let names = SECTIONS.iter().flat_map(|section| {
+        let entries = document.get(section).into_iter().flat_map(Node::entries);
+        entries.map(|(name, _)| (*section, name.to_owned()))
+    });
+    names.collect()
+}
+
+/// Merges the document's resources onto the included ones. `own` has the resources that the document itself defines.
+fn add(document: &mut Node, mut included: Node, own: &Names, loader: &mut Loader<'_>) {
     for section in SECTIONS {
         let Some(base) = included
             .take(section)
@@ -279,18 +310,18 @@ fn add(document: &mut Node, mut included: Node, loader: &mut Loader<'_>) {
         };
         let key = base.span;
         let merged = match document.take(section) {
-            Some(own) if own.as_map().is_some() => {
-                check_conflicts(section, &own, &base, loader);
+            Some(known) if known.as_map().is_some() => {
+                warn_of_conflicts(section, &known, &base, own, loader);
                 let rule = PROJECT.shape.entry(section);
                 merge::merge(
                     base,
-                    own,
+                    known,
                     rule,
                     &AttributePath::TOP.key(section),
                     &mut loader.report,
                 )
             }
-            Some(own) if !own.is_null() => own,
+            Some(known) if !known.is_null() => known,
             _ => base,
         };
         if let Some(map) = document.as_map_mut() {
@@ -299,28 +330,37 @@ fn add(document: &mut Node, mut included: Node, loader: &mut Loader<'_>) {
     }
 }
 
-/// Reports resources that the document and an included file define differently. An empty definition is not a conflict,
-/// because it only refers to a resource that is defined elsewhere.
-fn check_conflicts(section: &str, own: &Node, included: &Node, loader: &mut Loader<'_>) {
+/// Warns about resources that two included files define differently, because they may only share a name by accident. An
+/// empty definition only refers to a resource that is defined elsewhere.
+fn warn_of_conflicts(
+    section: &'static str,
+    known: &Node,
+    included: &Node,
+    own: &Names,
+    loader: &mut Loader<'_>,
+) {
     let is_empty = |node: &Node| node.is_null() || node.as_map().is_some_and(Map::is_empty);
-    for (name, entry) in own.entries() {
+    for (name, entry) in known.entries() {
         let Some(other) = included.as_map().and_then(|map| map.get(name)) else {
             continue;
         };
-        if entry.node == other.node || is_empty(&entry.node) || is_empty(&other.node) {
+        let is_overridden = own.contains(&(section, name.to_owned()));
+        if is_overridden
+            || entry.node == other.node
+            || is_empty(&entry.node)
+            || is_empty(&other.node)
+        {
             continue;
         }
         let kind = section.trim_end_matches('s');
         let file = loader.sources.display_path(other.key.file);
         let message = format!("{kind} `{name}` is defined differently in the included file {file}");
-        let finding = match loader.request.merge_included {
-            true => Diagnostic::warning(Code::Reference, entry.key, message),
-            false => Diagnostic::error(Code::Reference, entry.key, message),
-        };
-        loader.report.add(finding.related(other.key, "the included definition").hint(format!(
-            "rename one of them; to change the included {kind}, put the changes into a file of their own and \
-             include both: `path: [{file}, changes.yaml]`"
-        )));
+        let finding = Diagnostic::warning(Code::Reference, entry.key, message)
+            .related(other.key, "the other definition")
+            .hint(format!(
+                "the two definitions are merged; rename one {kind} to keep them apart"
+            ));
+        loader.report.add(finding);
     }
 }
 

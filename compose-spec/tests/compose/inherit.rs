@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{check, json, json_with, refused};
+use crate::support::{check, json, refused};
 
 #[test]
 fn a_service_inherits_the_attributes_of_another() {
@@ -95,71 +95,46 @@ fn includes_take_paths_folder_and_variables() {
 }
 
 #[test]
-fn a_resource_that_an_included_file_defines_differently_is_refused_with_its_name() {
-    let fixture = |own: &str, included: &str| {
-        format!(
-            "--- compose.yaml\ninclude: [i.yaml]\n{own}\n--- i.yaml\nservices: {{db: {{image: a}}}}\n{included}\n"
-        )
-    };
-    let differs = [
-        (
-            "services: {db: {image: own}}",
-            "",
-            "service `db` is defined differently in the included file i.yaml",
-        ),
-        (
-            "networks: {n: {internal: true}}",
-            "networks: {n: {driver: bridge}}",
-            "network `n` is defined differently",
-        ),
-        (
-            "volumes: {v: {name: a}}",
-            "volumes: {v: {name: b}}",
-            "volume `v` is defined differently",
-        ),
-        (
-            "secrets: {s: {file: ./a}}",
-            "secrets: {s: {file: ./b}}",
-            "secret `s` is defined differently",
-        ),
-        (
-            "configs: {c: {content: a}}",
-            "configs: {c: {content: b}}",
-            "config `c` is defined differently",
-        ),
-    ];
-    for (own, included, reason) in differs {
-        refused(&fixture(own, included), reason);
-    }
-    let agrees = [
-        ("services: {db: {image: a}}", ""),
-        (
-            "services: {web: {image: b}}\nnetworks: {n: }",
-            "networks: {n: {driver: bridge}}",
-        ),
-        (
-            "services: {web: {image: b}}\nvolumes: {v: {name: a}}",
-            "volumes: {v: {name: a}}",
-        ),
-    ];
-    for (own, included) in agrees {
-        check(&fixture(own, included), "/services/db/image", json!("a"));
-    }
-    let two = "--- compose.yaml\ninclude: [a.yaml, b.yaml]\nservices: {}\n--- a.yaml\nservices: {db: {image: a}}\n--- b.yaml\nservices: {db: {image: b}}\n";
-    refused(two, "service `db` is defined differently");
+fn the_including_file_overrides_included_resources() {
+    let fixture = "--- compose.yaml\ninclude: [i.yaml]\nservices: {db: {image: own, environment: {A: a}}}\n\
+        networks: {n: {internal: true}}\n\
+        --- i.yaml\nservices: {db: {image: included, environment: {B: b}, networks: [n]}}\n\
+        networks: {n: {driver: bridge}}\n";
+    check(fixture, "/services/db/image", json!("own"));
+    check(
+        fixture,
+        "/services/db/environment",
+        json!({"A": "a", "B": "b"}),
+    );
+    check(fixture, "/networks/n/driver", json!("bridge"));
+    check(fixture, "/networks/n/internal", json!(true));
+    let findings = crate::support::findings(fixture);
+    assert!(findings.is_empty(), "{findings:?}");
 }
 
 #[test]
-fn tools_get_the_merged_resources_as_from_the_newest_docker_compose() {
-    let fixture = "--- compose.yaml\ninclude: [i.yaml]\nservices: {db: {image: own}}\n--- i.yaml\nservices: {db: {image: included, hostname: h}}\n";
-    let json = json_with(fixture, |request| request.merge_included = true);
-    assert_eq!(
-        (
-            &json["services"]["db"]["image"],
-            &json["services"]["db"]["hostname"]
-        ),
-        (&json!("own"), &json!("h"))
-    );
+fn two_included_files_with_different_definitions_are_merged_with_a_warning() {
+    for (second, warns) in [("{image: b}", true), ("{image: a}", false)] {
+        let fixture = format!(
+            "--- compose.yaml\ninclude: [a.yaml, b.yaml]\nservices: {{}}\n\
+             --- a.yaml\nservices: {{db: {{image: a}}}}\n--- b.yaml\nservices: {{db: {second}}}\n"
+        );
+        check(&fixture, "/services/db/image", json!("a"));
+        let findings = format!("{:?}", crate::support::findings(&fixture));
+        let has_warning = findings.contains("service `db` is defined differently");
+        assert_eq!(has_warning, warns, "{findings}");
+    }
+}
+
+#[test]
+fn files_that_cannot_download_refuse_a_url_in_include() {
+    for url in [
+        "oci://host/db",
+        "https://host/db.git#main",
+        "git@host:db.git",
+    ] {
+        refused(&format!("include: ['{url}']"), "cannot include a URL");
+    }
 }
 
 #[test]

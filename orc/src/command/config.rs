@@ -130,8 +130,6 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
         no_consistency: args.no_consistency,
         no_env_resolution: args.no_env_resolution || args.lists_names(),
         no_requirements: !args.check,
-        // Tools compare the JSON with that of docker compose.
-        merge_included: args.format == Format::Json,
         ..project::request(global, &args.names)?
     };
     if args.check {
