@@ -71,7 +71,7 @@ pub(super) fn stream_pull(
     Box::pin(ReceiverStream::new(stream))
 }
 
-/// Copies an image from Docker if only Docker has it.
+/// Copies an image from Docker if only Docker has it, or has replaced it.
 pub(super) fn copy_from_docker(
     images: ImageStore,
     request: ImageFromDockerRequest,
@@ -79,10 +79,9 @@ pub(super) fn copy_from_docker(
     let (answers, stream) = mpsc::channel(STREAM_PARTS);
     host_ops::task::spawn(async move {
         let ImageFromDockerRequest { reference, socket } = request;
-        if let Ok(None) = images.get(&reference)
-            && let Some(export) =
-                crate::backend::docker::images::Export::find(socket.as_ref(), &reference).await
-        {
+        let export =
+            crate::backend::docker::images::Export::find(socket.as_ref(), &reference, &images);
+        if let Some(export) = export.await {
             // The client may have disconnected.
             let _ = answers.send(Ok(ImageProgress::default())).await;
             if let Err(error) = export.copy_to(images).await {

@@ -62,6 +62,20 @@ pub(crate) struct Name {
     /// Time when the name was last resolved to this image, in milliseconds since 1970. 0 means unknown.
     #[serde(default)]
     pub(crate) at_ms: u64,
+    /// The id that the image had in Docker, if it was copied from there under this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) docker_id: Option<String>,
+}
+
+impl Name {
+    pub(crate) fn new(id: Digest, digest: Option<Digest>, at_ms: u64) -> Name {
+        Name {
+            id,
+            digest,
+            at_ms,
+            docker_id: None,
+        }
+    }
 }
 
 /// An image whose parts are in the store. Each name has the digest that the registry returned for it.
@@ -155,7 +169,7 @@ impl Index {
         names.sort_by_key(|(variant, ..)| variant.processor.is_some());
         for (variant, id, digest) in names {
             let at_ms = now_ms();
-            self.set_name(variant.to_string(), Name { id, digest, at_ms });
+            self.set_name(variant.to_string(), Name::new(id, digest, at_ms));
         }
     }
 

@@ -243,7 +243,7 @@ impl ImageStore {
             if let Some(name) = name {
                 let (id, digest, at_ms) =
                     (image.id.clone(), name.reference.digest().cloned(), now_ms());
-                index.set_one_name(name.to_string(), Name { id, digest, at_ms });
+                index.set_one_name(name.to_string(), Name::new(id, digest, at_ms));
             }
             index.add(vec![NewImage {
                 names: Vec::new(),

@@ -217,11 +217,7 @@ impl ImageStore {
 }
 
 fn new_name(id: &Digest) -> Name {
-    Name {
-        id: id.clone(),
-        digest: None,
-        at_ms: now_ms(),
-    }
+    Name::new(id.clone(), None, now_ms())
 }
 
 fn boot_id() -> String {

@@ -7,6 +7,26 @@ use crate::clock::now_ms;
 use crate::{ARCHITECTURE, Digest, Error, Result, Variant};
 
 impl ImageStore {
+    /// Returns the id that an image had in Docker, if this name still refers to a copy from there.
+    #[must_use]
+    pub fn docker_id(&self, name: &Variant) -> Option<String> {
+        let index = locked(&self.inner.index);
+        index.names.get(&name.to_string())?.docker_id.clone()
+    }
+
+    /// Records that a name refers to a copy of this image in Docker, until the name is set again.
+    ///
+    /// # Errors
+    /// The index cannot be written.
+    pub fn set_docker_id(&self, name: &Variant, docker_id: String) -> Result<()> {
+        self.change_index(|index| {
+            if let Some(name) = index.names.get_mut(&name.to_string()) {
+                name.docker_id = Some(docker_id);
+            }
+            Ok(())
+        })
+    }
+
     /// Gives an image and its variants another name. If another image has this name, it loses it.
     ///
     /// # Errors
@@ -32,7 +52,7 @@ impl ImageStore {
                     return Err(Error::NotFound { reference });
                 }
                 let (digest, at_ms) = (digest.clone(), now_ms());
-                index.set_name(text, Name { id, digest, at_ms });
+                index.set_name(text, Name::new(id, digest, at_ms));
             }
             Ok(())
         })

@@ -177,7 +177,7 @@ mod tests {
             let (digest, at_ms) = (None, *at_ms);
             index
                 .names
-                .insert((*name).to_owned(), Name { id, digest, at_ms });
+                .insert((*name).to_owned(), Name::new(id, digest, at_ms));
         }
         index
     }

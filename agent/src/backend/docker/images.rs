@@ -89,19 +89,23 @@ impl Docker {
 pub(crate) struct Export {
     api: bollard::Docker,
     reference: Reference,
+    /// The image's id in Docker.
+    id: String,
 }
 
 impl Export {
-    /// Returns `None` if the daemon does not answer, or lacks the image for this processor.
-    pub(crate) async fn find(socket: &Path, reference: &str) -> Option<Self> {
-        let (api, reference) = (
-            connect(socket).ok()?,
-            reference
-                .parse()
-                .ok()
-                .filter(|name| !images::is_demo(name))?,
-        );
-        let name = ToString::to_string(&reference);
+    /// Returns Docker's image of this name if the store should take it: the store has none, its own is a copy of an image
+    /// that Docker has replaced since, or Docker has a newer build. An image from a registry stays.
+    pub(crate) async fn find(socket: &Path, reference: &str, store: &ImageStore) -> Option<Self> {
+        let stored = store.get(reference).ok()?;
+        let reference: Reference = reference.parse().ok()?;
+        let copied_id = store.docker_id(&reference.clone().into());
+        let is_pulled = stored.as_ref().is_some_and(|image| image.digest.is_some());
+        if is_pulled || images::is_demo(&reference) {
+            return None;
+        }
+        let api = connect(socket).ok()?;
+        let name = reference.to_string();
         let image = tokio::time::timeout(
             Duration::from_millis(DOCKER_ANSWER_MS),
             api.inspect_image(&name),
@@ -109,7 +113,20 @@ impl Export {
         .await
         .ok()?
         .ok()?;
-        (image.architecture? == images::ARCHITECTURE).then_some(Self { api, reference })
+        let id = image.id?;
+        let time = |text: Option<&str>| text?.parse::<jiff::Timestamp>().ok();
+        let is_wanted = match (stored, copied_id) {
+            (None, _) => true,
+            (Some(_), Some(copied_id)) => copied_id != id,
+            (Some(stored), None) => {
+                stored.id != id && time(image.created.as_deref()) > time(stored.created.as_deref())
+            }
+        };
+        (is_wanted && image.architecture? == images::ARCHITECTURE).then_some(Self {
+            api,
+            reference,
+            id,
+        })
     }
 
     /// Copies the image into the store.
@@ -117,11 +134,9 @@ impl Export {
         let (parts, archive) = mpsc::channel(STREAM_PARTS);
         let mut exported = self.api.export_image(&self.reference.to_string());
         let load = blocking(move || {
-            store.load_first(
-                ChunkReader::new(archive),
-                None,
-                Some(&self.reference.into()),
-            )
+            let name = self.reference.into();
+            store.load_first(ChunkReader::new(archive), None, Some(&name))?;
+            store.set_docker_id(&name, self.id)
         });
         let export = async move {
             while let Some(part) = exported.next().await {
