@@ -5,7 +5,6 @@ mod context;
 mod files;
 mod live_data;
 mod platforms;
-mod proxies;
 mod service;
 
 use std::collections::BTreeMap;
@@ -235,7 +234,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             file: shown,
             ignore: read_ignore_file(&self.context, file, files),
             target: self.target.clone().unwrap_or_default(),
-            args: proxies::of_host(self.network.as_deref() == Some("host"))
+            args: crate::proxies::for_builds(self.network.as_deref() == Some("host"))
                 // A server does not reach the internet as a laptop does.
                 .filter(|_| is_here)
                 .chain(self.args.clone())

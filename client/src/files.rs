@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
 use compose_spec::LoadRequest;
@@ -22,6 +22,7 @@ pub struct DiskFiles {
     named: Vec<PathBuf>,
     /// How long to wait for an environment file that is a named pipe.
     pipe_wait: Option<Duration>,
+    may_download: bool,
 }
 
 impl DiskFiles {
@@ -42,8 +43,19 @@ impl DiskFiles {
         Self {
             named: named.map(|path| request.working_dir.join(path)).collect(),
             pipe_wait: Some(crate::limits::PIPE_WAIT),
+            may_download: true,
         }
     }
+}
+
+type Download = dyn Fn(&str) -> Option<Result<PathBuf, String>> + Send + Sync;
+
+static DOWNLOAD: OnceLock<Box<Download>> = OnceLock::new();
+
+/// Lets the projects of this process's user include URLs. See [`compose_spec::Files::download`].
+#[doc(hidden)] // Only for the command line.
+pub fn download_includes_with(download: Box<Download>) {
+    DOWNLOAD.get_or_init(|| download);
 }
 
 /// Returns the way from a directory to a path: `data`, `../shared`.
@@ -103,6 +115,10 @@ impl compose_spec::Files for DiskFiles {
             Some(wait) => read_once(path, || read_pipe(path, limit, wait)),
             None => read_regular(path, limit),
         }
+    }
+
+    fn download(&self, reference: &str) -> Option<Result<PathBuf, String>> {
+        DOWNLOAD.get().filter(|_| self.may_download)?(reference)
     }
 
     fn is_file(&self, path: &Path) -> bool {

@@ -24,6 +24,8 @@ pub mod container_events;
 mod convergence_tests;
 pub mod docker;
 pub mod engine;
+#[doc(hidden)] // Only for orc's own crates.
+pub mod event;
 pub mod exec_session;
 pub mod failure;
 pub mod files;
@@ -51,6 +53,7 @@ mod problems;
 pub mod progress;
 pub mod project;
 pub mod provider;
+mod proxies;
 pub mod pulls;
 mod recovery;
 mod references;
@@ -76,5 +79,7 @@ pub use checks::NodeProblem;
 pub use client::{Client, incompatible_reply, refusal};
 pub use cluster::{convergence, step};
 pub use host::architecture;
+#[doc(hidden)] // Only for orc's own crates.
+pub use host::scheduling::cluster_rules;
 pub use refusal::{Kind, Reply};
 pub use site::Site;

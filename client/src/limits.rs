@@ -165,3 +165,5 @@ pub(crate) const RESTORED_START: Duration = Duration::from_secs(300);
 
 /// How long a node may take to say whether a volume or a path has files.
 pub(crate) const FILES_QUERY: Duration = Duration::from_secs(20);
+/// Bytes of Docker's `config.json`.
+pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;

@@ -282,7 +282,17 @@ pub fn docker_config() -> Option<PathBuf> {
     directory.map(|directory| directory.join("config.json"))
 }
 
-/// Returns that path as requests name it; empty if there is none.
+/// Returns the content of Docker's configuration file; null if it is missing or invalid.
+#[doc(hidden)] // Only for orc's own crates.
+pub fn docker_settings() -> serde_json::Value {
+    let read = |path: PathBuf| {
+        host_ops::file::read_regular(&path, crate::limits::DOCKER_CONFIG_BYTES).ok()
+    };
+    let text = docker_config().and_then(read).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
+/// Returns the path of Docker's configuration file as requests name it; empty if there is none.
 pub fn docker_config_text() -> String {
     docker_config().unwrap_or_default().display().to_string()
 }

@@ -65,6 +65,9 @@ impl StackRequest {
             }
         };
         mounts.add_to(&mut spec);
+        if site.is_of_local_user() {
+            crate::proxies::add_to_services(&mut spec);
+        }
         let config_files = loaded
             .files
             .iter()

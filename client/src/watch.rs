@@ -247,6 +247,8 @@ async fn receive_from(stream: &mut Option<StackStream>) -> Outcome {
 
 struct StackStream {
     stream: Streaming<WatchEvent>,
+    name: String,
+    site: crate::Site,
     /// The stack, if it exists.
     stacks: BTreeMap<StackName, StackView>,
     version: u64,
@@ -259,6 +261,8 @@ impl StackStream {
     async fn open(client: &mut Client, stack: &str) -> Outcome<Self> {
         let mut opened = Self {
             stream: client.watch(Some(stack)).await?,
+            name: stack.to_owned(),
+            site: client.site().clone(),
             stacks: BTreeMap::new(),
             version: 0,
             is_complete: false,
@@ -288,10 +292,11 @@ impl StackStream {
         let watched = WatchUpdate::from_event(message)
             .map_err(|status| client::incompatible_reply(&status))?;
         self.is_complete = matches!(watched, WatchUpdate::Synced);
+        apply(&mut self.stacks, watched);
         if self.is_complete {
             self.version = self.version.max(version);
+            self.site.notify_observer(&self.name, self.view());
         }
-        apply(&mut self.stacks, watched);
         Ok(())
     }
 }

@@ -17,7 +17,8 @@ use cluster::StackName;
 pub use times::{ago, rfc3339, time};
 
 /// Docker Compose's label for the project that created an object.
-pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";
+#[doc(hidden)] // Only for orc's own crates.
+pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.
 pub fn labels(own: &BTreeMap<String, String>, stack: &StackName) -> BTreeMap<String, String> {

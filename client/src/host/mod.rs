@@ -9,6 +9,7 @@ pub(crate) mod labels;
 pub(crate) mod lan;
 mod limits;
 mod mounts;
+pub(crate) mod scheduling;
 pub(crate) mod user_namespace;
 
 pub(crate) use findings::Findings;
@@ -37,6 +38,7 @@ fn check(project: &Project) -> Findings {
     let mut findings = Findings::default();
     mounts::check(project, &mut findings);
     lan::parents(project, &mut findings);
+    scheduling::check(project, &mut findings);
     labels::selinux(project, &mut findings);
     findings.list.extend(labels::apparmor(project).list);
     for (name, service) in project

@@ -8,6 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::Client;
 use crate::build::{BuildEvent, BuildOptions, Finished, plain_line};
+use crate::event::{Action, Object};
 use crate::failure::Outcome;
 use crate::files::DiskFiles;
 use crate::limits::{BUILD_LINE_BYTES, BUILDS};
@@ -76,8 +77,19 @@ pub async fn build_all(
         messages: Messages::default(),
         failed: OnceLock::new(),
     };
+    let images = builds.iter().filter_map(|build| build.names.first());
+    let images = Vec::from_iter(images.cloned());
+    let report = |status| {
+        for image in &images {
+            output.event(Object::Image.event(image, Action::Build, status));
+        }
+    };
+    report(Status::Working);
     let jobs = build_in_order(client, merge(builds), &screen);
     let result = screen.board.during(jobs).await;
+    if result.is_ok() {
+        report(Status::Done);
+    }
     screen.messages.replay(output, !quiet);
     (result, screen.failed.get().cloned())
 }

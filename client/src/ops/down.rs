@@ -2,6 +2,7 @@
 
 mod images;
 mod part;
+mod plan;
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,6 @@ use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait;
-use crate::pick;
 use crate::progress::{Renderer, Status, Step, Widths, step};
 use crate::project::Stack;
 use crate::report::Report;
@@ -80,7 +80,7 @@ pub async fn down_at(
             hooks_result = run_hooks(&kept, &options.stop, &mut client, &mut watch, output).await;
         }
         match watch.view() {
-            view if dry_run => plan(options, &scope, view, &mut client, output).await?,
+            view if dry_run => plan::report(options, &scope, view, &mut client, output).await?,
             _ if kept.is_empty() => {
                 let exists = remove(options, &scope, client.clone(), watch, output).await?;
                 if !exists && !has_containers {
@@ -178,7 +178,7 @@ async fn remove(
     };
     watch.wait_for_version(version).await?;
 
-    let mut renderer = output.progress();
+    let mut renderer = output.progress_or_events();
 
     loop {
         show(
@@ -318,38 +318,6 @@ async fn volumes_to_remove(
         }
     }
     Ok(to_remove)
-}
-
-/// Reports what would be removed with the whole stack.
-async fn plan(
-    options: &Options,
-    scope: &Scope,
-    view: Option<&StackView>,
-    client: &mut Client,
-    output: &dyn Report,
-) -> Outcome {
-    let kept = part::kept(scope, view);
-    let view = view.map(|view| part::without(view, &kept));
-    let mut to_remove = Vec::new();
-    for (name, service) in view.iter().flat_map(|view| &view.services) {
-        to_remove.extend(
-            service
-                .tasks
-                .values()
-                .map(|task| pick::replica_name(name, task.task.slot)),
-        );
-    }
-    let networks = view.iter().flat_map(|view| view.networks.keys());
-    to_remove.extend(networks.map(|name| format!("network {}", name.0)));
-    let volumes = volumes_to_remove(options, scope, &kept, client, output).await?;
-    to_remove.extend(volumes.iter().map(|name| format!("volume {}", name.0)));
-    if to_remove.is_empty() && options.images.is_none() {
-        output.line("nothing to do");
-    }
-    to_remove
-        .iter()
-        .for_each(|object| output.line(&format!("remove  {object}")));
-    Ok(())
 }
 
 /// Shows which parts of a stack are left in `view`.

@@ -11,6 +11,7 @@ use super::transfer;
 use crate::Client;
 use crate::build::{BuildOptions, image_name, in_build_order, warn_of_live_data};
 use crate::docker::daemon::Daemon;
+use crate::event::{Action, Object};
 use crate::failure::Outcome;
 use crate::files::DiskFiles;
 use crate::limits::NEWER_FILES_PATIENCE;
@@ -260,26 +261,34 @@ impl NeededImages<'_> {
     }
 }
 
-/// Copies those of the images that only Docker has.
+/// Copies those of the images that only Docker has, or that Docker has replaced.
 pub(crate) async fn copy_from_docker(
     client: &mut Client,
     daemon: &Daemon,
     images: &BTreeSet<&str>,
     output: &dyn Report,
 ) {
-    let board = Board::new(output.progress(), images.iter().copied());
+    let board = Board::new(output.progress_or_events(), images.iter().copied());
     for &image in images {
         let show = |text, note, status| board.show(image, text, note, status);
         let request = ImageFromDockerRequest {
             reference: image.to_owned(),
             socket: daemon.socket.display().to_string(),
         };
+        let event = |status| Object::Image.event(image, Action::Pull, status);
         let begin = || show("copying from Docker", String::new(), Status::Working);
         match client.copy_from_docker(request, begin).await {
             Ok(false) => {}
-            Ok(true) => show("copied from Docker", String::new(), Status::Done),
+            Ok(true) => {
+                show("copied from Docker", String::new(), Status::Done);
+                output.event(event(Status::Done).because("from Docker"));
+            }
             // The registry or the build may still provide the image.
-            Err(failure) => show("not copied", failure.in_one_line(), Status::Failed),
+            Err(failure) => {
+                let reason = failure.in_one_line();
+                output.event(event(Status::Failed).because(&reason));
+                show("not copied", reason, Status::Failed);
+            }
         }
     }
     board.renderer().finish();

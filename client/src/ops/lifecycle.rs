@@ -1,5 +1,6 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
+mod changed_files;
 mod pre_stop;
 mod scale;
 mod send;
@@ -15,9 +16,11 @@ use cluster::{
 use super::scope::{self, Scope};
 use crate::convergence::Goal;
 use crate::engine::dirs::Dirs;
+use crate::event::{Action, Object};
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait::{self, WaitCondition};
 use crate::pick;
+use crate::progress::Status;
 use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
@@ -168,15 +171,17 @@ impl Target {
         output: &dyn Report,
     ) -> Outcome {
         let tasks = self.tasks().filter(|task| is_selected(task));
-        let mut selected =
-            Vec::from_iter(tasks.map(|task| (&task.task.service.service, task.task.slot)));
-        selected.sort_unstable();
+        let mut selected = Vec::from_iter(tasks);
+        selected.sort_by_key(|view| (&view.task.service.service, view.task.slot));
         if selected.is_empty() {
-            output.line("nothing to do");
+            output.planned(&[], "nothing to do");
         }
-        selected.iter().for_each(|(name, slot)| {
-            output.line(&format!("{verb}  {}", pick::replica_name(name, *slot)))
-        });
+        for view in selected {
+            let replica = pick::replica_name(&view.task.service.service, view.task.slot);
+            let event = Action::of_command(verb)
+                .map(|action| Object::Container.event(&view.container_name, action, Status::Done));
+            output.planned(event.as_slice(), &format!("{verb}  {replica}"));
+        }
         Ok(())
     }
 
@@ -329,7 +334,7 @@ impl Target {
         }
         self.apply_action(&RunAction::Remove(StopOptions::default()))
             .await?;
-        let mut renderer = output.progress();
+        let mut renderer = output.progress_or_events();
         loop {
             let mut left = false;
             for name in &self.services {

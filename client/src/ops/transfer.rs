@@ -6,6 +6,7 @@ use api::node::{ImagePullRequest, ImagePushRequest};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
+use crate::event::{Action, Object};
 use crate::failure::{Failure, Outcome};
 use crate::limits::TRANSFERS;
 use crate::nodes::Nodes;
@@ -42,7 +43,10 @@ pub async fn pull_all(
     images: BTreeMap<String, bool>,
     output: &dyn Report,
 ) -> BTreeMap<String, Failure> {
-    let board = Board::new(output.progress(), images.keys().map(String::as_str));
+    let board = Board::new(
+        output.progress_or_events(),
+        images.keys().map(String::as_str),
+    );
     let warnings = watch::Sender::new(BTreeSet::new());
     let mut jobs = Vec::new();
     for (image, &always) in &images {
@@ -52,7 +56,7 @@ pub async fn pull_all(
                 node,
                 image,
                 Direction::Pull { always },
-                (&board, &warnings),
+                (&board, &warnings, output),
             ));
         }
     }
@@ -73,7 +77,10 @@ pub async fn push_all(
     output: &dyn Report,
 ) -> BTreeMap<String, Outcome<String>> {
     let images = BTreeSet::from_iter(images);
-    let board = Board::new(output.progress(), images.iter().map(String::as_str));
+    let board = Board::new(
+        output.progress_or_events(),
+        images.iter().map(String::as_str),
+    );
     let warnings = watch::Sender::default();
     let jobs = images.iter().map(|image| {
         transfer(
@@ -81,7 +88,7 @@ pub async fn push_all(
             "",
             image,
             Direction::Push,
-            (&board, &warnings),
+            (&board, &warnings, output),
         )
     });
     BTreeMap::from_iter(run(jobs.collect(), &board).await)
@@ -98,63 +105,36 @@ async fn transfer(
     node: &str,
     image: &str,
     direction: Direction,
-    (board, warnings): (&Board, &watch::Sender<BTreeSet<String>>),
+    (board, warnings, output): (&Board, &watch::Sender<BTreeSet<String>>, &dyn Report),
 ) -> (String, Outcome<String>) {
-    let (verb, key) = match direction {
-        Direction::Pull { .. } => ("pull", format!("{image} {node}")),
-        Direction::Push => ("push", image.to_owned()),
+    let (verb, action, key) = match direction {
+        Direction::Pull { .. } => ("pull", Action::Pull, format!("{image} {node}")),
+        Direction::Push => ("push", Action::Push, image.to_owned()),
     };
+    let event = |action, status| Object::Image.event(image, action, status);
     let show = |text: &str, id: &str, transfer, status| {
         let mut step = step(image, text, short(id), status);
         (step.transfer, step.nodes) = (transfer, node.to_owned());
         board.renderer().update(&key, step);
     };
-    let is_present = direction == (Direction::Pull { always: false })
-        && (client.images(Some(image.to_owned())).await).is_ok_and(|found| !found.is_empty());
+    let found = client.images(Some(image.to_owned())).await;
+    let old_id = found.ok().and_then(|mut found| Some(found.pop()?.id));
+    let is_present = direction == (Direction::Pull { always: false }) && old_id.is_some();
     if !is_present {
         show(&format!("{verb}ing"), "", None, Status::Working);
+        output.event(event(action, Status::Working));
     }
-    let job = async {
-        let (reference, docker_config) = (image.to_owned(), docker_config_text());
-        let mut stream = match direction {
-            Direction::Pull { always } => {
-                let request = ImagePullRequest {
-                    reference,
-                    always,
-                    docker_config,
-                    ..Default::default()
-                };
-                client.pull(request).await?
-            }
-            Direction::Push => {
-                let request = ImagePushRequest {
-                    reference,
-                    docker_config,
-                    ..Default::default()
-                };
-                client.push(request).await?
-            }
-        };
-        let doing = format!("cannot {verb} `{image}`");
-        let failed = |status| refusal(&doing, &status);
-        while let Some(progress) = stream.message().await.map_err(failed)? {
-            if !progress.warning.is_empty() {
-                warnings.send_modify(|all| _ = all.insert(progress.warning));
-            }
-            let pulled = progress.image.filter(|_| direction != Direction::Push);
-            let id = pulled.map_or(progress.digest, |image| image.id);
-            if !id.is_empty() {
-                return Ok(id);
-            }
-            let bytes = (progress.total_bytes > 0).then_some(Transfer {
-                done_bytes: progress.done_bytes,
-                total_bytes: progress.total_bytes,
-            });
-            show(&progress.message, "", bytes, Status::Working);
-        }
-        Err(Failure::new(doing))
-    };
-    let mut result = job.await;
+    let doing = format!("cannot {verb} `{image}`");
+    let on_progress = |text: &str, bytes| show(text, "", bytes, Status::Working);
+    let mut result = follow(client, (image, direction), doing, warnings, on_progress).await;
+    if (result.as_ref()).is_ok_and(|id| action == Action::Pull && old_id.as_ref() != Some(id)) {
+        output.event(event(Action::Download, Status::Done));
+    }
+    output.event(match &result {
+        Ok(_) if is_present => event(action, Status::Skipped).because("already present"),
+        Ok(_) => event(action, Status::Done),
+        Err(_) => event(action, Status::Failed),
+    });
     match &result {
         Ok(id) if is_present => show("already present", id, None, Status::Done),
         Ok(id) => show(&format!("{verb}ed"), id, None, Status::Done),
@@ -164,6 +144,53 @@ async fn transfer(
         result = result.map_err(|failure| failure.while_doing(node));
     }
     (image.to_owned(), result)
+}
+
+/// Starts a transfer, and passes its progress on until it has a result.
+async fn follow(
+    mut client: Client,
+    (image, direction): (&str, Direction),
+    doing: String,
+    warnings: &watch::Sender<BTreeSet<String>>,
+    on_progress: impl Fn(&str, Option<Transfer>),
+) -> Outcome<String> {
+    let (reference, docker_config) = (image.to_owned(), docker_config_text());
+    let mut stream = match direction {
+        Direction::Pull { always } => {
+            let request = ImagePullRequest {
+                reference,
+                always,
+                docker_config,
+                ..Default::default()
+            };
+            client.pull(request).await?
+        }
+        Direction::Push => {
+            let request = ImagePushRequest {
+                reference,
+                docker_config,
+                ..Default::default()
+            };
+            client.push(request).await?
+        }
+    };
+    let failed = |status| refusal(&doing, &status);
+    while let Some(progress) = stream.message().await.map_err(failed)? {
+        if !progress.warning.is_empty() {
+            warnings.send_modify(|all| _ = all.insert(progress.warning));
+        }
+        let pulled = progress.image.filter(|_| direction != Direction::Push);
+        let id = pulled.map_or(progress.digest, |image| image.id);
+        if !id.is_empty() {
+            return Ok(id);
+        }
+        let bytes = (progress.total_bytes > 0).then_some(Transfer {
+            done_bytes: progress.done_bytes,
+            total_bytes: progress.total_bytes,
+        });
+        on_progress(&progress.message, bytes);
+    }
+    Err(Failure::new(doing))
 }
 
 /// Returns the first digits of a digest, as Docker shows it.

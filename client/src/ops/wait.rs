@@ -280,7 +280,7 @@ pub async fn until_each_converged(
     output: &dyn Report,
     doing: &str,
 ) -> Outcome {
-    let (mut renderer, mut last) = (output.progress(), None);
+    let (mut renderer, mut last) = (output.progress_or_events(), None);
     for condition in conditions {
         if condition.goal != Goal::Stopped {
             watch.follow_pulls().await?;

@@ -8,8 +8,9 @@ mod selected;
 mod stack_settings;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use cluster::view::StackView;
 use cluster::{RevisionNote, RevisionOrigin};
 use compose_spec::Target;
 
@@ -30,6 +31,18 @@ pub struct Site {
     source: Option<SourceRights>,
     /// The last answer to [`Site::prepare_stack`].
     stack: Arc<Mutex<cluster::access::StackSettings>>,
+    observer: Arc<OnceLock<StackObserver>>,
+}
+
+type OnStack = dyn Fn(&str, Option<&StackView>) + Send + Sync;
+
+/// See [`Site::observe`].
+struct StackObserver(Box<OnStack>);
+
+impl std::fmt::Debug for StackObserver {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("StackObserver")
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -96,12 +109,31 @@ impl Site {
     }
 
     pub(crate) fn new(engine: Engine) -> Self {
-        let (source, stack) = Default::default();
         Self {
             engine,
-            source,
-            stack,
+            source: None,
+            stack: Arc::default(),
+            observer: Arc::default(),
         }
+    }
+
+    /// Passes each state of each stack that an operation watches to a function, beginning with the state before the change.
+    /// A site has at most one observer.
+    #[doc(hidden)]
+    pub fn observe(&self, observer: impl Fn(&str, Option<&StackView>) + Send + Sync + 'static) {
+        self.observer
+            .get_or_init(|| StackObserver(Box::new(observer)));
+    }
+
+    pub(crate) fn notify_observer(&self, stack: &str, view: Option<&StackView>) {
+        if let Some(StackObserver(observer)) = self.observer.get() {
+            observer(stack, view);
+        }
+    }
+
+    /// Returns whether the files belong to a user of the engine's own host, whose Docker settings apply there.
+    pub(crate) fn is_of_local_user(&self) -> bool {
+        self.dirs().is_some() && self.source.is_none()
     }
 
     /// Returns the same engine for the files of a repository, which may do less than those of a user.
@@ -109,6 +141,7 @@ impl Site {
         Self {
             engine: self.engine.clone(),
             stack: Arc::default(),
+            observer: Arc::default(),
             source: Some(SourceRights {
                 root: root.to_owned(),
                 is_restricted,

@@ -8,8 +8,10 @@ use compose_spec::Service;
 use super::{Images, Options};
 use crate::Client;
 use crate::build::image_name;
+use crate::event::{Action, Object};
 use crate::failure::Failure;
 use crate::ops::scope::{Scope, declared_name};
+use crate::progress::Status;
 use crate::report::Report;
 
 /// Returns the images of the services that `down` removes, both as deployed and as the file defines them. A service that
@@ -61,12 +63,16 @@ pub(super) async fn remove(
         if (client.images(Some(name.clone())).await).is_ok_and(|found| found.is_empty()) {
             continue;
         }
+        let removal = |status| Object::Image.event(&name, Action::Remove, status);
         if dry_run {
-            output.line(&format!("remove  image {name}, unless it is in use"));
+            let text = format!("remove  image {name}, unless it is in use");
+            output.planned(&[removal(Status::Done)], &text);
             continue;
         }
         match client.remove_images(vec![name.clone()], false).await {
-            Ok(_) => output.note(&format!("image `{name}` removed")),
+            Ok(_) => {
+                output.event_or_note(removal(Status::Done), &format!("image `{name}` removed"))
+            }
             Err(Failure::Problem(problem)) => {
                 let why = problem.causes.first().unwrap_or(&problem.message);
                 output.warning(&format!("image `{name}` was kept: {why}"));

@@ -144,7 +144,7 @@ async fn remove_services(
             .unwrap_or(version);
     }
     watch.wait_for_version(version).await?;
-    let mut renderer = output.progress();
+    let mut renderer = output.progress_or_events();
     let result = loop {
         show(Some(&removed), &[], watch.view(), renderer.as_mut());
         let Some(view) = watch.view() else {
@@ -198,7 +198,7 @@ async fn remove_volumes(names: &[VolumeName], client: &mut Client, output: &dyn 
             Err(_) => check_nodes(client, watch.view()).await?,
         }
     }
-    let mut renderer = output.progress();
+    let mut renderer = output.progress_or_events();
     show(None, names, None, renderer.as_mut());
     renderer.finish();
     Ok(())

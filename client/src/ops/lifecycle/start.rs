@@ -45,6 +45,7 @@ impl Target {
         let engine_knows_order =
             is_stored(view, &graph) && self.watch.compose_containers().is_empty();
         self.services = graph.keys().cloned().collect();
+        self.warn_of_changed_files(output);
         if self.dry_run {
             return self.plan("start", |task| !task.task.is_alive(), output);
         }
@@ -82,6 +83,7 @@ impl Target {
             graph = self.graph(view, names, |dependency| dependency.restart);
         }
         self.services = graph.keys().cloned().collect();
+        self.warn_of_changed_files(output);
         if self.report_if_empty(output) {
             return Ok(());
         }

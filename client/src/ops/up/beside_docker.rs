@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
-use bollard::query_parameters::ListContainersOptions;
 use cluster::{ApplyStack, DOCKER_SOCKETS, OWN_SOCKET};
 use compose_spec::MountKind;
 
 use crate::Client;
-use crate::docker::PROJECT_LABEL;
 use crate::docker::daemon::Daemon;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
@@ -50,20 +48,7 @@ pub(super) async fn check_running_project(
         return Ok(());
     };
     let stack = &put.spec.name;
-    let filters = Some([("label".to_owned(), vec![format!("{PROJECT_LABEL}={stack}")])].into());
-    let api = daemon.api.with_timeout(DOCKER_ANSWER);
-    let running = api
-        .list_containers(Some(ListContainersOptions {
-            filters,
-            ..Default::default()
-        }))
-        .await;
-    if matches!(running, Err(bollard::errors::Error::RequestTimeoutError)) {
-        output.warning(&format!(
-            "Docker does not respond; make sure that it does not run project `{stack}`, too"
-        ));
-    }
-    let running = running.unwrap_or_default();
+    let running = daemon.compose_containers(Some(&stack.0), output).await;
     let selected = put
         .spec
         .services
@@ -90,9 +75,7 @@ pub(super) async fn check_running_project(
     {
         let message =
             format!("Docker runs project `{stack}`, and both copies would write to `{path}`");
-        return Err(
-            Failure::new(message).hint(format!("{ADVICE}; or run `docker compose stop` first"))
-        );
+        return Err(Failure::new(message).hint(daemon.hint_to_leave(&stack.0)));
     }
     if !running.is_empty() {
         output.warning(&format!("Docker runs project `{stack}`, too; {ADVICE}"));

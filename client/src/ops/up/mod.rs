@@ -6,6 +6,7 @@
 mod backups;
 mod beside_docker;
 mod cautions;
+mod events;
 mod guarded;
 mod left_data;
 mod newer_images;
@@ -16,6 +17,7 @@ mod routes;
 mod several_nodes;
 mod take_over;
 mod variables;
+mod waiting;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -242,6 +244,7 @@ impl Up {
             wait::until_converged(watch, condition, output, "cannot start all services").await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
+        events::report_outcome(watch.view(), condition, output);
         routes::wait(&mut self.client, watch.view(), condition, output).await?;
         if let Some(view) = watch.view().filter(|_| condition.goal == Goal::Healthy) {
             let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));

@@ -1,0 +1,58 @@
+//! Keeps a failed `up` from going on. The engine works on a request until it is done, while Docker Compose starts nothing
+//! after it has exited.
+
+use cluster::view::ServiceView;
+use cluster::{ApplyStack, Gate, RunAction, RunState, StopOptions};
+
+use super::{Up, newer_images, selected_services};
+use crate::failure::Outcome;
+use crate::ops::wait::WaitCondition;
+use crate::report::Report;
+
+impl Up {
+    /// Pulls the missing images of all new containers, so that no service starts unless all can. In a cluster, the nodes
+    /// that need an image are not known yet.
+    #[doc(hidden)]
+    pub async fn pull_before_start(&mut self, put: &ApplyStack, output: &dyn Report) -> Outcome {
+        if self.client.site.is_node() {
+            return Ok(());
+        }
+        let before = self.before.as_ref();
+        let mut services = selected_services(put);
+        services.retain(|name| {
+            let old = before.and_then(|view| view.services.get(name));
+            let old_image = old.map(|old| &old.spec.compose.image);
+            newer_images::used(before, name).is_empty()
+                || old_image != put.spec.services.get(name).map(|new| &new.compose.image)
+        });
+        self.pull_missing(put, &services, output).await
+    }
+
+    /// Returns the services that do not run yet, and that the engine starts as soon as their dependencies are ready.
+    #[doc(hidden)]
+    pub fn waiting_services(&self, condition: &WaitCondition) -> Vec<String> {
+        let waits = |service: &ServiceView| {
+            let tasks = || service.tasks.values().map(|view| &view.task);
+            service.run == RunState::Started
+                && !service.spec.compose.depends_on.is_empty()
+                && tasks().any(|task| task.gate == Gate::Held && task.is_wanted())
+                && !tasks().any(cluster::Task::is_alive)
+        };
+        let services = self
+            .watch
+            .view()
+            .into_iter()
+            .flat_map(|view| &view.services);
+        let waiting =
+            services.filter(|(name, found)| condition.names.contains(*name) && waits(found));
+        waiting.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Keeps services from starting until the next `up` or `start`.
+    #[doc(hidden)]
+    pub async fn keep_stopped(&mut self, stack: &str, services: &[String]) -> Outcome {
+        let stop = RunAction::Stop(StopOptions::default());
+        let version = self.client.set_run(stack, services, &stop).await?;
+        self.watch.wait_for_version(version).await
+    }
+}
