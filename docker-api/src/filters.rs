@@ -119,6 +119,13 @@ impl Filters {
             && (unwanted.is_empty() || !self.has_labels("label!", labels))
     }
 
+    /// Returns whether a `label` filter selects this stack by its name. Only then does pruning touch what the stack keeps
+    /// for its next start.
+    pub(crate) fn names_project(&self, stack: &cluster::StackName) -> bool {
+        let label = format!("{}={stack}", client::docker::PROJECT_LABEL);
+        self.values("label").contains(&label)
+    }
+
     pub(crate) fn has_labels(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         self.values(name)
             .iter()

@@ -281,11 +281,15 @@ pub(crate) async fn prune(call: Call) -> Answer {
     let unused = {
         let view = call.view();
         let own = view.networks.values().filter(|network| {
-            network.stack.is_standalone() && !is_used(&view, &network.spec.name.0)
+            match network.stack.is_standalone() {
+                true => !is_used(&view, &network.spec.name.0),
+                // Removing fails while a container uses the network.
+                false => filters.names_project(&network.stack),
+            }
         });
         let matching = own.filter(|network| {
-            until.is_none_or(|until| network.created_at < until)
-                && filters.labels(&network.spec.compose.labels)
+            let labels = client::docker::labels(&network.spec.compose.labels, &network.stack);
+            until.is_none_or(|until| network.created_at < until) && filters.labels(&labels)
         });
         Vec::from_iter(matching.map(|network| network.spec.name.0.clone()))
     };
@@ -301,7 +305,7 @@ pub(crate) async fn connect(mut call: Call) -> Answer {
     let network = NetworkName(find(&call.view(), &call.name)?);
     call.name = fields.text("Container")?;
     let (view, mut settings) = (call.task()?, fields.object("EndpointConfig")?);
-    let links = settings.list("Links")?;
+    let links = crate::create::links(&mut settings, &call)?;
     let settings = attachment(settings, call.site())?;
     fields.finish()?;
     if view.task.spec.networks.contains_key(&network) {

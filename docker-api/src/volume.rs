@@ -207,13 +207,20 @@ pub(crate) async fn prune(call: Call) -> Answer {
     let takes_named = filters.flag("all")?.unwrap_or(call.minor < 42);
     let unused = {
         let view = call.view();
-        let own = call.volumes(&view).filter(|volume| {
-            takes_named || volume.spec.compose.labels.contains_key(ANONYMOUS_LABEL)
-        });
-        Vec::from_iter(
-            own.filter(|volume| is_dangling(&view, volume) && filters.labels(&labels(volume)))
-                .map(|volume| volume.spec.clone()),
-        )
+        let is_selected = |volume: &&Volume| {
+            let is_of_replica = volume.tracking.owner.is_some();
+            let is_anonymous =
+                is_of_replica || volume.spec.compose.labels.contains_key(ANONYMOUS_LABEL);
+            let is_requested = is_of_replica
+                || filters.names_project(&volume.stack) && !volume.spec.is_working_directory();
+            let is_unused = match is_requested {
+                true => users(&view, &volume.spec.name).is_empty(),
+                false => is_dangling(&view, volume),
+            };
+            (takes_named || is_anonymous) && is_unused && filters.labels(&labels(volume))
+        };
+        let selected = call.volumes(&view).filter(is_selected);
+        Vec::from_iter(selected.map(|volume| volume.spec.clone()))
     };
     let (mut deleted, mut bytes) = (Vec::new(), 0);
     for volume in unused {

@@ -175,26 +175,23 @@ pub(crate) async fn remove(call: Call) -> Answer {
     } else {
         call.remove_task(&view).await?;
     }
-    for volume in view
-        .task
-        .spec
-        .standalone()
-        .filter(|_| call.flag("v"))
-        .iter()
-        .flat_map(|request| &request.anonymous)
-    {
+    let anonymous = match view.task.spec.standalone() {
+        Some(request) => Vec::from_iter(&request.anonymous),
+        None => Vec::from_iter(&view.task.status.volumes),
+    };
+    for volume in anonymous.into_iter().filter(|_| call.flag("v")) {
         // A volume stays if another container uses it.
         let _ = call.remove_volume(volume).await;
     }
     no_content()
 }
 
-/// Removes stopped standalone containers. Those of stacks may be waiting for their next start.
+/// Removes stopped containers. A stack's containers may be waiting for their next start, so a filter must name the stack.
 pub(crate) async fn prune(call: Call) -> Answer {
     let filters = call.filters(&["label", "label!", "until"])?;
     let until = filters.time("until")?;
     let is_unused = |found: &Container<'_>| {
-        found.is_standalone()
+        (found.is_standalone() || filters.names_project(&found.view.task.service.stack))
             && matches!(found.state(), "created" | "exited")
             && until.is_none_or(|until| found.view.task.created_at < until)
             && filters.labels(&found.labels(None, &[]))

@@ -14,7 +14,7 @@ use cluster::{
 };
 use serde_json::{Value, json};
 
-pub(crate) use networks::attachment;
+pub(crate) use networks::{attachment, links};
 use options::Existing;
 pub(crate) use options::renamed;
 
@@ -44,6 +44,11 @@ impl Existing for Call {
             found.view.task.id,
             container::describe::mounts(self, found, &config),
         ))
+    }
+
+    fn container_name(&self, text: &str) -> Option<String> {
+        let view = self.view();
+        Some(self.find(&view, text).ok()?.name().to_owned())
     }
 
     fn network(&self, text: &str) -> Result<String> {

@@ -52,7 +52,7 @@ impl Joined {
         };
         let mut joined = Self {
             networks: BTreeMap::new(),
-            links: host.list("Links")?,
+            links: links(host, existing)?,
             warnings: Vec::new(),
         };
         let ports = ports(host, config)?;
@@ -71,7 +71,7 @@ impl Joined {
                 format!("NetworkingConfig.EndpointsConfig.{name}."),
                 settings,
             )?;
-            joined.links.extend(settings.list("Links")?);
+            joined.links.extend(links(&mut settings, existing)?);
             joined.networks.insert(
                 NetworkName(resolve(&name)?),
                 attachment(settings, existing.site())?,
@@ -90,17 +90,26 @@ impl Joined {
     pub(super) fn add_to(self, spec: &mut ServiceSpec) -> Vec<String> {
         spec.compose.networks.clear();
         spec.networks = self.networks;
-        // `inspect` of Docker shows a link as `/db:/web/db`.
-        let plain = |link: &String| {
-            Vec::from_iter(
-                link.split(':')
-                    .map(|name| name.rsplit('/').next().unwrap_or(name)),
-            )
-            .join(":")
-        };
-        spec.compose.external_links = self.links.iter().map(plain).collect();
+        spec.compose.external_links = self.links;
         self.warnings
     }
+}
+
+/// Reads `Links` as `NAME` or `NAME:ALIAS`. DNS knows containers only by their names, so an id is resolved here.
+pub(crate) fn links(fields: &mut Fields, existing: &dyn Existing) -> Result<Vec<String>> {
+    let resolve = |link: &String| {
+        // `docker inspect` shows a link as `/db:/web/db`.
+        let parts = link.split(':');
+        let mut parts = parts.map(|part| part.rsplit('/').next().unwrap_or(part));
+        let target = parts.next().unwrap_or_default();
+        let name = existing.container_name(target);
+        match (name.filter(|name| name != target), parts.next()) {
+            (Some(name), alias) => format!("{name}:{}", alias.unwrap_or(target)),
+            (None, Some(alias)) => format!("{target}:{alias}"),
+            (None, None) => target.to_owned(),
+        }
+    };
+    Ok(fields.list("Links")?.iter().map(resolve).collect())
 }
 
 /// Returns the attribute `ports`.

@@ -16,6 +16,8 @@ pub(crate) trait Existing {
     fn site(&self) -> &client::Site;
     /// Returns the task of a container, and its mounts as `inspect` shows them.
     fn container(&self, text: &str) -> Result<(cluster::TaskId, Vec<Value>)>;
+    /// Returns the name of the container with this name or id.
+    fn container_name(&self, text: &str) -> Option<String>;
     /// Returns the name of a network.
     fn network(&self, text: &str) -> Result<String>;
     fn has_volume(&self, name: &str) -> bool;

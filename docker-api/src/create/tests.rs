@@ -18,6 +18,10 @@ impl Existing for Host {
             .ok_or_else(|| crate::error::no_such_container(text))
     }
 
+    fn container_name(&self, _: &str) -> Option<String> {
+        None
+    }
+
     fn network(&self, text: &str) -> Result<String> {
         ["back", "bridge", "host", "none"]
             .contains(&text)
