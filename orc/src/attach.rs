@@ -1,6 +1,7 @@
 //! `orc up` without `-d`: shows the logs until all containers exit or the user presses Ctrl-C.
 
 mod exit;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +15,12 @@ use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
 use client::Client;
 use client::convergence::{Convergence, Goal};
+use client::event::{Action, Object};
 use client::failure::{Context, Failure, Outcome};
 use client::logs::{Lines, Query};
 use client::ops::wait::{self, WaitCondition};
+use client::progress::Status;
+use client::report::Report;
 use client::watch::StackWatch;
 
 /// The exit code after Ctrl-C.
@@ -71,7 +75,7 @@ pub(crate) async fn attach(
         )
         .with_separate_streams(),
         block: Some(output.progress()).filter(|renderer| renderer.interval().is_some()),
-        renderer: Plain::new(options.style.color),
+        renderer: output.unless_reported(Box::new(Plain::new(options.style.color))),
         reported: BTreeMap::new(),
         done: BTreeSet::new(),
         start_reported: false,
@@ -80,6 +84,9 @@ pub(crate) async fn attach(
         options: &options,
         output,
     };
+    let names = names::short_names(session.watch.view(), &options.attached);
+    let event = Object::Project.event("", Action::Attach, Status::Done);
+    output.event(event.because(names.join(", ")));
     let mut keys = Interrupts::listen()?;
     session.watch.follow_pulls().await?;
     loop {
@@ -147,7 +154,7 @@ struct AttachSession<'a> {
     /// The live progress in a terminal, until everything has started. Logs are shown after that, because they cannot
     /// share the terminal with lines that are redrawn.
     block: Option<Box<dyn Renderer>>,
-    renderer: Plain,
+    renderer: Box<dyn Renderer>,
     /// The last reported exit of each task: generation and restart.
     reported: BTreeMap<TaskId, (u64, u32)>,
     /// Services that were reported as started or failed.
@@ -198,12 +205,18 @@ impl AttachSession<'_> {
             }
         }
         match self.stopping {
-            Some(_) => _ = self.stop_condition().show(self.watch, &mut self.renderer),
+            Some(_) => {
+                _ = self
+                    .stop_condition()
+                    .show(self.watch, self.renderer.as_mut())
+            }
             // After the start, logs and exits show what happens.
             None if !self.start_reported => {
-                let convergence =
-                    self.condition
-                        .show_until_done(self.watch, &mut self.renderer, &mut self.done);
+                let convergence = self.condition.show_until_done(
+                    self.watch,
+                    self.renderer.as_mut(),
+                    &mut self.done,
+                );
                 self.start_reported = !matches!(convergence, Convergence::Pending { .. });
                 if self.start_reported {
                     self.watch.ignore_pulls();
@@ -230,8 +243,9 @@ impl AttachSession<'_> {
         }
         if self.is_aborted() {
             self.end_block();
+            let event = Object::Project.event("", Action::Abort, Status::Done);
             self.output
-                .note("a container exited; stopping all services");
+                .event_or_note(event, "a container exited; stopping all services");
             self.stopping = Some(Stopping::Aborted);
             self.stop(self.options.stop.clone()).await?;
             return Ok(None);

@@ -19,11 +19,12 @@ use crate::help;
 use crate::lazy::Lazy;
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 18] = [
+const ASK_FIRST: [&str; 19] = [
     "backup restore",
     "backup rm",
     "backup target rm",
     "cluster recover",
+    "docker link",
     "git rm",
     "image prune",
     "import docker",

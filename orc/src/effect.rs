@@ -109,8 +109,8 @@ macro_rules! describe {
 describe! {
     Command {
         [Up, Create, Down, Scale, Stop, Kill, Rm] => Manual;
-        [Start, Restart, Pause, Unpause, Build, Rebalance, Rollback, Watch, Publish] => Plans;
-        [Attach, Bundle, Commit, Cp, Exec, Forward, Join, Leave, Pull, Push, Run, Ui] => Changes;
+        [Start, Restart, Pause, Unpause, Build, Pull, Rebalance, Rollback, Watch, Publish] => Plans;
+        [Attach, Bundle, Commit, Cp, Exec, Forward, Join, Leave, Push, Run, Ui] => Changes;
         [Export, Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
         [Df, Doctor, Inspect, Stats, Status, Top, Version, Volumes, Wait, Why] => Reads;

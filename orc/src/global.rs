@@ -121,9 +121,6 @@ pub(crate) struct Global {
     /// Include networks and volumes that no service uses
     #[arg(long, global = true, hide_short_help = true)]
     pub(crate) all_resources: bool,
-    /// Called as `docker-compose` or `orc compose`: tables look as in docker compose.
-    #[arg(skip)]
-    pub(crate) as_compose: bool,
     /// The result of [`Global::site`], which all copies of the options share.
     #[arg(skip)]
     pub(crate) site: Arc<OnceLock<Site>>,

@@ -12,7 +12,7 @@ use crate::output::raw;
 use crate::suggest;
 
 /// Exit code for a command line that cannot be read.
-const USAGE: u8 = 2;
+pub(crate) const USAGE: u8 = 2;
 
 /// The commands by topic; clap cannot group them.
 pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
@@ -105,12 +105,11 @@ pub(crate) fn template(command: &clap::Command) -> String {
     text + "\nOptions:\n{options}\n" + EXAMPLES
 }
 
-/// Prints the help for a command line without a command. Install scripts detect Compose by its success here.
-pub(crate) fn print_short(as_compose: bool) -> ExitCode {
+/// Prints the help for a command line without a command.
+pub(crate) fn print_short() {
     // With `arg_required_else_help`, clap would not do this if a variable such as `ORC_DATA_DIR` sets an option.
     // Nothing can be done if standard error is closed.
     let _ = cli::command().print_help();
-    ExitCode::from(if as_compose { 0 } else { USAGE })
 }
 
 /// Prints what clap answers to a command line: help and version on standard output, errors on standard error.

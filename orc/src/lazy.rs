@@ -1,7 +1,7 @@
 //! Defines the flags of a command only if the command line names it. Defining the flags of all forty commands took a
 //! quarter of the time of a short command.
 
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use clap::builder::Resettable;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
@@ -22,6 +22,12 @@ impl<T> Deref for Lazy<T> {
 
     fn deref(&self) -> &T {
         &self.0
+    }
+}
+
+impl<T> DerefMut for Lazy<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0
     }
 }
 

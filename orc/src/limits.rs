@@ -37,8 +37,8 @@ pub(crate) const LAST_LINE_DELAY_MS: u64 = 50;
 pub(crate) const LOG_CONTEXT_LINES: i64 = 1_000;
 /// Stacks that a hint names.
 pub(crate) const HINT_STACKS: usize = 10;
-/// Size of Docker's `config.json`, from which `ps` reads its default format.
-pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
+/// Compose files that one project gets from URLs.
+pub(crate) const REMOTE_FILES: usize = 64;
 /// The size of a file with a public SSH key.
 pub(crate) const SSH_KEY_BYTES: u64 = 16 << 10;
 /// The longest wait for the memory usage of a node.

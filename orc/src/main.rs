@@ -14,7 +14,7 @@ extern crate skip;
 mod attach;
 mod cli;
 mod command;
-mod compose_call;
+mod compose;
 #[cfg(test)]
 mod conventions;
 mod effect;
@@ -66,23 +66,24 @@ fn main() -> ExitCode {
 
 /// Runs a command that a user typed. Called as `docker-compose` or `orc compose`, orc behaves as docker compose does.
 fn command_line(program: &OsStr, words: Vec<OsString>) -> ExitCode {
-    let call = compose_call::Call::of(program, words);
-    if call.is_metadata_request() {
-        output::raw::stdout(compose_call::metadata().as_bytes());
-        return ExitCode::SUCCESS;
+    if let Some(call) = compose::Call::of(program, &words) {
+        return compose::main(program, call);
     }
-    let words = &call.words;
     if words.is_empty() {
-        return help::print_short(call.as_compose);
+        help::print_short();
+        return ExitCode::from(help::USAGE);
     }
-    let mut cli = match cli::parse(std::iter::once(program.to_owned()).chain(words.clone())) {
+    let cli = match cli::parse(std::iter::once(program.to_owned()).chain(words.clone())) {
         Ok(cli) => cli,
-        Err(error) => return help::report(error, words),
+        Err(error) => return help::report(error, &words),
     };
-    cli.global.as_compose = call.as_compose;
     let output = output::Output::new(cli.global.progress, cli.global.ansi);
-    let checked = call.check_target(&cli);
-    match checked.and_then(|()| command::run(cli, &output)) {
+    finish(command::run(cli, &output), &output)
+}
+
+/// Prints why a command has failed, and returns its exit code.
+fn finish(result: client::failure::Outcome, output: &output::Output) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output.failure(&failure);

@@ -60,6 +60,14 @@ pub(crate) async fn existing_stack(global: &Global, output: &Output) -> Outcome<
     client::project::existing_stack(global.site()?, load_options(global, &[]), output).await
 }
 
+/// Returns the name of the stack that a command refers to, and leaves all messages to the command.
+pub(crate) async fn stack_name(global: &Global) -> Option<String> {
+    let messages = client::report::Messages::default();
+    let stack =
+        client::project::existing_stack(global.site().ok()?, load_options(global, &[]), &messages);
+    Some(stack.await.ok()?.name)
+}
+
 /// Fails with the names of the existing stacks if nothing selects one. The loader would advise creating a Compose file.
 async fn require_file_or_name(global: &Global) -> Outcome {
     let has_name = global.project_name.is_some() || variable("COMPOSE_PROJECT_NAME").is_some();

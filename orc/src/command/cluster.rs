@@ -167,10 +167,27 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
         ));
     }
     join::show_stacks(&stacks, &[], output);
+    show_rules(client, output).await?;
     join::show_warnings(&created, output);
     let ttl = tokens::parse_duration(tokens::TOKEN_TTL).map_err(Failure::new)?;
     let token = client.add_token(Role::Worker, ttl, 1).await?;
     tokens::print_join(&address, &token.to_string(), ttl, 1, output);
+    Ok(())
+}
+
+/// Names the scheduling rules that a single machine has ignored.
+async fn show_rules(client: &mut Client, output: &Output) -> Outcome {
+    let stacks = client.list(None).await?;
+    let nodes = client.cluster().await?.nodes;
+    let rules = nodes
+        .first()
+        .map(|view| client::cluster_rules(&stacks, &view.node.description));
+    if let Some(rules) = rules.filter(|rules| !rules.is_empty()) {
+        output.note(&format!(
+            "running containers stay, but new ones now need a node that meets these rules:\n  {}",
+            rules.join("\n  ")
+        ));
+    }
     Ok(())
 }
 

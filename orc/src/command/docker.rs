@@ -1,7 +1,9 @@
 //! `orc docker`: points Docker's clients at the engine, and decides what services may do with that API.
 
+pub(crate) mod contexts;
 mod link;
 
+use client::Site;
 use client::cluster::{ResourceAction, ServiceKey, StackName};
 use client::docker::daemon::Daemon;
 use client::engine::backend;
@@ -29,6 +31,9 @@ pub(crate) enum Command {
     /// This creates two symbolic links to orc: Docker's `compose` plugin for your user, and the
     /// command `docker-compose`. A file that is already in either place is renamed, and
     /// `orc docker unlink` restores it.
+    ///
+    /// orc then lists the projects that still run in Docker, and offers to point the other `docker`
+    /// commands at orc as well, with a Docker context.
     Link(link::Args),
     /// Undo `orc docker link`
     Unlink(link::Args),
@@ -49,8 +54,8 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     match command {
         Command::Env { unset } => env(*unset, global, output).await,
-        Command::Link(args) => link::link(args, output),
-        Command::Unlink(args) => link::unlink(args, output),
+        Command::Link(args) => link::link(args, global, output).await,
+        Command::Unlink(args) => link::unlink(args, global, output),
         Command::Grant { service } => grant(service, true, global, output).await,
         Command::Revoke { service } => grant(service, false, global, output).await,
     }
@@ -58,25 +63,64 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
 
 async fn env(unset: bool, global: &Global, output: &Output) -> Outcome {
     let dirs = global.local_dirs("docker env")?;
-    let marker = dirs.docker_api_in_use();
-    let failed = || format!("cannot change `{}`", marker.display());
     if unset {
-        if marker.exists() {
-            std::fs::remove_file(&marker).doing(failed)?;
-        }
+        release_api(&dirs)?;
         output.line("unset DOCKER_HOST");
         return Ok(());
     }
-    global.connect().await?.restart_if_outdated(output).await?;
-    std::fs::create_dir_all(dirs.docker_api())
-        .and_then(|()| std::fs::write(&marker, ""))
-        .doing(failed)?;
+    serve_api(&dirs, output).await?;
     let socket = dirs
         .docker_socket()
         .display()
         .to_string()
         .replace('\'', r"'\''");
     output.line(&format!("export DOCKER_HOST='unix://{socket}'"));
+    Ok(())
+}
+
+/// Starts the engine, and keeps it running while it is idle, because Docker clients cannot start it.
+async fn serve_api(dirs: &Dirs, output: &Output) -> Outcome {
+    let mut client = Site::local(dirs.clone()).connect().await?;
+    client.restart_if_outdated(output).await?;
+    let marker = dirs.docker_api_in_use();
+    std::fs::create_dir_all(dirs.docker_api())
+        .and_then(|()| std::fs::write(&marker, ""))
+        .doing(|| format!("cannot change `{}`", marker.display()))
+}
+
+/// Lets an idle engine exit again.
+fn release_api(dirs: &Dirs) -> Outcome {
+    let marker = dirs.docker_api_in_use();
+    match marker.exists() {
+        true => {
+            std::fs::remove_file(&marker).doing(|| format!("cannot change `{}`", marker.display()))
+        }
+        false => Ok(()),
+    }
+}
+
+/// A project that runs in Docker, on the host of orc's engine.
+pub(crate) struct InDocker {
+    pub(crate) name: String,
+    /// The ways to end that.
+    pub(crate) hint: String,
+}
+
+/// Returns the project of a command if Docker runs it.
+pub(crate) async fn project_in_docker(global: &Global, output: &Output) -> Option<InDocker> {
+    let daemon = Daemon::find(global.site().ok()?.dirs()?)?;
+    let name = project::stack_name(global).await?;
+    daemon.running_projects(Some(&name), output).await.pop()?;
+    let hint = daemon.hint_to_leave(&name);
+    Some(InDocker { name, hint })
+}
+
+pub(super) async fn warn_of_project_in_docker(global: &Global, output: &Output) -> Outcome {
+    if let Some(InDocker { name, hint }) = project_in_docker(global, output).await {
+        output.warning(&format!(
+            "Docker runs project `{name}`, and this command does not change it there; {hint}"
+        ));
+    }
     Ok(())
 }
 
@@ -120,7 +164,7 @@ pub(crate) async fn backend(name: Option<&str>, dirs: &Dirs, output: &Output) ->
         };
         backend::set(dirs, daemon.as_ref().map(|daemon| daemon.socket.as_path()))?;
         // A node of a cluster must not stay away.
-        client::Site::local(dirs.clone()).connect().await?;
+        Site::local(dirs.clone()).connect().await?;
     }
     output.line(&backend::docker_socket(dirs)?.map_or_else(
         || "native".to_owned(),

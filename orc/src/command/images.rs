@@ -32,6 +32,23 @@ pub(crate) struct Args {
 
 /// Prints a line for each container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let print = |uses: &[Use<'_>], format: &Form| {
+        match format {
+            Form::Table => output.data(&table(uses).render()),
+            format => format.array(&Vec::from_iter(uses.iter().map(Use::object)), output)?,
+        }
+        Ok(())
+    };
+    list(args, print, global, output).await
+}
+
+/// Finds the image of each container, and lets `print` show them in the requested format.
+pub(crate) async fn list(
+    args: &Args,
+    print: impl FnOnce(&[Use<'_>], &Form) -> Outcome,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     let stack = project::stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
@@ -71,10 +88,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .for_each(|id| output.line(id.strip_prefix("sha256:").unwrap_or(id)));
         return output.missing(&missing);
     }
-    match &args.format {
-        Form::Table => output.data(&table(&uses).render()),
-        format => format.array(&Vec::from_iter(uses.iter().map(Use::object)), output)?,
-    }
+    print(&uses, &args.format)?;
     output.missing(&missing)
 }
 
@@ -95,7 +109,7 @@ fn table(uses: &[Use<'_>]) -> Table {
 }
 
 /// A container and its image.
-struct Use<'a> {
+pub(crate) struct Use<'a> {
     container: &'a str,
     id: &'a str,
     /// The name in the Compose file.
@@ -106,17 +120,18 @@ struct Use<'a> {
 }
 
 impl Use<'_> {
-    fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.image.map_or(0, |image| image.size_bytes)
     }
 
+    pub(crate) fn created_at(&self) -> Option<Timestamp> {
+        let at = self.image.map(|image| image.created_at_ms);
+        at.filter(|at| *at > 0).map(Timestamp)
+    }
+
     /// Returns an object with the fields of docker compose.
-    fn object(&self) -> Value {
+    pub(crate) fn object(&self) -> Value {
         let (repository, tag) = repository_and_tag(self.name);
-        let created = self
-            .image
-            .map(|image| image.created_at_ms)
-            .filter(|at| *at > 0);
         json!({
             "ID": self.id,
             "ContainerName": self.container,
@@ -124,7 +139,7 @@ impl Use<'_> {
             "Tag": tag,
             "Platform": self.platform.map_or(format!("linux/{}", client::architecture()), str::to_owned),
             "Size": self.size(),
-            "Created": created.map(|at| ps::time(Timestamp(at))),
+            "Created": self.created_at().map(ps::time),
         })
     }
 }

@@ -10,9 +10,12 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::convergence::Goal;
+use client::event::{Action, Object};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::ops::lifecycle::{OneOffs, Target};
+use client::progress::Status;
+use client::report::Report;
 
 /// Flags of `orc kill`.
 #[derive(Debug, clap::Args)]
@@ -69,6 +72,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     for task in &to_signal {
         if let Some(mut client) = nodes.client(task) {
             client.signal(&task.task.id.to_string(), signal).await?;
+            output.event(Object::Container.event(&task.container_name, Action::Kill, Status::Done));
         }
     }
     let signalled = output.missing(&nodes.failures_of("cannot send the signal to", &to_signal));

@@ -80,14 +80,26 @@ use client::failure::{Context, Failure, Outcome};
 /// The commands that can create the first container on a host, and therefore check the host first.
 const CREATE_CONTAINERS: [&str; 5] = ["up", "create", "run", "watch", "git add"];
 
-/// Runs a command.
-pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
+/// Runs a command of `orc`.
+pub(crate) fn run(cli: Cli, output: &Output) -> Outcome {
+    run_with(cli, output, |command, global, output| {
+        use Command::{Down, Kill, Pause, Restart, Rm, Start, Stop};
+        if let Down(_) | Kill(_) | Pause(_) | Restart(_) | Rm(_) | Start(_) | Stop(_) = command {
+            run_async(docker::warn_of_project_in_docker(global, output))?;
+        }
+        dispatch(command, global, output)
+    })
+}
+
+/// Takes the steps that all commands share, and lets `dispatch` run the command itself.
+pub(crate) fn run_with(
+    mut cli: Cli,
+    output: &Output,
+    dispatch: fn(Command, &Global, &Output) -> Outcome,
+) -> Outcome {
     let Description { name, effect } = Description::of(&cli.command);
     check_flags(effect, &cli.global)?;
-    if remote_file::is_any(&cli.global) {
-        let command = (&cli.command, effect);
-        run_async(remote_file::localize(&mut cli.global, command, output))?;
-    }
+    remote_file::prepare(&mut cli.global, (&cli.command, effect), output)?;
     // No stack has a slash in its name.
     if cli
         .global
@@ -118,14 +130,14 @@ pub(crate) fn run(mut cli: Cli, output: &Output) -> Outcome {
 }
 
 #[expect(clippy::too_many_lines, reason = "one line for each command")]
-fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
+pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
     match command {
         Command::Config(args) => config::run(&args, global, output),
         Command::Context(command) => context::run(&command, global, output),
         Command::Graph(args) => graph::run(&args, global, output),
         Command::Engine(command) => engine::run(&command, global, output),
         Command::Unshare(args) => unshare::run(&args, global, output),
-        Command::Version(args) => version::run(&args, global, output),
+        Command::Version(args) => version::run(&args, output),
         Command::Completion(args) => {
             completion::run(&args, output);
             Ok(())
@@ -141,7 +153,7 @@ fn dispatch(command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Why(args) => run_async(why::run(&args, global, output)),
         Command::Create(args) => run_async(up::run(&args.into_inner().into(), global, output)),
         Command::Down(args) => run_async(down::run(&args, global, output)),
-        Command::Ps(args) => run_async(ps::run(&args, global, output)),
+        Command::Ps(args) => run_async(ps::list(&args, None, global, output)),
         Command::Logs(args) => run_async(logs::run(&args, global, output)),
         Command::Exec(args) => run_async(exec::run(&args, global, output)),
         Command::Run(args) => run_async(run::run(&args, global, output)),
@@ -222,7 +234,7 @@ fn check_flags(effect: Effect, global: &Global) -> Outcome {
 }
 
 /// Runs a command that uses the engine. One thread is enough, and starts fastest.
-fn run_async(command: impl Future<Output = Outcome>) -> Outcome {
+pub(crate) fn run_async(command: impl Future<Output = Outcome>) -> Outcome {
     // With its own type, each command would be compiled several times, together with the runtime's loop.
     let command: std::pin::Pin<Box<dyn Future<Output = Outcome>>> = Box::pin(command);
     let runtime = runtime()?;

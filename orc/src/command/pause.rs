@@ -6,9 +6,12 @@ use client::cluster::view::TaskView;
 use super::lifecycle;
 use crate::global::Global;
 use crate::output::Output;
+use client::event::{Action, Object};
 use client::failure::Outcome;
 use client::nodes::Nodes;
 use client::ops::lifecycle::{OneOffs, Target};
+use client::progress::Status;
+use client::report::Report;
 
 /// Flags of `orc pause` and `orc unpause`.
 #[derive(Debug, clap::Args)]
@@ -54,11 +57,13 @@ pub(crate) async fn run(args: &Args, paused: bool, global: &Global, output: &Out
         target.watch.changed_with_warnings(output).await?;
     }
     for task in self::tasks(&target, to).filter(|task| tasks.contains(&task.task.id.to_string())) {
-        output.note(&format!(
-            "{} {}",
-            task.container_name,
-            if paused { "paused" } else { "unpaused" }
-        ));
+        let name = &task.container_name;
+        let (action, done) = match paused {
+            true => (Action::Pause, "paused"),
+            false => (Action::Unpause, "unpaused"),
+        };
+        let event = Object::Container.event(name, action, Status::Done);
+        output.event_or_note(event, &format!("{name} {done}"));
     }
     let doing = if paused {
         "cannot pause"

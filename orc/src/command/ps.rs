@@ -1,16 +1,12 @@
 //! `orc ps`: lists containers and their state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
-use client::cluster::Timestamp;
 use client::cluster::view::{StackView, Wait};
-use client::files::DiskFiles;
-use compose_spec::Files;
+use client::cluster::{TaskId, Timestamp};
 use serde_json::Value;
 
 use crate::global::Global;
-use crate::limits;
 use crate::output::Output;
 use crate::output::form::{Form, OptionalForm};
 use crate::output::table::Table;
@@ -86,8 +82,22 @@ fn parse_filter(text: &str) -> Result<String, String> {
 /// A replica that waits for a container: service, number and reason.
 type Pending<'a> = (&'a String, u32, &'a Wait);
 
+/// What another front end lists differently.
+pub(crate) struct Variant {
+    /// The second argument says whether the command asks for more than the running containers.
+    pub(crate) is_listed: fn(&Row<'_>, bool) -> bool,
+    /// The second argument asks for the full id.
+    pub(crate) id: fn(TaskId, bool) -> String,
+    pub(crate) table: fn(&[Value]) -> Table,
+}
+
 /// Prints the tasks of a stack.
-pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+pub(crate) async fn list(
+    args: &Args,
+    variant: Option<&Variant>,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
@@ -96,16 +106,21 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let now = Timestamp(now_ms());
     let format = (args.format.0.clone()).unwrap_or_else(|| configured_format(output));
     // Scripts expect one container per replica; only the table also shows successors that wait.
-    let for_users = !args.quiet && !args.services && !global.as_compose && format.is_table();
-    let (rows, pending) = select(args, for_users, &stack, view.as_ref(), &pulls, now)?;
+    let for_users = !args.quiet && !args.services && variant.is_none() && format.is_table();
+    let (mut rows, pending) = select(args, for_users, &stack, view.as_ref(), &pulls, now)?;
+    let asks_for_more = args.all || !args.status.is_empty() || !args.filter.is_empty();
+    rows.retain(|row| variant.is_none_or(|variant| (variant.is_listed)(row, asks_for_more)));
+    let id = |row: &Row<'_>| match variant {
+        Some(variant) => (variant.id)(row.task.task.id, args.quiet || args.no_trunc),
+        None => row.task.task.id.to_string(),
+    };
     if args.services {
         let names: BTreeSet<&str> = rows.iter().map(|row| row.service).collect();
         names.into_iter().for_each(|name| output.line(name));
         return Ok(());
     }
     if args.quiet {
-        rows.iter()
-            .for_each(|row| output.line(&row.task.task.id.to_string()));
+        rows.iter().for_each(|row| output.line(&id(row)));
         return Ok(());
     }
     let image_labels = match &format {
@@ -118,10 +133,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         image_labels: &image_labels,
         whole: args.no_trunc,
     };
-    let objects = || rows.iter().map(|row| about.object(row)).collect::<Vec<_>>();
-    let as_table = || match global.as_compose {
-        true => compose_table(&objects()).render(),
-        false => {
+    let object = |row| {
+        let mut object = about.object(row);
+        object["ID"] = id(row).into();
+        object
+    };
+    let objects = || Vec::from_iter(rows.iter().map(object));
+    let as_table = || match variant {
+        Some(variant) => (variant.table)(&objects()).render(),
+        None => {
             let width = output.width().filter(|_| !args.no_trunc);
             let table = table(&rows, &pending, now).without_empty_columns();
             table.render_within(width)
@@ -146,15 +166,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 
 /// Returns `psFormat` from Docker's configuration file, or the table if there is none.
 fn configured_format(output: &Output) -> Form {
-    let read = |path: PathBuf| {
-        DiskFiles::default()
-            .read(&path, limits::DOCKER_CONFIG_BYTES)
-            .ok()
-    };
-    let text = client::project::docker_config()
-        .and_then(read)
-        .unwrap_or_default();
-    let config: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let config = client::project::docker_settings();
     Form::parse(config["psFormat"].as_str().unwrap_or_default()).unwrap_or_else(|reason| {
         output.warning(&format!(
             "ignoring `psFormat` in Docker's `config.json`: {reason}"
@@ -237,26 +249,6 @@ fn by_numbers(name: &str) -> String {
         }
     });
     padded.collect()
-}
-
-/// Returns the table of docker compose.
-fn compose_table(objects: &[Value]) -> Table {
-    let mut table = Table::new(&[
-        "NAME", "IMAGE", "COMMAND", "SERVICE", "CREATED", "STATUS", "PORTS",
-    ]);
-    let fields = [
-        "Name",
-        "Image",
-        "Command",
-        "Service",
-        "RunningFor",
-        "Status",
-        "Ports",
-    ];
-    for object in objects {
-        table.row(fields.map(|field| object[field].as_str().unwrap_or_default().to_owned()));
-    }
-    table
 }
 
 /// Returns the table: containers, and replicas that wait for one.

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::global::Global;
-use crate::output::{Output, ProgressMode};
+use crate::output::Output;
 use crate::project;
+use client::Client;
 use client::build::image_name;
+use client::event::{Action, Object};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::ops::transfer;
+use client::progress::Status;
+use client::report::Report;
 
 /// Flags of `orc pull`.
 #[derive(Debug, clap::Args)]
@@ -39,8 +43,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let request = project::request_without_env_files(global, &args.services)?;
     let loaded = project::load_briefly(&request, output)?;
-    let quiet = Output::new(ProgressMode::Quiet, global.ansi);
-    let output = if args.quiet { &quiet } else { output };
+    let output = &output.quiet_if(args.quiet);
     let (mut client, mut images) = (global.connect().await?, BTreeMap::new());
     let project = project::project(&loaded)?;
     for (name, service) in &project.services {
@@ -67,6 +70,9 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             }
         }
     }
+    if global.dry_run {
+        return plan(images, &mut client, output).await;
+    }
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
     let mut failed = Vec::new();
@@ -83,6 +89,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     Err(Failure::new(format!("cannot pull {}", failed.join(", ")))
         .hint("use `--ignore-pull-failures` to ignore missing images"))
+}
+
+/// Reports the images that would be pulled. Each comes with whether to pull it even if it is present.
+async fn plan(images: BTreeMap<String, bool>, client: &mut Client, output: &Output) -> Outcome {
+    for (image, always) in images {
+        let event = |status| Object::Image.event(&image, Action::Pull, status);
+        match always || client.images(Some(image.clone())).await?.is_empty() {
+            true => output.planned(&[event(Status::Done)], &format!("pull  {image}")),
+            false => output.planned(&[event(Status::Skipped)], &format!("keep  {image}")),
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether to pull an image even if it is present, or `None` if the policy does not allow pulling it.

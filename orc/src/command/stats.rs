@@ -221,7 +221,7 @@ fn format_memory(bytes: u64) -> String {
 }
 
 /// Formats traffic as Docker does: `1.05kB`.
-fn format_traffic(bytes: u64) -> String {
+pub(crate) fn format_traffic(bytes: u64) -> String {
     size(bytes, 1000, &["B", "kB", "MB", "GB", "TB", "PB"], 3)
 }
 

@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use client::failure::Outcome;
@@ -23,34 +22,33 @@ fn parse_format(text: &str) -> Result<Form, String> {
     Form::parse(if text == "pretty" { "table" } else { text })
 }
 
-/// The version of docker compose that the commands and flags correspond to.
-const COMPOSE: &str = "5.5.0";
-
 /// The commit that the program was built from; empty if that is unknown.
 const COMMIT: &str = env!("ORC_COMMIT");
 
-/// Returns the version that orc reports as Docker Compose. Scripts compare it without the part after the plus.
-pub(crate) fn as_compose() -> String {
-    format!("{COMPOSE}+orc-{}", env!("CARGO_PKG_VERSION"))
+/// Prints the version of the command line; `orc engine status` prints the engine's.
+pub(crate) fn run(args: &Args, output: &Output) -> Outcome {
+    let version = env!("CARGO_PKG_VERSION");
+    let line = match COMMIT {
+        "" => format!("orc version {version}"),
+        _ => format!("orc version {version} (commit {COMMIT})"),
+    };
+    print(args, ("", version), &line, output)
 }
 
-/// Prints the version of the command line; `orc engine status` prints that of the engine.
-pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let own = env!("CARGO_PKG_VERSION");
-    let (name, mark, version) = match global.as_compose {
-        true => ("Docker Compose", "v", as_compose()),
-        false => ("orc", "", own.to_owned()),
-    };
-    output.line(&match (args.short, &args.format) {
-        (true, _) => version,
-        (false, format) if !format.is_table() => {
-            let object = json!({"version": format!("{mark}{version}"), "commit": COMMIT});
-            return format.objects(&[object], output);
+/// Prints a version in the requested format. In JSON, it has a prefix. `line` is the format for people.
+pub(crate) fn print(
+    args: &Args,
+    (prefix, version): (&str, &str),
+    line: &str,
+    output: &Output,
+) -> Outcome {
+    match (args.short, &args.format) {
+        (true, _) => output.line(version),
+        (false, Form::Table) => output.line(line),
+        (false, format) => {
+            let object = json!({"version": format!("{prefix}{version}"), "commit": COMMIT});
+            format.objects(&[object], output)?;
         }
-        (false, _) if global.as_compose || COMMIT.is_empty() => {
-            format!("{name} version {mark}{version}")
-        }
-        (false, _) => format!("{name} version {version} (commit {COMMIT})"),
-    });
+    }
     Ok(())
 }

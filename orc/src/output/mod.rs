@@ -12,9 +12,11 @@ pub(crate) mod table;
 mod uniform;
 
 use std::io::IsTerminal;
+use std::sync::Arc;
 
 use anstyle::{AnsiColor, Style};
 
+use client::event::Event;
 use client::failure::{Failure, Outcome};
 use client::report::Report;
 use client::why::{Explanation, StageState};
@@ -51,6 +53,22 @@ pub(crate) enum Ansi {
     Never,
 }
 
+/// Reports progress as events, in the format of another program.
+pub(crate) trait Reporter: std::fmt::Debug + Send + Sync {
+    fn event(&self, event: &Event);
+
+    /// Prints a message if the format has a form for it, and returns whether it has.
+    fn message(&self, level: Level, text: &str) -> bool;
+}
+
+/// The severity of a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Level {
+    Note,
+    Warning,
+    Error,
+}
+
 /// The two streams, and how to use them.
 #[derive(Clone, Debug)]
 pub(crate) struct Output {
@@ -58,6 +76,7 @@ pub(crate) struct Output {
     color_out: bool,
     color_err: bool,
     live: bool,
+    reporter: Option<Arc<dyn Reporter>>,
 }
 
 impl Output {
@@ -76,7 +95,24 @@ impl Output {
             color_out: color(std::io::stdout().is_terminal()),
             color_err: color(terminal),
             live: terminal && !dumb && ansi != Ansi::Never,
+            reporter: None,
         }
+    }
+
+    pub(crate) fn with_reporter(self, reporter: Arc<dyn Reporter>) -> Self {
+        let reporter = Some(reporter);
+        Self { reporter, ..self }
+    }
+
+    /// Returns whether the reporter has printed a message.
+    fn is_reported(&self, level: Level, text: &str) -> bool {
+        let reporter = self.reporter.as_ref();
+        reporter.is_some_and(|reporter| reporter.message(level, text))
+    }
+
+    /// Returns whether progress is redrawn in place.
+    pub(crate) fn is_live(&self) -> bool {
+        self.mode == ProgressMode::Tty || self.mode == ProgressMode::Auto && self.live
     }
 
     /// Returns an output without progress and notes, if `quiet` is set.
@@ -86,7 +122,10 @@ impl Output {
         } else {
             self.mode
         };
-        Self { mode, ..*self }
+        Self {
+            mode,
+            ..self.clone()
+        }
     }
 
     /// Prints the result of the command.
@@ -117,7 +156,7 @@ impl Output {
 
     /// Prints additional information.
     pub(crate) fn note(&self, text: &str) {
-        if self.mode != ProgressMode::Quiet {
+        if self.mode != ProgressMode::Quiet && !self.is_reported(Level::Note, text) {
             raw::stderr(&format!("{}\n", escape(text)));
         }
     }
@@ -132,12 +171,18 @@ impl Output {
 
     /// Prints a warning about a probable mistake.
     pub(crate) fn warning(&self, text: &str) {
+        if self.is_reported(Level::Warning, text) {
+            return;
+        }
         let title = paint("warning", AnsiColor::Yellow, self.color_err);
         raw::stderr(&format!("{title}: {}\n", escape(text)));
     }
 
     /// Prints a problem of the machine or cluster, with its severity.
     pub(crate) fn problem(&self, problem: &client::cluster::problems::Problem) {
+        if self.is_reported(Level::Warning, &problem.to_string()) {
+            return;
+        }
         let color = if problem.is_error() {
             AnsiColor::Red
         } else {
@@ -149,6 +194,10 @@ impl Output {
 
     /// Prints the reason why the command failed.
     pub(crate) fn failure(&self, failure: &Failure) {
+        let plain = error::render(failure, false);
+        if self.is_reported(Level::Error, plain.trim_start_matches("error: ")) {
+            return;
+        }
         let stderr = std::io::stderr();
         let size = stderr
             .is_terminal()
@@ -219,11 +268,22 @@ impl Output {
     /// Creates a renderer for progress.
     pub(crate) fn progress(&self) -> Box<dyn Renderer> {
         match self.mode {
-            ProgressMode::Auto if self.live => Box::new(Live::new(self.color_err)),
-            ProgressMode::Tty => Box::new(Live::new(self.color_err)),
-            ProgressMode::Auto | ProgressMode::Plain => Box::new(Plain::new(self.color_err)),
+            _ if self.is_live() => Box::new(Live::new(self.color_err)),
+            ProgressMode::Auto | ProgressMode::Tty | ProgressMode::Plain => {
+                Box::new(Plain::new(self.color_err))
+            }
+            // A reader of the reporter's JSON would not know these objects.
+            ProgressMode::Json if self.reporter.is_some() => Box::new(Quiet),
             ProgressMode::Json => Box::new(Json::default()),
             ProgressMode::Quiet => Box::new(Quiet),
+        }
+    }
+
+    /// Returns a renderer for progress that events describe as well, or a silent one if the events are printed.
+    pub(crate) fn unless_reported(&self, renderer: Box<dyn Renderer>) -> Box<dyn Renderer> {
+        match self.reporter {
+            Some(_) => Box::new(Quiet),
+            None => renderer,
         }
     }
 }
@@ -237,6 +297,32 @@ impl Report for Output {
         Output::progress(self)
     }
 
+    fn progress_or_events(&self) -> Box<dyn Renderer> {
+        self.unless_reported(self.progress())
+    }
+
+    fn event(&self, event: Event) {
+        if let Some(reporter) = &self.reporter
+            && self.mode != ProgressMode::Quiet
+        {
+            reporter.event(&event);
+        }
+    }
+
+    fn event_or_note(&self, event: Event, text: &str) {
+        match self.reporter {
+            Some(_) => self.event(event),
+            None => self.note(text),
+        }
+    }
+
+    fn planned(&self, events: &[Event], text: &str) {
+        match &self.reporter {
+            Some(reporter) => events.iter().for_each(|event| reporter.event(event)),
+            None => text.lines().for_each(|line| self.line(line)),
+        }
+    }
+
     fn note(&self, text: &str) {
         Output::note(self, text);
     }
@@ -246,6 +332,20 @@ impl Report for Output {
     }
 
     fn diagnostics(&self, diagnostics: &[Diagnostic], loaded: &Loaded) {
+        let is_reported = |diagnostic: &Diagnostic| {
+            let text = compose_spec::render_unwrapped(
+                std::slice::from_ref(diagnostic),
+                &loaded.sources,
+                false,
+            );
+            match diagnostic.is_error() {
+                true => self.is_reported(Level::Error, text.trim_start_matches("error: ")),
+                false => self.is_reported(Level::Warning, text.trim_start_matches("warning: ")),
+            }
+        };
+        if self.reporter.is_some() && diagnostics.iter().all(is_reported) {
+            return;
+        }
         let render = match std::io::stderr().is_terminal() {
             true => compose_spec::render,
             false => compose_spec::render_unwrapped,

@@ -1,11 +1,21 @@
 //! Tables with aligned columns.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 pub(crate) use client::docker::cut;
 
 use super::escape::printable;
 
 /// Indentation of a cell that is moved to its own lines.
 const INDENT: usize = 4;
+
+static HAS_WIDE_GAPS: AtomicBool = AtomicBool::new(false);
+
+/// Gives all tables the spacing of Docker's: three spaces after each cell but the last, even if that one is empty. Parsers
+/// split the rows there.
+pub(crate) fn use_wide_gaps() {
+    HAS_WIDE_GAPS.store(true, Ordering::Relaxed);
+}
 
 /// A table; the first row has the headings.
 pub(crate) struct Table {
@@ -61,14 +71,19 @@ impl Table {
                 .unwrap_or(0)
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
+        let is_wide = HAS_WIDE_GAPS.load(Ordering::Relaxed);
+        let gap = if is_wide { "   " } else { "  " };
         let mut text = String::new();
         for (number, row) in self.rows.iter().enumerate() {
             let line = |cells: &[String]| {
-                let padded = cells
-                    .iter()
-                    .zip(&widths)
-                    .map(|(cell, width)| format!("{cell:<width$}  "));
-                padded.collect::<String>().trim_end().to_owned()
+                let (last, others) = cells.split_last().unzip();
+                let padded = (others.unwrap_or_default().iter().zip(&widths))
+                    .map(|(cell, width)| format!("{cell:<width$}{gap}"));
+                let line = String::from_iter(padded.chain(last.cloned()));
+                match is_wide {
+                    true => line,
+                    false => line.trim_end().to_owned(),
+                }
             };
             let whole = line(row);
             let limit = limit.filter(|limit| number > 0 && whole.chars().count() > *limit);

@@ -54,13 +54,15 @@ fn real_path(path: &Path) -> PathBuf {
     compose_spec::clean_path(&found.to_string_lossy()).into()
 }
 
-/// Returns a line for each access. Files that the request itself names do not count.
+/// Returns a line for each access. Files that the request itself names do not count. For an included file, neither does
+/// `rest`, which is the project without that file.
 pub(super) fn list(
-    request: &LoadRequest,
-    loaded: &Loaded,
+    (request, loaded): (&LoadRequest, &Loaded),
     project: &Project,
+    rest: Option<&Loaded>,
     places: Places<'_>,
 ) -> BTreeSet<String> {
+    let project = &without(project, rest.and_then(|rest| rest.project.as_ref()));
     let mut lines = BTreeSet::from_iter(attributes(project, places));
     for (name, service) in &project.services {
         let binds = service
@@ -88,22 +90,21 @@ pub(super) fn list(
         let mut named = request.files.iter().chain(&request.env_files);
         !path.starts_with(places.download) && named.any(|own| request.working_dir.join(own) == path)
     };
+    let is_of_rest = |path: &Path| rest.is_some_and(|rest| rest.sources.find(path).is_some());
+    let sources = &loaded.sources;
+    let paths = || sources.paths().filter(|path| !is_of_rest(path));
     let builds = project.services.values().flat_map(|service| &service.build);
     let dockerfiles = builds
         .filter_map(|own| Some(Path::new(own.context.as_ref()?).join(own.dockerfile.as_ref()?)));
     let dockerfiles = Vec::from_iter(dockerfiles.filter(|path| path.is_absolute()));
-    let read = loaded
-        .sources
-        .paths()
+    let read = paths()
         .chain(files(project))
         .chain(dockerfiles.iter().map(PathBuf::as_path))
         .filter(|path| !is_named(path));
     let read = read.filter_map(|path| places.outside(path));
     lines.extend(read.map(|path| format!("it reads {}", path.display())));
     // The values in environment files can use variables, too, and the loader does not list those.
-    let sources = &loaded.sources;
-    let others = sources
-        .paths()
+    let others = paths()
         .filter(|path| !is_named(path))
         .filter_map(|path| sources.find(path));
     let texts = others
@@ -117,10 +118,29 @@ pub(super) fn list(
                 .split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             Some(request.env.get_key_value(words.next()?)?.0)
         });
-    let variables = variables(request, loaded, project).chain(expanded);
+    let is_used = |name: &&String| {
+        let mut files = paths().filter_map(|path| sources.find(path));
+        rest.is_none() || files.any(|file| sources.text(file).contains(name.as_str()))
+    };
+    let variables = variables(request, loaded, project)
+        .filter(is_used)
+        .chain(expanded);
     lines.extend(variables.map(|name| format!("it reads your environment variable `{name}`")));
     lines.extend(shared(project));
     lines
+}
+
+/// Returns the objects of a project that another one lacks, or defines differently.
+fn without(project: &Project, other: Option<&Project>) -> Project {
+    let mut left = project.clone();
+    if let Some(other) = other {
+        (left.services).retain(|key, found| other.services.get(key) != Some(found));
+        (left.volumes).retain(|key, found| other.volumes.get(key) != Some(found));
+        (left.networks).retain(|key, found| other.networks.get(key) != Some(found));
+        (left.secrets).retain(|key, found| other.secrets.get(key) != Some(found));
+        (left.configs).retain(|key, found| other.configs.get(key) != Some(found));
+    }
+    left
 }
 
 /// Describes the attributes that a restricted source must not use, except mounts.

@@ -1,4 +1,5 @@
-//! `-f oci://NAME` and `-f GIT-URL`: downloads a project, shows its access to the host, and gives the command a local file.
+//! Compose files that `-f` or `include` names by `oci://NAME` or a Git URL: downloads them, shows their access to the host, and
+//! gives the command local files.
 //!
 //! Each repository has a directory. A *download* in it never changes, and commands that only read may use it. A stack runs from its
 //! *copy*, which follows a download only after the user has agreed. The path of a copy stays the same for all versions, so the
@@ -6,149 +7,290 @@
 
 mod access;
 mod address;
+mod download;
 mod git;
+mod includes;
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
-use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
-use client::project::variable;
+use client::failure::{Failure, Outcome};
 use compose_spec::{LoadRequest, Loaded};
-use serde::{Deserialize, Serialize};
 
 use crate::cli::Command;
+use crate::command::run_async;
 use crate::effect::Effect;
 use crate::global::Global;
 use crate::output::Output;
-use crate::project;
+use crate::{limits, project};
 use access::Places;
-use address::{Address, directory_name};
+use address::Address;
+use download::{Download, Record};
+use includes::IncludedFiles;
 
-/// Returns whether a value of `-f` may be an address. Other commands need not start a runtime for this module.
-pub(crate) fn is_any(global: &Global) -> bool {
-    let is_path = |file: &PathBuf| matches!(Address::parse(&file.to_string_lossy()), Ok(None));
-    !global.files.iter().all(is_path)
-}
-
-/// Replaces each address in `-f` with a local file.
-pub(crate) async fn localize(
+/// Replaces each address in `-f` with a local file. Addresses in `include` follow when the command first loads a file with
+/// one, so that other projects need not be loaded here.
+pub(crate) fn prepare(
     global: &mut Global,
     (command, effect): (&Command, Effect),
     output: &Output,
 ) -> Outcome {
     // These commands use the content of the file. The others only look for their stack, and need no network for that.
     use Command::*;
-    let wants_newest = matches!(
-        command,
-        Up(_)
-            | Create(_)
-            | Run(_)
-            | Watch(_)
-            | Build(_)
-            | Pull(_)
-            | Push(_)
-            | Bundle(_)
-            | Publish(_)
-            | Plan(_)
-            | Diff(_)
-            | Config(_)
-            | Graph(_)
-            | Audit(_)
-    );
-    let mut downloads = Vec::new();
-    for (position, file) in global.files.iter_mut().enumerate() {
-        if let Some(address) = Address::parse(&file.to_string_lossy())? {
-            let download = Download::get(address, wants_newest).await?;
-            *file = download.file_in(&download.files)?;
-            downloads.push((position, download));
+    let wants_newest = match command {
+        Up(_) | Create(_) | Run(_) | Watch(_) | Build(_) | Pull(_) | Push(_) => true,
+        Bundle(_) | Publish(_) | Plan(_) | Diff(_) | Config(_) | Graph(_) | Audit(_) => true,
+        // The engine must not download anything with the logins of the user who has started it.
+        Engine(_) => return Ok(()),
+        _ => false,
+    };
+    let mut localizer = Localizer {
+        global: global.clone(),
+        output: output.clone(),
+        wants_newest,
+        only_reads: effect == Effect::Reads || global.dry_run,
+        includes: BTreeMap::new(),
+    };
+    let is_path = |file: &PathBuf| matches!(Address::parse(&file.to_string_lossy()), Ok(None));
+    if !global.files.iter().all(is_path) {
+        run_async(localizer.localize(None))?;
+        global.files.clone_from(&localizer.global.files);
+    }
+    let localizer = Mutex::new(localizer);
+    client::files::download_includes_with(Box::new(move |reference| {
+        let is_path = matches!(Address::parse(reference), Ok(None));
+        let localizer = || localizer.lock().unwrap_or_else(PoisonError::into_inner);
+        (!is_path).then(|| localizer().included(reference))
+    }));
+    Ok(())
+}
+
+/// The place where a project names an address.
+enum Origin {
+    /// The position among the values of `-f`.
+    Flag(usize),
+    Include(String),
+}
+
+struct Localizer {
+    /// The options, with local files in place of the addresses that are done.
+    global: Global,
+    output: Output,
+    wants_newest: bool,
+    only_reads: bool,
+    /// The local file for each address in `include`, or why there is none.
+    includes: BTreeMap<String, Result<PathBuf, String>>,
+}
+
+impl Localizer {
+    /// Returns the local file for an address in `include`.
+    fn included(&mut self, reference: &str) -> Result<PathBuf, String> {
+        if let Some(known) = self.includes.get(reference) {
+            return known.clone();
+        }
+        let approved = self.includes.clone();
+        // The loader may be running in the command's runtime, which cannot start another one.
+        let result = std::thread::scope(|scope| {
+            let thread = scope.spawn(|| run_async(self.localize(Some(reference))));
+            thread.join().unwrap_or(Err(Failure::Exit(1)))
+        });
+        if let Err(failure) = result {
+            let reason = match failure {
+                Failure::Exit(_) => "the project has the errors above".to_owned(),
+                problem => problem.in_one_line(),
+            };
+            // No command may use the downloads that the user has not agreed to.
+            let new = self.includes.keys().map(String::as_str).chain([reference]);
+            let refused = new.map(|name| (name.to_owned(), Err(reason.clone())));
+            self.includes = refused.chain(approved).collect();
+        }
+        self.includes[reference].clone()
+    }
+
+    /// Downloads all addresses that are not known yet, and then gets the user's consent for each.
+    async fn localize(&mut self, included: Option<&str>) -> Outcome {
+        let files = self.global.files.iter().enumerate();
+        let flags = files.map(|(at, file)| (Origin::Flag(at), file.to_string_lossy().into_owned()));
+        let include = |text: &str| (Origin::Include(text.to_owned()), text.to_owned());
+        let mut open = Vec::from_iter(flags.chain(included.map(include)));
+        let mut downloads: Vec<(Origin, Download)> = Vec::new();
+        while !open.is_empty() {
+            for (origin, text) in open {
+                let Some(address) = Address::parse(&text)? else {
+                    continue;
+                };
+                check_next(&address, &downloads)?;
+                let download = Download::get(address, self.wants_newest).await?;
+                self.set(&origin, download.file_in(&download.files)?);
+                downloads.push((origin, download));
+            }
+            let request = self.request()?;
+            let files = IncludedFiles::new(&request, &self.includes, None);
+            drop(compose_spec::load(&request, &files));
+            open = files
+                .into_unknown()
+                .iter()
+                .map(|text| include(text))
+                .collect();
+        }
+        for (origin, download) in &downloads {
+            self.approve(origin, download).await?;
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, origin: &Origin, file: PathBuf) {
+        match origin {
+            Origin::Flag(position) => self.global.files[*position] = file,
+            Origin::Include(text) => _ = self.includes.insert(text.clone(), Ok(file)),
         }
     }
-    let only_reads = effect == Effect::Reads || global.dry_run;
-    for (position, download) in downloads {
-        let (request, loaded) = load(global)?;
+
+    /// Moves from a download to the stack's copy, once the user has agreed to its access.
+    async fn approve(&mut self, origin: &Origin, download: &Download) -> Outcome {
+        let request = self.request()?;
+        let loaded = self.load(&request, None);
         let stack = loaded.environment.get("COMPOSE_PROJECT_NAME");
         let copy = download
             .home
             .join("stacks")
             .join(stack.map_or("-", String::as_str));
         let mut record = Record::read(&copy);
-        if record.version.is_empty() || wants_newest && record.version != download.version {
-            if only_reads {
-                continue;
+        if record.version.is_empty() || self.wants_newest && record.version != download.version {
+            if self.only_reads {
+                return Ok(());
             }
             let places = Places {
                 download: &download.files,
                 copy: &copy,
             };
-            record.accepted = access_of(&request, &loaded, places, global, output).await?;
-            ask(&download.address, &record.accepted, global, output)?;
+            record.accepted = self.access_of(origin, (&request, &loaded), places).await?;
+            ask(
+                &download.address,
+                &record.accepted,
+                &self.global,
+                &self.output,
+            )?;
             download.update(&copy, &mut record).await?;
         }
-        global.files[position] = download.file_in(&copy)?;
+        self.set(origin, download.file_in(&copy)?);
         // The same version can get more access through other variables, or through files that its containers have written.
-        let (request, loaded) = load(global)?;
-        if !only_reads && (wants_newest || !loaded.has_errors()) {
+        let request = self.request()?;
+        let loaded = self.load(&request, None);
+        if !self.only_reads && (self.wants_newest || !loaded.has_errors()) {
             let places = Places {
                 download: &copy,
                 copy: &copy,
             };
-            let lines = access_of(&request, &loaded, places, global, output).await?;
+            let lines = self.access_of(origin, (&request, &loaded), places).await?;
             if !lines.is_subset(&record.accepted) {
-                ask(&download.address, &lines, global, output)?;
+                ask(&download.address, &lines, &self.global, &self.output)?;
                 record.accepted.extend(lines);
                 record.write(&copy)?;
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Returns a request for all that any command could use of the files.
+    fn request(&self) -> Outcome<LoadRequest> {
+        Ok(LoadRequest {
+            profiles: vec!["*".to_owned()],
+            all_resources: true,
+            no_consistency: true,
+            ..project::request(&self.global, &[])?
+        })
+    }
+
+    /// Loads the project without one included address, or whole.
+    fn load(&self, request: &LoadRequest, omitted: Option<&str>) -> Loaded {
+        compose_spec::load(
+            request,
+            &IncludedFiles::new(request, &self.includes, omitted),
+        )
+    }
+
+    /// Returns the access of a download. Reports the project's errors, and fails for them.
+    async fn access_of(
+        &self,
+        origin: &Origin,
+        (request, loaded): (&LoadRequest, &Loaded),
+        places: Places<'_>,
+    ) -> Outcome<BTreeSet<String>> {
+        if loaded.has_errors() {
+            client::report::Report::diagnostics(&self.output, &loaded.diagnostics, loaded);
+            return Err(Failure::Exit(1));
+        }
+        let project = project::project(loaded)?;
+        let mut lines = match origin {
+            Origin::Flag(_) => access::list((request, loaded), project, None, places),
+            Origin::Include(text) => self.access_of_included(text, request, places),
+        };
+        // The file chooses the name of its stack, unless the user has.
+        if request.project_name.is_none()
+            && loaded
+                .files
+                .first()
+                .is_some_and(|first| first.starts_with(places.download))
+            && let Some(stack) = self.global.connect().await?.stack(&project.name).await?
+            && !stack
+                .config_files
+                .iter()
+                .any(|file| Path::new(file).starts_with(places.copy))
+        {
+            let name = &stack.name;
+            lines.insert(format!("it replaces your stack `{name}`, and gets its volumes; use `-p` to give it another name"));
+        }
+        Ok(lines)
+    }
+
+    /// Returns the access that an included file adds to the project.
+    fn access_of_included(
+        &self,
+        reference: &str,
+        request: &LoadRequest,
+        places: Places<'_>,
+    ) -> BTreeSet<String> {
+        let mut lines = BTreeSet::new();
+        // Only an unresolved `env_file` shows that the included file reads one of the user's own environment files.
+        for no_env_resolution in [false, true] {
+            let request = &LoadRequest {
+                no_env_resolution,
+                ..request.clone()
+            };
+            let (whole, rest) = (
+                self.load(request, None),
+                self.load(request, Some(reference)),
+            );
+            if let Some(project) = &whole.project {
+                lines.extend(access::list(
+                    (request, &whole),
+                    project,
+                    Some(&rest),
+                    places,
+                ));
+            }
+        }
+        lines
+    }
 }
 
-/// Loads all that any command could use of the files.
-fn load(global: &Global) -> Outcome<(LoadRequest, Loaded)> {
-    let request = LoadRequest {
-        profiles: vec!["*".to_owned()],
-        all_resources: true,
-        no_consistency: true,
-        ..project::request(global, &[])?
-    };
-    let loaded = compose_spec::load(&request, &DiskFiles::new(&request));
-    Ok((request, loaded))
-}
-
-/// Returns the access of a project. Reports its errors, and fails for them.
-async fn access_of(
-    request: &LoadRequest,
-    loaded: &Loaded,
-    places: Places<'_>,
-    global: &Global,
-    output: &Output,
-) -> Outcome<BTreeSet<String>> {
-    if loaded.has_errors() {
-        client::report::Report::diagnostics(output, &loaded.diagnostics, loaded);
-        return Err(Failure::Exit(1));
+/// Refuses too many addresses, and a second version of a repository, because a stack has one copy of each.
+fn check_next(address: &Address, earlier: &[(Origin, Download)]) -> Outcome {
+    let shown = address.shown();
+    let mut others = earlier.iter().map(|(_, download)| &download.address);
+    if others.any(|other| other.shown() == shown && other.version != address.version) {
+        let message = format!("the project uses two versions of `{shown}`");
+        return Err(Failure::new(message).hint("use the same branch or tag everywhere"));
     }
-    let project = project::project(loaded)?;
-    let mut lines = access::list(request, loaded, project, places);
-    // The file chooses the name of its stack, unless the user has.
-    if request.project_name.is_none()
-        && loaded
-            .files
-            .first()
-            .is_some_and(|first| first.starts_with(places.download))
-        && let Some(stack) = global.connect().await?.stack(&project.name).await?
-        && !stack
-            .config_files
-            .iter()
-            .any(|file| Path::new(file).starts_with(places.copy))
-    {
-        let name = &stack.name;
-        lines.insert(format!("it replaces your stack `{name}`, and gets its volumes; use `-p` to give it another name"));
+    match earlier.len() < limits::REMOTE_FILES {
+        true => Ok(()),
+        false => Err(Failure::new(format!(
+            "the project uses more than {} files from URLs",
+            limits::REMOTE_FILES
+        ))),
     }
-    Ok(lines)
 }
 
 fn ask(address: &Address, lines: &BTreeSet<String>, global: &Global, output: &Output) -> Outcome {
@@ -165,167 +307,4 @@ fn ask(address: &Address, lines: &BTreeSet<String>, global: &Global, output: &Ou
         address.shown()
     ));
     global.confirm("Allow this access?")
-}
-
-/// The version of a copy, and what the user has allowed it.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Record {
-    version: String,
-    accepted: BTreeSet<String>,
-    /// The files that came from a registry. For those of a commit, git has an index.
-    files: BTreeSet<PathBuf>,
-}
-
-impl Record {
-    /// Without a readable record, the version is empty, and the user is asked again.
-    fn read(copy: &Path) -> Self {
-        let json = fs::read(copy.with_extension("json")).unwrap_or_default();
-        serde_json::from_slice(&json).unwrap_or_default()
-    }
-
-    fn write(&self, copy: &Path) -> Outcome {
-        let path = copy.with_extension("json");
-        let doing = || format!("cannot write `{}`", path.display());
-        host_ops::file::replace(&path, &serde_json::to_vec(self).doing(doing)?).doing(doing)
-    }
-}
-
-/// The files of one version.
-struct Download {
-    address: Address,
-    /// The directory of the repository.
-    home: PathBuf,
-    /// The digest or the commit.
-    version: String,
-    files: PathBuf,
-}
-
-impl Download {
-    /// Downloads what an address names now. Unless `wants_newest` is set, an earlier download is enough.
-    async fn get(address: Address, wants_newest: bool) -> Outcome<Self> {
-        let state = variable("XDG_STATE_HOME")
-            .or_else(|| Some(format!("{}/.local/state", variable("HOME")?)));
-        let state = state.ok_or_else(|| {
-            Failure::new("cannot keep a download without a home directory").hint("set `HOME`")
-        })?;
-        let home = Path::new(&state)
-            .join("orc/remote")
-            .join(directory_name(&address.shown()));
-        let versions = home
-            .join("downloads")
-            .join(directory_name(&format!("at-{}", address.version)));
-        let doing = || format!("cannot write to `{}`", home.display());
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&versions)
-            .doing(doing)?;
-        let _lock = lock(&home).doing(doing)?;
-        let earlier = Vec::from_iter(fs::read_dir(&versions).doing(doing)?.flatten());
-        let version = match earlier.as_slice() {
-            [only] if !wants_newest => only.file_name().to_string_lossy().into_owned(),
-            _ => fetch(&address, &home, &versions).await?,
-        };
-        for old in earlier.iter().filter(|old| old.file_name() != *version) {
-            fs::remove_dir_all(old.path()).doing(doing)?;
-        }
-        let files = versions.join(&version).join(address.name());
-        Ok(Self {
-            address,
-            home,
-            version,
-            files,
-        })
-    }
-
-    /// Returns the Compose file in the download, or in a copy.
-    fn file_in(&self, root: &Path) -> Outcome<PathBuf> {
-        let path = root.join(&self.address.path);
-        if path.is_file() {
-            return Ok(path);
-        }
-        let found = compose_spec::default_files(&path, &DiskFiles::default());
-        let found = found
-            .into_iter()
-            .flatten()
-            .find(|file| file.starts_with(&path));
-        found.ok_or_else(|| {
-            let (shown, path) = (self.address.shown(), &self.address.path);
-            Failure::new(format!("`{shown}` has no Compose file at `/{path}`"))
-                .hint("name the file or its directory after the branch: `-f URL#BRANCH:PATH`")
-        })
-    }
-
-    /// Gives a copy the files of this version. Those that containers have added stay.
-    async fn update(&self, copy: &Path, record: &mut Record) -> Outcome {
-        let doing = || format!("cannot update `{}`", copy.display());
-        let _lock = lock(&self.home).doing(doing)?;
-        fs::create_dir_all(copy).doing(doing)?;
-        match self.address.published_name() {
-            Some(_) => {
-                record.files = replace_files(&self.files, copy, &record.files).doing(doing)?
-            }
-            None => {
-                let tree = (copy, &*copy.with_extension("index"));
-                git::check_out(&self.home.join("git"), &self.version, tree).await?;
-            }
-        }
-        record.version.clone_from(&self.version);
-        record.write(copy)
-    }
-}
-
-/// Adds the current version of an address to a directory, and returns its name.
-async fn fetch(address: &Address, home: &Path, versions: &Path) -> Outcome<String> {
-    let doing = || format!("cannot write to `{}`", home.display());
-    let (repository, new) = (home.join("git"), home.join("new"));
-    let files = new.join("version").join(address.name());
-    // It only exists if a command was killed.
-    let _ = fs::remove_dir_all(&new);
-    fs::create_dir_all(&files).doing(doing)?;
-    let version = match address.published_name() {
-        Some(name) => {
-            let (digest, contents) = engine::published::pull(&name).await?;
-            for (name, content) in contents {
-                fs::write(files.join(name), content).doing(doing)?;
-            }
-            digest
-        }
-        None => git::fetch(address, &repository).await?,
-    };
-    if !versions.join(&version).exists() {
-        if address.published_name().is_none() {
-            git::check_out(&repository, &version, (&files, &new.join("index"))).await?;
-        }
-        host_ops::file::sync_file_system(&new).doing(doing)?;
-        fs::rename(new.join("version"), versions.join(&version)).doing(doing)?;
-    }
-    fs::remove_dir_all(&new).doing(doing)?;
-    Ok(version)
-}
-
-/// Copies the files of a directory in place of earlier ones, and returns their names.
-fn replace_files(
-    from: &Path,
-    to: &Path,
-    earlier: &BTreeSet<PathBuf>,
-) -> io::Result<BTreeSet<PathBuf>> {
-    let mut names = BTreeSet::new();
-    for entry in fs::read_dir(from)? {
-        let name = PathBuf::from(entry?.file_name());
-        host_ops::file::replace(&to.join(&name), &fs::read(from.join(&name))?)?;
-        names.insert(name);
-    }
-    for name in earlier.difference(&names) {
-        // It may be gone already.
-        let _ = fs::remove_file(to.join(name));
-    }
-    Ok(names)
-}
-
-/// Waits until no other command changes the directory of a repository.
-fn lock(home: &Path) -> io::Result<File> {
-    let directory = File::open(home)?;
-    directory.lock().map(|()| directory)
 }

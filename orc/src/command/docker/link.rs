@@ -1,11 +1,16 @@
 //! `orc docker link` and `unlink`: puts orc in the place of Docker Compose, and back.
 
 use std::fs;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
+use client::docker::daemon::Daemon;
+use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
 use client::project::{docker_config, variable};
 
+use super::contexts;
+use crate::global::Global;
 use crate::output::Output;
 
 const NAME: &str = "docker-compose";
@@ -23,7 +28,6 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the paths of the plugin and of the command.
     fn links(&self) -> Outcome<[PathBuf; 2]> {
-        let no_home = || Failure::new("cannot find your home directory").hint("set `HOME`");
         let plugins = docker_config()
             .ok_or_else(no_home)?
             .with_file_name("cli-plugins");
@@ -34,6 +38,17 @@ impl Args {
         };
         Ok([plugins.join(NAME), commands.join(NAME)])
     }
+}
+
+pub(super) fn no_home() -> Failure {
+    Failure::new("cannot find your home directory").hint("set `HOME`")
+}
+
+/// Returns the first executable with this name in the `PATH`.
+fn find_command(name: &str) -> Option<PathBuf> {
+    let directories = std::env::var_os("PATH").unwrap_or_default();
+    let mut candidates = std::env::split_paths(&directories).map(|directory| directory.join(name));
+    candidates.find(|candidate| candidate.is_file())
 }
 
 fn exists(path: &Path) -> bool {
@@ -49,7 +64,71 @@ fn own_binary() -> Outcome<PathBuf> {
     std::env::current_exe().doing(|| "cannot find the orc binary".to_owned())
 }
 
-pub(super) fn link(args: &Args, output: &Output) -> Outcome {
+pub(super) async fn link(args: &Args, global: &Global, output: &Output) -> Outcome {
+    create_links(args, output)?;
+    let dirs = Dirs::new(global.data_dir.as_deref())?;
+    let daemon = Daemon::find(&dirs);
+    if let Some(daemon) = &daemon {
+        list_projects(daemon, output).await;
+    }
+    if find_command("docker").is_some() {
+        offer_cli(&dirs, global, output).await?;
+    }
+    if let Some(daemon) = daemon {
+        let socket = daemon.socket.display();
+        output.note(&format!(
+            "programs that open `{socket}` themselves still use Docker"
+        ));
+    }
+    Ok(())
+}
+
+async fn list_projects(daemon: &Daemon, output: &Output) {
+    let projects = daemon.running_projects(None, output).await.into_iter();
+    let lines = projects.map(|project| match project.directory {
+        Some(directory) => format!("\n  {} in {directory}", project.name),
+        None => format!("\n  {}", project.name),
+    });
+    let lines = String::from_iter(lines);
+    if !lines.is_empty() {
+        output.warning(&format!(
+            "Docker runs these projects; their Compose commands fail until you run `orc import docker` for each:{lines}"
+        ));
+    }
+}
+
+/// Points the other `docker` commands at orc, if the user agrees.
+async fn offer_cli(dirs: &Dirs, global: &Global, output: &Output) -> Outcome {
+    let is_switched = contexts::current().is_some_and(|name| contexts::is_orc(&name));
+    if !is_switched {
+        output
+            .note("`docker build`, `docker exec` and the other `docker` commands still use Docker");
+        let can_ask = global.yes || std::io::stdin().is_terminal();
+        if !can_ask || !global.ask("Make them use orc, too?")? {
+            output.note("to switch them as well, run `orc docker link --yes`");
+            return Ok(());
+        }
+    }
+    let was_api_in_use = dirs.docker_api_in_use().exists();
+    super::serve_api(dirs, output).await?;
+    contexts::switch(&dirs.docker_socket(), was_api_in_use)?;
+    output.note(&format!(
+        "`docker` now uses orc, through the context `{}`; `orc engine install` keeps it available after a reboot",
+        contexts::NAME
+    ));
+    let own = format!("unix://{}", dirs.docker_socket().display());
+    for (name, expected) in [
+        ("DOCKER_HOST", own.as_str()),
+        ("DOCKER_CONTEXT", contexts::NAME),
+    ] {
+        if variable(name).is_some_and(|value| value != expected) {
+            output.warning(&format!("`{name}` overrides that context; unset it"));
+        }
+    }
+    Ok(())
+}
+
+fn create_links(args: &Args, output: &Output) -> Outcome {
     let orc = own_binary()?;
     let [plugin, command] = args.links()?;
     for path in [&plugin, &command] {
@@ -68,9 +147,7 @@ pub(super) fn link(args: &Args, output: &Output) -> Outcome {
         std::os::unix::fs::symlink(&orc, path).doing(failed)?;
         output.note(&format!("linked `{}` to orc", path.display()));
     }
-    let directories = std::env::var_os("PATH").unwrap_or_default();
-    let mut candidates = std::env::split_paths(&directories).map(|directory| directory.join(NAME));
-    match candidates.find(|candidate| candidate.is_file()) {
+    match find_command(NAME) {
         Some(first) if is_link_to_orc(&first, &orc) => {}
         _ => output.warning(&format!(
             "`{NAME}` does not run orc until `{}` is at the front of your `PATH`",
@@ -80,7 +157,13 @@ pub(super) fn link(args: &Args, output: &Output) -> Outcome {
     Ok(())
 }
 
-pub(super) fn unlink(args: &Args, output: &Output) -> Outcome {
+pub(super) fn unlink(args: &Args, global: &Global, output: &Output) -> Outcome {
+    if let Some(before) = contexts::restore()? {
+        output.note(&format!("removed the Docker context `{}`", contexts::NAME));
+        if !before.was_api_in_use {
+            super::release_api(&Dirs::new(global.data_dir.as_deref())?)?;
+        }
+    }
     let orc = own_binary()?;
     for path in args.links()? {
         let failed = || format!("cannot change `{}`", path.display());

@@ -42,6 +42,9 @@ pub(crate) struct Args {
     /// Run in the background, and print the container name
     #[arg(short, long)]
     detach: bool,
+    /// With `--detach`, print the container's id instead of its name
+    #[arg(skip)]
+    pub(crate) prints_id: bool,
     /// Remove the container when it exits
     #[arg(long)]
     rm: bool,
@@ -238,7 +241,9 @@ async fn start(
         .await?;
     one_off.watch.wait_for_version(version).await?;
     if args.detach {
-        output.line(&one_off.wait_started().await?);
+        let name = one_off.wait_started().await?;
+        let task = one_off.task().filter(|_| args.prints_id);
+        output.line(&task.map_or(name, |view| view.task.id.container_id()));
         return Ok(());
     }
     match one_off.run_attached(overrides).await {

@@ -40,7 +40,7 @@ impl OneOff {
         })
     }
 
-    fn task(&self) -> Option<&TaskView> {
+    pub(super) fn task(&self) -> Option<&TaskView> {
         self.watch
             .view()?
             .services

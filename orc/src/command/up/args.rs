@@ -41,7 +41,7 @@ pub(crate) struct Args {
     pub(super) scale: Vec<(String, u32)>,
     /// Recreate containers even if their configuration has not changed
     #[arg(long, conflicts_with = "no_recreate")]
-    pub(super) force_recreate: bool,
+    pub(crate) force_recreate: bool,
     /// Also recreate dependencies, even if their configuration has not changed
     #[arg(long, conflicts_with = "no_recreate")]
     pub(super) always_recreate_deps: bool,
@@ -50,13 +50,16 @@ pub(crate) struct Args {
     pub(super) no_recreate: bool,
     /// Recreate anonymous volumes instead of keeping their data
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
-    pub(super) renew_anon_volumes: bool,
+    pub(crate) renew_anon_volumes: bool,
     /// Do not start dependencies
     #[arg(long)]
     pub(super) no_deps: bool,
     /// Services whose exited containers do not start again
     #[arg(skip)]
     pub(super) not_started: BTreeSet<String>,
+    /// Start no service unless all images are there, and none after the command has failed
+    #[arg(skip)]
+    pub(crate) is_all_or_nothing: bool,
     /// Create containers without starting them
     #[arg(long)]
     pub(super) no_start: bool,

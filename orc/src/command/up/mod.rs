@@ -4,6 +4,7 @@ mod args;
 mod dependency_timeout;
 mod last_output;
 mod plan;
+mod waiting;
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use client::ops::develop::{self, Watched};
 use client::ops::images::BuildPolicy;
 use client::ops::up::{self, Options, Up};
 use client::ops::wait::WaitCondition;
+use client::report::Report;
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 use compose_spec::Loaded;
@@ -49,11 +51,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
     if global.dry_run {
-        output.data(plan::text(&up.client.apply(&request.put, true).await?));
+        let reply = up.client.apply(&request.put, true).await?;
+        output.planned(&up.planned_events(&request.put, &reply), plan::text(&reply));
         return Ok(());
     }
     up.refuse_paused(&request.put)?;
     up.pull_for_create(&request.put, output).await?;
+    if args.is_all_or_nothing {
+        up.pull_before_start(&request.put, output).await?;
+    }
     let since_ms = client::now_ms();
     up.apply(&request, output).await?;
     let condition = up.condition(&request.put, &options);
@@ -69,13 +75,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .filter(|_| !args.wait && !args.no_start),
     );
     if args.detach || args.wait || args.no_start {
-        return first_result(start_in_background(&mut up, &condition, output), timeout).await;
+        let result = first_result(start_in_background(&mut up, &condition, output), timeout).await;
+        return waiting::finish(result, args, &mut up, &condition, output).await;
     }
     let shown = attach_options(args, &request.put, &condition.names, output, since_ms);
     let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
     let attached = first_result(attached, timeout);
     let Some(watched) = watched else {
-        return attached.await;
+        let result = attached.await;
+        return waiting::finish(result, args, &mut up, &condition, output).await;
     };
     let (to_load, options) = (
         project::request(global, &args.services)?,

@@ -1,0 +1,42 @@
+//! Deals with the services that still wait for their dependencies when `up` fails.
+
+use client::failure::{Failure, Outcome};
+use client::ops::up::Up;
+use client::ops::wait::WaitCondition;
+
+use super::Args;
+use crate::output::Output;
+
+/// Returns the result of `up`. After a failure, it stops the waiting services, or says that they can still start.
+pub(super) async fn finish(
+    result: Outcome,
+    args: &Args,
+    up: &mut Up,
+    condition: &WaitCondition,
+    output: &Output,
+) -> Outcome {
+    let Err(failure) = result else { return Ok(()) };
+    let services = up.waiting_services(condition);
+    let stack = up.watch.view().map(|view| view.name.0.clone());
+    let Some(stack) = stack.filter(|_| !services.is_empty()) else {
+        return Err(failure);
+    };
+    let names = services.join("`, `");
+    if !args.is_all_or_nothing {
+        output.note(&format!(
+            "`{names}` will still start if the dependencies become ready; `orc stop {}` prevents that",
+            services.join(" ")
+        ));
+        return Err(failure);
+    }
+    if let Err(problem) = up.keep_stopped(&stack, &services).await {
+        output.failure(&problem);
+        return Err(failure);
+    }
+    Err(match failure {
+        Failure::Problem(_) => {
+            failure.hint(format!("`{names}` will not start until the next `up`"))
+        }
+        Failure::Exit(_) => failure,
+    })
+}

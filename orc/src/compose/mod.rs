@@ -1,0 +1,130 @@
+//! The front end that runs when orc is called in place of Docker Compose.
+//!
+//! It runs the commands of `orc`, and translates at their edges: Compose's flag syntax on the way in, and its events, ids
+//! and tables on the way out. The commands themselves do not know about it.
+
+mod call;
+mod changes;
+mod events;
+mod flags;
+mod listings;
+
+use std::ffi::{OsStr, OsString};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use client::event::Action;
+use client::failure::{Failure, Outcome};
+
+pub(crate) use call::Call;
+
+use crate::cli::{self, Command};
+use crate::command::{self, docker, ps, run_async};
+use crate::global::Global;
+use crate::help;
+use crate::output::{Output, ProgressMode, raw, table};
+use changes::Changes;
+use events::Events;
+
+/// Runs a command line of Compose.
+pub(crate) fn main(program: &OsStr, mut call: Call) -> ExitCode {
+    if call.is_metadata_request() {
+        raw::stdout(listings::plugin_metadata().as_bytes());
+        return ExitCode::SUCCESS;
+    }
+    if call.words.is_empty() {
+        // Install scripts detect Compose by its success here.
+        help::print_short();
+        return ExitCode::SUCCESS;
+    }
+    let words = flags::translate(&call.words, &mut call.variables);
+    let line = std::iter::once(OsString::from(program)).chain(words.clone());
+    let cli = match cli::parse(line) {
+        Ok(cli) => cli,
+        Err(error) => return help::report(error, &words),
+    };
+    table::use_wide_gaps();
+    let output = output_for(&cli.global);
+    let checked = call
+        .apply_variables()
+        .and_then(|()| call.check_target(&cli));
+    let result = checked.and_then(|()| command::run_with(cli, &output, dispatch));
+    crate::finish(result, &output)
+}
+
+/// Returns an output with Compose's events. A person at a terminal gets orc's live progress instead.
+fn output_for(global: &Global) -> Output {
+    let output = Output::new(global.progress, global.ansi);
+    match output.is_live() && !global.dry_run {
+        true => output,
+        false => output.with_reporter(Arc::new(Events::new(global.progress == ProgressMode::Json))),
+    }
+}
+
+fn dispatch(mut command: Command, global: &Global, output: &Output) -> Outcome {
+    run_async(check_docker(&command, global, output))?;
+    if changes_containers(&command) {
+        let stop = match command {
+            Command::Kill(_) => Action::Kill,
+            _ => Action::Stop,
+        };
+        let changes = Changes::new(stop, output.clone());
+        let site = global.site()?;
+        site.observe(move |stack, view| changes.report(stack, view));
+    }
+    match &mut command {
+        Command::Version(args) => return listings::version(args, output),
+        Command::Ps(args) => return run_async(ps::list(args, Some(&listings::PS), global, output)),
+        Command::Images(args) => return run_async(listings::images(args, global, output)),
+        Command::Run(args) => args.prints_id = true,
+        Command::Up(args) => {
+            args.is_all_or_nothing = true;
+            // `orc up -V` spares the containers that have not changed.
+            args.force_recreate |= args.renew_anon_volumes;
+        }
+        _ => {}
+    }
+    command::dispatch(command, global, output)
+}
+
+fn changes_containers(command: &Command) -> bool {
+    use Command::*;
+    matches!(
+        command,
+        Up(_)
+            | Create(_)
+            | Run(_)
+            | Scale(_)
+            | Start(_)
+            | Restart(_)
+            | Stop(_)
+            | Kill(_)
+            | Rm(_)
+            | Down(_)
+    )
+}
+
+/// Fails if Docker still runs the project. A script would take orc's copy of it, or the lack of one, for the real one.
+async fn check_docker(command: &Command, global: &Global, output: &Output) -> Outcome {
+    use Command::*;
+    let needs_containers = match command {
+        Ps(_) | Logs(_) | Top(_) | Stats(_) | Events(_) | Port(_) | Wait(_) | Images(_) => true,
+        Exec(_) | Attach(_) | Cp(_) | Commit(_) | Export(_) | Volumes(_) => true,
+        Pause(_) | Unpause(_) | Watch(_) => true,
+        Build(_) | Pull(_) | Push(_) => false,
+        other if changes_containers(other) => true,
+        _ => return Ok(()),
+    };
+    let Some(running) = docker::project_in_docker(global, output).await else {
+        return Ok(());
+    };
+    let message = format!(
+        "Docker runs project `{}`, but this Compose command is orc",
+        running.name
+    );
+    if !needs_containers {
+        output.warning(&format!("{message}, which has its own images"));
+        return Ok(());
+    }
+    Err(Failure::new(message).hint(running.hint))
+}
