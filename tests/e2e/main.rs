@@ -14,6 +14,7 @@ mod building;
 mod checking;
 mod cluster;
 mod commands;
+mod compose;
 mod confinement;
 mod confirmations;
 mod daily;

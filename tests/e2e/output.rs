@@ -1,6 +1,6 @@
 //! Output for programs, which must match docker compose, and explanations for users.
 
-use crate::support::{Machine, Outcome, eventually};
+use crate::support::{Machine, eventually};
 
 const STACK: &str = "
 name: shop
@@ -217,52 +217,6 @@ fn completions_and_manuals_contain_the_commands() {
 }
 
 #[test]
-#[ignore = "slow"]
-fn orc_called_as_docker_compose_behaves_like_it() {
-    let machine = Machine::new("called-compose");
-    machine.compose(STACK);
-    let program = machine.work().join("docker-compose");
-    std::os::unix::fs::symlink(crate::support::program(), &program).expect("create a link");
-    let compose = |script: &str| machine.shell(&format!("./docker-compose {script}"));
-    compose("up -d --quiet-pull --no-build --parallel 4").ok();
-    compose("ps -a")
-        .exits(0)
-        .says("NAME")
-        .says("shop-web-1")
-        .says("\"demo serve\"");
-    compose("--compatibility --verbose ps")
-        .exits(0)
-        .says("shop-web-1");
-    compose("version").exits(0).says("Docker Compose version v");
-    compose("--version")
-        .exits(0)
-        .says("Docker Compose version v");
-    assert!(
-        compose("version --short")
-            .ok()
-            .starts_with(|first: char| first.is_ascii_digit())
-    );
-    let version = compose("version -f json").json().remove(0);
-    assert!(
-        version["version"]
-            .as_str()
-            .is_some_and(|version| version.starts_with('v')),
-        "{version}"
-    );
-    let silent = machine
-        .orc_command(&["up", "-d"])
-        .env("COMPOSE_STATUS_STDOUT", "1")
-        .output();
-    let silent = Outcome::new("up -d".to_owned(), &silent.expect("it runs"));
-    assert!(
-        silent.stdout.contains("shop_default") && silent.stderr.is_empty(),
-        "{silent}"
-    );
-    compose("down -v").ok();
-    machine.leaves_nothing();
-}
-
-#[test]
 fn a_long_line_is_printed_as_one() {
     let machine = Machine::new("long-line");
     let line = "x".repeat(40_000);
@@ -274,59 +228,6 @@ fn a_long_line_is_printed_as_one() {
     assert!(attached.ok().lines().any(|printed| printed == line));
     assert!(machine.run("logs --no-log-prefix").ok() == line);
     machine.leaves_nothing();
-}
-
-/// Returns a function that runs a script with Docker's settings and the linked commands in the work directory.
-fn with_links(machine: &Machine) -> impl Fn(&str) -> crate::support::Outcome {
-    let orc = machine.orc_path();
-    move |script| {
-        machine.shell(&format!(
-            "export DOCKER_CONFIG=$PWD/docker PATH=$PWD/commands:$PATH; orc() {{ {orc} \"$@\"; }}; {script}"
-        ))
-    }
-}
-
-#[test]
-fn link_replaces_docker_compose_and_unlink_restores_it() {
-    let machine = Machine::new("link");
-    let shell = with_links(&machine);
-    shell("mkdir -m 777 docker commands && echo former >commands/docker-compose").ok();
-    for _ in 0..2 {
-        shell("orc docker link --bin-dir $PWD/commands")
-            .exits(0)
-            .never_says("warning");
-    }
-    shell("docker-compose").exits(0).says("Usage");
-    shell("docker-compose -v")
-        .exits(0)
-        .says("Docker Compose version v");
-    let metadata = shell("docker/cli-plugins/docker-compose docker-cli-plugin-metadata");
-    assert_eq!(metadata.json()[0]["SchemaVersion"], "0.1.0");
-    shell("orc docker unlink --bin-dir $PWD/commands").ok();
-    assert_eq!(
-        shell("cat commands/*; ls docker/cli-plugins").ok(),
-        "former"
-    );
-}
-
-#[test]
-#[ignore = "downloads Docker's client"]
-fn docker_runs_orc_as_its_compose_plugin() {
-    let machine = Machine::new("plugin");
-    machine.compose(STACK);
-    let shell = with_links(&machine);
-    let docker = crate::support::tools().join("docker");
-    let docker = |line: &str| shell(&line.replace("docker ", &format!("'{}' ", docker.display())));
-    shell("mkdir -m 777 docker commands && orc docker link --bin-dir $PWD/commands").ok();
-    docker("docker compose version").exits(0).says("+orc-");
-    docker("docker --log-level error compose up -d").ok();
-    machine.run("ps").exits(0).says("web-1");
-    docker("DOCKER_HOST=tcp://127.0.0.1:1 docker compose down -v")
-        .exits(1)
-        .says("does not connect to Docker");
-    docker("docker compose ps").exits(0).says("shop-web-1");
-    docker("docker compose down -v").ok();
-    assert_eq!(machine.run("ls -q").ok(), "");
 }
 
 #[test]

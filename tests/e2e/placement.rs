@@ -9,61 +9,58 @@ fn service(attributes: &str) -> String {
 }
 
 #[test]
-fn a_service_runs_only_where_its_constraints_are_met() {
+fn rules_only_warn_until_the_machine_is_a_cluster() {
     let machine = Machine::new("constraints");
-    let placed = |constraint: &str| {
+    let deploy = |rules: &str| {
         machine.compose(&service(&format!(
-            "deploy: {{placement: {{constraints: ['{constraint}']}}}}"
+            "init: true\n    deploy: {{replicas: 2, {rules}}}"
         )));
-        machine.orc(&["up", "-d"])
+        machine.run("up -d")
     };
-    placed("node.role == manager").ok();
-    placed("node.platform.os!=windows").ok();
-    placed("node.labels.disk=ssd")
+    deploy("placement: {constraints: [node.labels.disk=ssd]}")
         .exits(1)
         .says("is not `KEY==VALUE` or `KEY!=VALUE`");
-    machine.orc(&["down", "-t", "1"]).ok();
-    placed("node.labels.disk == ssd")
-        .exits(1)
-        .says(&machine.does_not_fit("without `disk=ssd`"));
-    machine.orc(&["ps", "-a", "-q"]).exits(0);
-    // The environment of the engine sets the labels of the node.
-    machine.orc(&["engine", "stop"]).ok();
-    let up = machine
-        .orc_command(&["up", "-d"])
-        .env("ORC_NODE_LABELS", "zone=a,disk=ssd")
-        .output();
-    assert!(up.expect("orc starts").status.success());
-    assert_eq!(machine.ps()[0]["State"], "running");
-    machine.leaves_nothing();
-}
+    let gpus = "generic_resources: [{discrete_resource_spec: {kind: gpu, value: 2}}]";
+    let ignored = "ignored on a single machine";
+    let all_rules = [
+        (
+            "resources: {reservations: {memory: 1000g}}",
+            "reserve 1.9 TiB",
+            "free",
+        ),
+        (
+            &format!("resources: {{reservations: {{{gpus}}}}}"),
+            ignored,
+            "without 2 free `gpu`",
+        ),
+        (
+            "placement: {max_replicas_per_node: 1}",
+            ignored,
+            "already running 1 replica",
+        ),
+        (
+            "placement: {constraints: [node.labels.disk == ssd]}",
+            ignored,
+            "without `disk=ssd`",
+        ),
+    ];
+    deploy("resources: {reservations: {memory: 8m}}")
+        .exits(0)
+        .never_says("warning");
+    for (rules, warning, _) in all_rules {
+        deploy(rules).exits(0).says(warning);
+    }
+    let running = machine.run("ps -q --status running").ok().to_owned();
+    assert_eq!(running.lines().count(), 2);
 
-#[test]
-fn a_service_needs_a_node_with_its_generic_resources() {
-    let machine = Machine::new("generic-resources");
-    let resource = "{discrete_resource_spec: {kind: gpu, value: 2}}";
-    machine.compose(&service(&format!(
-        "deploy: {{resources: {{reservations: {{generic_resources: [{resource}]}}}}}}"
-    )));
-    machine
-        .orc(&["up", "-d"])
-        .exits(1)
-        .says(&machine.does_not_fit("without 2 free `gpu`"));
-    machine.leaves_nothing();
-}
-
-#[test]
-fn a_node_runs_no_more_replicas_than_allowed() {
-    let machine = Machine::new("per-node");
-    machine.compose(&service(
-        "deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}",
-    ));
-    machine
-        .orc(&["up", "-d"])
-        .exits(1)
-        .says(&machine.does_not_fit("already running 1 replica"));
-    assert_eq!(machine.ps().len(), 1);
-    machine.leaves_nothing();
+    let created = machine.run("cluster init --no-install --advertise 127.0.0.1");
+    created.exits(0).says("work/box: disk=ssd");
+    assert_eq!(machine.run("ps -q --status running").ok(), running);
+    for (rules, warning, reason) in all_rules {
+        machine.run("down").ok();
+        deploy(rules).exits(1).says(reason).never_says(warning);
+    }
+    deploy("placement: {constraints: [node.role == manager]}").ok();
 }
 
 #[test]

@@ -57,12 +57,6 @@ impl Machine {
         others.map_or(self, |others| others.on(others.leader(1)))
     }
 
-    /// Returns the message for a replica that does not fit on this machine.
-    pub(crate) fn does_not_fit(&self, reason: &str) -> String {
-        let others = self.others.as_ref().map_or("", |_| "2 cordoned, ");
-        format!("no node fits: {others}1 {reason}")
-    }
-
     /// Lets the other managers reach a server on this machine at the same address, because the leader is its client.
     /// A relay ends when its listener is shut down.
     pub(super) fn share(&self, address: SocketAddr) -> Vec<TcpListener> {

@@ -1,0 +1,263 @@
+//! What scripts read from Compose's output, and expect of its commands.
+
+use super::{STACK, compose};
+use crate::support::{Machine, Outcome, eventually};
+
+#[test]
+#[ignore = "slow"]
+fn orc_called_as_docker_compose_behaves_like_it() {
+    let machine = Machine::new("called-compose");
+    machine.compose(STACK);
+    let program = machine.work().join("docker-compose");
+    std::os::unix::fs::symlink(crate::support::program(), &program).expect("create a link");
+    let compose = |script: &str| machine.shell(&format!("./docker-compose {script}"));
+    compose("up -d --quiet-pull --no-build --parallel 4").ok();
+    compose("ps -a")
+        .exits(0)
+        .says("NAME")
+        .says("shop-web-1")
+        .says("\"demo serve\"");
+    compose("--compatibility --verbose ps")
+        .exits(0)
+        .says("shop-web-1");
+    compose("version").exits(0).says("Docker Compose version v");
+    compose("--version")
+        .exits(0)
+        .says("Docker Compose version v");
+    assert!(
+        compose("version --short")
+            .ok()
+            .starts_with(|first: char| first.is_ascii_digit())
+    );
+    let version = compose("version -f json").json().remove(0);
+    assert!(
+        version["version"]
+            .as_str()
+            .is_some_and(|version| version.starts_with('v')),
+        "{version}"
+    );
+    let silent = machine
+        .orc_command(&["up", "-d"])
+        .env("COMPOSE_STATUS_STDOUT", "1")
+        .output();
+    let silent = Outcome::new("up -d".to_owned(), &silent.expect("it runs"));
+    assert!(
+        silent.stdout.contains("shop_default") && silent.stderr.is_empty(),
+        "{silent}"
+    );
+    compose("down -v").ok();
+    machine.leaves_nothing();
+}
+
+/// Runs a command with `--progress json`, and returns the sorted events that announce a change.
+fn changes(machine: &Machine, line: &str) -> Vec<String> {
+    let outcome = compose(machine, &format!("--progress json {line}"));
+    assert_eq!(outcome.ok(), "");
+    let parse = |line: &str| line.parse::<serde_json::Value>().expect("only JSON lines");
+    let events = outcome.stderr.lines().map(parse);
+    let working = events.filter(|event| event["status"] == "Working");
+    let text = |event: serde_json::Value| format!("{} {}", event["id"], event["text"]);
+    let mut all = Vec::from_iter(working.map(|event| text(event).replace('"', "")));
+    all.sort();
+    all
+}
+
+#[test]
+fn events_name_each_change_and_a_dry_run_predicts_them() {
+    let machine = Machine::new("compose-events");
+    machine.compose(STACK).run("pull").ok();
+    let check = |line: &str, expected: &[&str]| {
+        let container = |event: &&str| match event.contains(' ') {
+            true => (*event).to_owned(),
+            false => format!("Container shop-web-1 {event}"),
+        };
+        let expected = Vec::from_iter(expected.iter().map(container));
+        let planned = changes(&machine, &format!("--dry-run {line}"));
+        assert_eq!(planned, expected, "--dry-run {line}");
+        assert_eq!(changes(&machine, line), expected, "{line}");
+    };
+    let (network, volume) = ("Network shop_default", "Volume shop_data");
+    let created = [format!("{network} Creating"), format!("{volume} Creating")];
+    check("up -d", &["Creating", "Starting", &created[0], &created[1]]);
+    check("up -d", &[]);
+    compose(&machine, "up -d").says(" Container shop-web-1 Running");
+    machine.compose(&STACK.replace("init: true", "init: true, hostname: new"));
+    check("up -d", &["Recreate", "Starting"]);
+    check("restart", &["Restarting"]);
+    check("stop", &["Stopping"]);
+    check("start", &["Starting"]);
+    check("kill", &["Killing"]);
+    check("rm -fv", &["Removing"]);
+    let removed = [format!("{network} Removing"), format!("{volume} Removing")];
+    check("down -v", &[&removed[0], &removed[1]]);
+    check("down -v", &[]);
+
+    machine.compose("services: {web: {imgae: a}}");
+    let failed = compose(&machine, "--progress json up -d");
+    let error: serde_json::Value = failed.exits(1).stderr.parse().expect("one JSON line");
+    assert_eq!(error["error"], true);
+    machine.compose(STACK);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn ps_lists_containers_with_the_ids_of_the_docker_api() {
+    let machine = Machine::new("compose-ids");
+    machine.compose(STACK);
+    compose(&machine, "create").ok();
+    assert_eq!(compose(&machine, "ps -q web").ok(), "");
+    let id = compose(&machine, "ps -aq web").ok().to_owned();
+    compose(&machine, "start").ok();
+    assert_eq!(compose(&machine, "ps -q web").ok(), id);
+    machine.run(&format!("inspect {id}")).says("shop-web-1");
+    assert_eq!(id.len(), 64);
+    assert_eq!(compose(&machine, "ps --format {{.ID}}").ok(), &id[..12]);
+    let table = compose(&machine, "ps").stdout;
+    let row = table.lines().last().expect("a row");
+    assert!(
+        row.starts_with("shop-web-1   orc/demo   ") && row.ends_with("   "),
+        "{row:?}"
+    );
+    assert_eq!(compose(&machine, "run -d web demo sleep").ok().len(), 64);
+    compose(&machine, "down -v -t 0").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn anonymous_volumes_are_deleted_only_on_request() {
+    let machine = Machine::new("compose-anonymous");
+    machine.compose(STACK).file("marker", "");
+    machine.run("docker env").ok();
+    let api = |request: &str| {
+        let curl = "curl -fsSG --unix-socket $ORC_DATA_DIR/run/docker.sock -X";
+        machine.shell(&format!("{curl} {request}")).ok().to_owned()
+    };
+    let remove = |flags: &str| {
+        _ = api(&format!(
+            "DELETE 'http://docker/containers/shop-web-1?force=1{flags}'"
+        ))
+    };
+    let prune = |objects: &str, filters: &str| {
+        api(&format!(
+            "POST http://docker/{objects}/prune --data-urlencode 'filters={{{filters}}}'"
+        ));
+    };
+    let has_marker = |path: &str| {
+        compose(&machine, "up -d").ok();
+        compose(&machine, &format!("exec web demo cat {path}/marker")).code == 0
+    };
+    let keeps_cache = |action: &dyn Fn()| {
+        compose(&machine, "up -d").ok();
+        compose(&machine, "cp marker web:/cache").ok();
+        action();
+        has_marker("/cache")
+    };
+    compose(&machine, "up -d").ok();
+    compose(&machine, "cp marker web:/data").ok();
+    let down = || _ = compose(&machine, "down").ok();
+    assert!(keeps_cache(&down));
+    assert!(keeps_cache(&|| _ = machine.run("up -d -V").ok()));
+    assert!(keeps_cache(&|| remove("")));
+    assert!(keeps_cache(&|| prune("volumes", "")));
+    assert!(!keeps_cache(&|| _ = compose(&machine, "up -d -V").ok()));
+    assert!(!keeps_cache(&|| remove("&v=1")));
+    let all = r#""all":["true"]"#;
+    assert!(!keeps_cache(&|| {
+        down();
+        prune("volumes", all);
+    }));
+    assert!(
+        has_marker("/data"),
+        "a named volume needs the project's label"
+    );
+
+    compose(&machine, "stop").ok();
+    let label = r#""label":["com.docker.compose.project=shop"]"#;
+    prune("containers", label);
+    prune("networks", label);
+    prune("volumes", &format!("{label},{all}"));
+    assert_eq!(machine.run("volume ls -q").ok(), "");
+    machine.run("network ls").never_says("shop_default");
+}
+
+#[test]
+fn a_failed_up_starts_nothing_afterward() {
+    let machine = Machine::new("compose-failed");
+    let file = "name: shop
+services:
+  db:
+    image: orc/demo
+    command: demo sleep
+    init: true
+    healthcheck: {test: [CMD, demo, cat, /ready], interval: 100ms, retries: 1}
+  migrate:
+    image: orc/demo
+    command: demo echo migrated
+    depends_on: {db: {condition: service_healthy}}";
+    machine.compose(&format!(
+        "{file}\n  typo: {{image: missing, pull_policy: never}}"
+    ));
+    compose(&machine, "up -d").exits(1).says("missing");
+    assert_eq!(machine.run("ps -aq").ok(), "");
+
+    machine.compose(file).file("ready", "");
+    let recover = || {
+        machine.run("cp ready db:/").ok();
+        machine.run("up -d --wait db").code == 0
+    };
+    compose(&machine, "up -d")
+        .exits(1)
+        .says("`migrate` will not start");
+    eventually("the database is healthy", recover);
+    assert_eq!(machine.container("migrate")["State"], "created");
+
+    machine.run("down").ok();
+    machine
+        .run("up -d")
+        .exits(1)
+        .says("`migrate` will still start");
+    eventually("the database is healthy", recover);
+    eventually("the migration has run", || {
+        machine.run("logs migrate").ok().contains("migrated")
+    });
+    machine.run("down").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn containers_get_the_proxies_of_docker_and_restart_names_a_changed_secret() {
+    let machine = Machine::new("compose-inputs");
+    let file = "services:
+  web: {image: orc/demo, command: demo sleep, init: true, environment: [NO_PROXY=db], secrets: [key]}
+secrets: {key: {file: key.pem}}";
+    machine.compose(file).file("key.pem", "old");
+    let up = |flags: &str| {
+        let orc = machine.orc_path();
+        machine.shell(&format!("DOCKER_CONFIG=docker {orc} compose up -d {flags}"))
+    };
+    up("").ok();
+    let proxies = r#"{"httpProxy": "http://proxy.invalid:3128", "noProxy": "localhost"}"#;
+    machine.file(
+        "docker/config.json",
+        &format!(r#"{{"proxies": {{"default": {proxies}}}}}"#),
+    );
+    up("").exits(0).says("Running");
+    up("--force-recreate").ok();
+    let variables = machine.run("exec web demo env");
+    variables
+        .says("HTTP_PROXY=http://proxy.invalid:3128")
+        .says("NO_PROXY=db");
+
+    compose(&machine, "restart").exits(0).never_says("warning");
+    machine.file("key.pem", "new");
+    compose(&machine, "restart")
+        .exits(0)
+        .says("key.pem, which has changed");
+    compose(&machine, "up -d web").ok();
+    assert_eq!(
+        machine.run("exec web demo cat /run/secrets/key").ok(),
+        "new"
+    );
+    machine.run("down -v").ok();
+    machine.leaves_nothing();
+}
