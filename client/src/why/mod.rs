@@ -177,7 +177,9 @@ impl Explainer<'_> {
     /// Returns whether users want the service, or one of its replicas, to run.
     fn requested(&self, run: &RunState) -> Stage {
         let service = self.service;
-        let (state, text) = match (run, service.replicas) {
+        let exists = |slot: &u32| *service.run_of(*slot) != RunState::Absent;
+        let replicas = (1..=service.replicas).filter(exists).count();
+        let (state, text) = match (run, replicas) {
             _ if self.view.removing || service.removing => (Failed, "being removed".to_owned()),
             (RunState::Stopped(_), _) => (
                 Failed,

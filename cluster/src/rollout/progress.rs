@@ -127,6 +127,13 @@ impl State {
             _ => false,
         };
         let services = services.map(|(key, service)| match service.run {
+            RunState::Started if needs_start && self.runs_only_kept_tasks(&key, service) => {
+                starting(
+                    &key.service,
+                    "only replicas of an earlier version run",
+                    None,
+                )
+            }
             RunState::Started => self.service_progress(&key, service, now),
             _ if self.awaits_stopped_migration(&key, service) => {
                 self.stopped_migration_progress(&key, service)
@@ -137,6 +144,13 @@ impl State {
             _ => RolloutProgress::Ready,
         });
         services.max().unwrap_or(RolloutProgress::Ready)
+    }
+
+    /// Returns whether a user has stopped the replicas of the newest version, as a script does that finds them unhealthy.
+    fn runs_only_kept_tasks(&self, key: &ServiceKey, service: &Service) -> bool {
+        let started = self.tasks_of(key);
+        let mut started = started.filter(|task| *service.run_of(task.slot) == RunState::Started);
+        !service.kept_tasks.is_empty() && !started.any(|task| service.has_version_of(task))
     }
 
     /// Returns whether a user has stopped a service during a supervised rollout, before the new migration had completed.

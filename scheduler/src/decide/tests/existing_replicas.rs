@@ -1,6 +1,6 @@
 //! Scripts that deploy by adding replicas of a new version and removing the old ones, and the rules of a single machine.
 
-use cluster::{ApplyStack, ChangeKind, ClusterVersion, RunAction, StopOptions};
+use cluster::{ApplyStack, ChangeKind, ClusterVersion, RolloutProgress, RunAction, StopOptions};
 use serde_json::{Value, json};
 
 use crate::testing::{Bench, found_cluster, key, one, stack};
@@ -80,6 +80,31 @@ fn added_replicas_follow_the_file_and_outlast_the_old_ones() {
     assert_eq!(up(&mut bench, doubled(4)), "1=web:4 2=web:2");
     assert_eq!(up(&mut bench, scaled(release(4), 2)), "1=web:4 2=web:4");
     assert_eq!(bench.waits(), "");
+}
+
+#[test]
+fn a_revision_does_not_succeed_on_the_replicas_of_an_earlier_one() {
+    for (removed, is_ready) in [(1, true), (2, false)] {
+        let mut bench = machine();
+        up(&mut bench, release(1));
+        bench
+            .up(keeping(scaled(release(2), 2)))
+            .expect("a valid request");
+        bench.decide();
+        let replicas = [(key("web"), removed)].into();
+        let action = RunAction::Stop(StopOptions::default());
+        let stop = ChangeKind::SetReplicaRun { replicas, action };
+        bench.apply(stop).expect("such a replica");
+        for _ in 0..3 {
+            bench.decide();
+            for report in crate::plan::simulated_reports(&bench.state, bench.now) {
+                bench.apply(report).expect("a report");
+            }
+        }
+        let later = bench.now.plus_ms(3_600_000);
+        let progress = bench.state.judged_progress(&key("web").stack, later);
+        assert_eq!(progress == RolloutProgress::Ready, is_ready, "{progress:?}");
+    }
 }
 
 #[test]
