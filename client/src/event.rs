@@ -68,7 +68,7 @@ impl Object {
 
 impl Event {
     #[must_use]
-    pub fn because(self, details: impl Into<String>) -> Self {
+    pub fn with_details(self, details: impl Into<String>) -> Self {
         let details = details.into();
         Self { details, ..self }
     }

@@ -375,6 +375,10 @@ impl Files for FilesWithOverrides {
     fn real_path(&self, path: &Path) -> PathBuf {
         self.disk.real_path(path)
     }
+
+    fn download(&self, reference: &str) -> Option<Result<PathBuf, String>> {
+        self.disk.download(reference)
+    }
 }
 
 fn is_line(path: &Path) -> bool {

@@ -124,7 +124,11 @@ impl State {
             return true;
         }
         let shares_path = self.tracks_data() && spec.writes_to(crate::PathKind::Shared);
-        service.replicas == 1
+        let size = match self.cluster_version >= crate::ClusterVersion::EXISTING_REPLICAS {
+            true => service.size_without_gaps(),
+            false => service.replicas,
+        };
+        size == 1
             && (shares_path
                 || volumes.any(|volume| volume.is_remote() && spec.writes_to_volume(&volume.name)))
     }

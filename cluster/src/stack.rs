@@ -187,7 +187,7 @@ impl Stack {
 pub struct Service {
     /// The current spec.
     pub spec: Arc<ServiceSpec>,
-    /// The number of slots.
+    /// The highest slot number. Gaps below it are `Absent` in `stopped_slots`.
     pub replicas: u32,
     /// Whether its tasks should run.
     pub run: RunState,
@@ -323,6 +323,13 @@ impl Service {
         let connected = self.connections.values().flat_map(BTreeMap::keys);
         self.spec.networks.keys().chain(former).chain(connected)
     }
+}
+
+/// Returns the number of slots up to the last one, without those whose containers were removed one by one.
+pub(crate) fn size_without_gaps(last: u32, stopped_slots: &BTreeMap<u32, RunState>) -> u32 {
+    let slots = stopped_slots.range(..=last);
+    let gaps = slots.filter(|(_, run)| **run == RunState::Absent);
+    gaps.fold(last, |size, _| size.saturating_sub(1))
 }
 
 impl Former {

@@ -142,7 +142,7 @@ fn describe_service(
         json!({"Mode": if service.vips.is_empty() { "dnsrr" } else { "vip" }, "Ports": ports});
     let vips = service.vips.iter().map(|(name, address)| json!({"NetworkID": ids::network(&name.0), "Addr": with_prefix(view, name, *address)}));
     let desired = if service.run == RunState::Started {
-        service.replicas
+        service.size()
     } else {
         0
     };
@@ -151,7 +151,7 @@ fn describe_service(
         "CreatedAt": time(tasks().map(|task| task.created_at).min()), "UpdatedAt": time(tasks().map(|task| task.created_at).max()),
         "Spec": {
             "Name": ids::service_name(key), "Labels": service_labels(key, &service.spec), "TaskTemplate": task_template(call, key, &service.spec),
-            "Mode": if service.spec.is_global() { json!({"Global": {}}) } else { json!({"Replicated": {"Replicas": service.replicas}}) },
+            "Mode": if service.spec.is_global() { json!({"Global": {}}) } else { json!({"Replicated": {"Replicas": service.size()}}) },
             "EndpointSpec": endpoint,
         },
         "Endpoint": {"Spec": endpoint, "Ports": ports, "VirtualIPs": Vec::from_iter(vips)},

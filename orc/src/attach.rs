@@ -86,7 +86,7 @@ pub(crate) async fn attach(
     };
     let names = names::short_names(session.watch.view(), &options.attached);
     let event = Object::Project.event("", Action::Attach, Status::Done);
-    output.event(event.because(names.join(", ")));
+    output.event(event.with_details(names.join(", ")));
     let mut keys = Interrupts::listen()?;
     session.watch.follow_pulls().await?;
     loop {

@@ -162,27 +162,6 @@ fn a_file_without_services_is_refused() {
 }
 
 #[test]
-fn an_included_service_that_the_file_redefines_is_named() {
-    let machine = Machine::new("include-conflict");
-    machine.file(
-        "part.yaml",
-        "services: {web: {image: orc/demo, command: part}, db: {image: orc/demo}}\n",
-    );
-    machine.compose("include: [part.yaml]\nservices: {web: {image: orc/demo, command: main}}\n");
-    machine
-        .orc(&["config"])
-        .exits(1)
-        .says("service `web` is defined differently in the included file part.yaml");
-    machine
-        .orc(&["up", "-d"])
-        .exits(1)
-        .says("service `web` is defined differently");
-    machine
-        .compose("include: [part.yaml]\nservices: {web2: {extends: {service: web}, user: '7'}}\n");
-    machine.orc(&["config"]).exits(0).says("part");
-}
-
-#[test]
 fn a_printed_file_loads_again_with_the_same_result() {
     let machine = Machine::new("printed");
     machine.compose(

@@ -264,28 +264,6 @@ services:
 }
 
 #[test]
-fn a_service_starts_only_if_its_reservations_fit() {
-    let machine = Machine::new("reservations");
-    for (reserved, fits) in [
-        ("cpus: '0.1'", true),
-        ("cpus: '5000'", false),
-        ("memory: 1m", true),
-        ("memory: 5000t", false),
-    ] {
-        machine.compose(&format!(
-            "services: {{box: {{image: orc/demo, command: [demo, sleep], deploy: {{resources: {{reservations: {{{reserved}}}}}}}}}}}\n"
-        ));
-        let up = machine.orc(&["up", "-d", "-t", "1"]);
-        if fits {
-            _ = up.ok()
-        } else {
-            _ = up.exits(1).says("no node fits")
-        }
-    }
-    machine.leaves_nothing();
-}
-
-#[test]
 fn a_container_runs_in_its_cgroup_parent_and_removes_its_own_cgroup() {
     let machine = Machine::new("cgroup-parent");
     let unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();

@@ -24,6 +24,11 @@ fn rules_only_warn_until_the_machine_is_a_cluster() {
     let ignored = "ignored on a single machine";
     let all_rules = [
         (
+            "resources: {reservations: {cpus: 5000}}",
+            "reserve 10000 CPUs",
+            "no node fits",
+        ),
+        (
             "resources: {reservations: {memory: 1000g}}",
             "reserve 1.9 TiB",
             "free",

@@ -101,9 +101,9 @@ impl Daemon {
         projects.into_values().collect()
     }
 
-    /// Returns the ways to end a project in Docker. They also work if `docker` and `docker compose` both run orc.
+    /// Returns commands that import a project or stop it in Docker. They also work if `docker` and `docker compose` both run orc.
     #[doc(hidden)] // Only for orc's own crates.
-    pub fn hint_to_leave(&self, project: &str) -> String {
+    pub fn import_or_stop_hint(&self, project: &str) -> String {
         let docker = format!("docker -H unix://{}", self.socket.display());
         format!(
             "`orc import docker` moves the project to orc, with its data; to only stop it in Docker, run \

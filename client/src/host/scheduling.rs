@@ -104,7 +104,7 @@ pub fn cluster_rules(stacks: &[StackView], node: &NodeDescription) -> Vec<String
             rules.extend(reservation(&service.spec));
             if !rules.is_empty() && service.spec.one_off.is_none() {
                 lines.push(format!("{}/{name}: {}", stack.name, rules.join(", ")));
-                demands.push((Demand::of(&service.spec), service.replicas));
+                demands.push((Demand::of(&service.spec), service.size()));
             }
         }
     }

@@ -83,7 +83,7 @@ impl NeededImages<'_> {
             services.clone().map(|(_, service)| &**service),
             output,
         )
-        .await;
+        .await?;
         let (mut builds, mut kept) = (Vec::new(), Vec::new());
         for (name, service) in services.filter(|_| self.options.build != BuildPolicy::Never) {
             let Some(build) = &service.build else {
@@ -176,21 +176,21 @@ impl NeededImages<'_> {
         client: &mut Client,
         services: impl Iterator<Item = &Service>,
         output: &dyn Report,
-    ) {
+    ) -> Outcome {
         let Some(daemon) = client
             .site
             .dirs()
             .and_then(Daemon::find)
             .filter(|_| !self.dry_run)
         else {
-            return;
+            return Ok(());
         };
         let services =
             services.filter(|service| !matches!(self.policy(service), Some("always" | "build")));
         let images: BTreeSet<&str> = services
             .filter_map(|service| service.image.as_deref())
             .collect();
-        copy_from_docker(client, &daemon, &images, output).await;
+        copy_from_docker(client, &daemon, &images, output).await
     }
 
     async fn needs_build(
@@ -267,7 +267,7 @@ pub(crate) async fn copy_from_docker(
     daemon: &Daemon,
     images: &BTreeSet<&str>,
     output: &dyn Report,
-) {
+) -> Outcome {
     let board = Board::new(output.progress_or_events(), images.iter().copied());
     for &image in images {
         let show = |text, note, status| board.show(image, text, note, status);
@@ -281,15 +281,21 @@ pub(crate) async fn copy_from_docker(
             Ok(false) => {}
             Ok(true) => {
                 show("copied from Docker", String::new(), Status::Done);
-                output.event(event(Status::Done).because("from Docker"));
+                output.event(event(Status::Done).with_details("from Docker"));
+            }
+            // The service would otherwise run the build that Docker has replaced.
+            Err(failure) if !client.images(Some(image.to_owned())).await?.is_empty() => {
+                board.renderer().finish();
+                return Err(failure);
             }
             // The registry or the build may still provide the image.
             Err(failure) => {
                 let reason = failure.in_one_line();
-                output.event(event(Status::Failed).because(&reason));
+                output.event(event(Status::Failed).with_details(&reason));
                 show("not copied", reason, Status::Failed);
             }
         }
     }
     board.renderer().finish();
+    Ok(())
 }

@@ -131,7 +131,7 @@ async fn transfer(
         output.event(event(Action::Download, Status::Done));
     }
     output.event(match &result {
-        Ok(_) if is_present => event(action, Status::Skipped).because("already present"),
+        Ok(_) if is_present => event(action, Status::Skipped).with_details("already present"),
         Ok(_) => event(action, Status::Done),
         Err(_) => event(action, Status::Failed),
     });

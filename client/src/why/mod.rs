@@ -177,9 +177,7 @@ impl Explainer<'_> {
     /// Returns whether users want the service, or one of its replicas, to run.
     fn requested(&self, run: &RunState) -> Stage {
         let service = self.service;
-        let exists = |slot: &u32| *service.run_of(*slot) != RunState::Absent;
-        let replicas = (1..=service.replicas).filter(exists).count();
-        let (state, text) = match (run, replicas) {
+        let (state, text) = match (run, service.size()) {
             _ if self.view.removing || service.removing => (Failed, "being removed".to_owned()),
             (RunState::Stopped(_), _) => (
                 Failed,

@@ -252,15 +252,19 @@ impl Step<'_> {
     }
 
     pub(super) fn set_service_run(&mut self, key: &ServiceKey, run: RunState) {
-        if let Some(service) = self
-            .state
-            .service(key)
-            .filter(|service| service.run != run || !service.stopped_slots.is_empty())
-            .cloned()
-        {
-            let mut service = service;
-            service.set_run(run);
-            self.store_service(key, service);
+        let Some(old) = self.state.service(key) else {
+            return;
+        };
+        let mut new = old.clone();
+        new.set_run(run);
+        // Stopping or starting a service does not bring back the replicas that were removed.
+        if new.run != RunState::Absent && self.state.may_have_gaps(old) {
+            let mut gaps = old.stopped_slots.clone();
+            gaps.retain(|_, run| *run == RunState::Absent);
+            new.stopped_slots = gaps;
+        }
+        if new != *old {
+            self.store_service(key, new);
         }
     }
 

@@ -137,7 +137,8 @@ impl Step<'_> {
             // The service is stopped, so no task has to keep running until the new one is prepared.
             new.former = None;
         }
-        new.update = old.and_then(|old| self.update_of(key, old, &new, replaced));
+        let begins_update = replaced || !is_kept && self.replaces_kept_tasks(key, &new);
+        new.update = old.and_then(|old| self.update_of(key, old, &new, begins_update));
         let mut changed = old != Some(&new);
         if changed {
             self.store_service(key, new);

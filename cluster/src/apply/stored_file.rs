@@ -141,7 +141,9 @@ impl State {
                 && spec.files != service.spec.files
             {
                 request.spec.services.insert(service_name.clone(), spec);
-                request.scale.insert(service_name.clone(), service.replicas);
+                request
+                    .scale
+                    .insert(service_name.clone(), self.present_size(service));
             }
         }
         let origin = self

@@ -148,8 +148,8 @@ impl Loader<'_> {
             Some(Err(reason)) => reason,
             // A source reports only the message, without a hint.
             None if is_url && !self.files.exists(&path) => {
-                "a stack that is deployed from Git cannot include a URL; add the other repository as a Git \
-                 submodule, and include its file by path"
+                "a Git-managed stack or a bundle cannot include a URL; add the other repository as a Git submodule, and \
+                 include its file by path"
                     .to_owned()
             }
             None => return Some(path),

@@ -127,7 +127,9 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ),
     (
         "services.*.deploy.resources.reservations.generic_resources",
-        Requires("a node with these resources (`orc node set NODE --resource NAME=AMOUNT`)"),
+        Requires(
+            "a cluster node with these resources (`orc node set NODE --resource NAME=AMOUNT`)",
+        ),
     ),
     ("services.*.deploy.restart_policy", Supported),
     ("services.*.deploy.rollback_config", Supported),

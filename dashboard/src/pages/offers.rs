@@ -134,7 +134,7 @@ impl View<'_> {
         let spec = &service.spec;
         let is_single =
             spec.compose.container_name.is_some() || spec.check_writers(name, 2).is_err();
-        let can_scale = !spec.is_global() && (!is_single || service.replicas != 1);
+        let can_scale = !spec.is_global() && (!is_single || service.size() != 1);
         html! {
             @if !service.removing {
                 @if can_start(stack, service) { (button("start", "Start", "Starts the service's stopped containers, after their dependencies.", None)) }
@@ -145,7 +145,7 @@ impl View<'_> {
                     (button("stop", "Stop", "Stops the service's containers until you start them again. Their data is kept.", None))
                 }
                 @if can_scale && self.allows(stack, ManualCommand::Scale) {
-                    (button("scale", "Scale", &effect_of_scaling(name, service), Some(service.replicas)))
+                    (button("scale", "Scale", &effect_of_scaling(name, service), Some(service.size())))
                 }
             }
         }
@@ -184,7 +184,7 @@ fn effect_of_scaling(name: &str, service: &ServiceView) -> String {
         None => "The new number of replicas applies until the next `orc up`.",
     };
     let warning = service.spec.warning_of_writers(name);
-    match warning.filter(|_| service.replicas <= 1) {
+    match warning.filter(|_| service.size() <= 1) {
         Some(warning) => format!("With more than one replica, {warning}. {duration}"),
         None => duration.to_owned(),
     }

@@ -102,7 +102,7 @@ fn release_api(dirs: &Dirs) -> Outcome {
 /// A project that runs in Docker, on the host of orc's engine.
 pub(crate) struct InDocker {
     pub(crate) name: String,
-    /// The ways to end that.
+    /// How to import the project, or stop it in Docker.
     pub(crate) hint: String,
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn project_in_docker(global: &Global, output: &Output) -> Optio
     let daemon = Daemon::find(global.site().ok()?.dirs()?)?;
     let name = project::stack_name(global).await?;
     daemon.running_projects(Some(&name), output).await.pop()?;
-    let hint = daemon.hint_to_leave(&name);
+    let hint = daemon.import_or_stop_hint(&name);
     Some(InDocker { name, hint })
 }
 

@@ -108,7 +108,7 @@ fn dependencies_work(view: &StackView, names: &[String]) -> bool {
     let needed = services.flat_map(|service| service.spec.compose.depends_on.keys());
     let mut needed = needed.filter_map(|name| view.services.get(name)).peekable();
     needed.peek().is_some()
-        && needed.all(|service| health.replicas(service).working() == service.replicas as usize)
+        && needed.all(|service| health.replicas(service).working() == service.size() as usize)
 }
 
 /// Returns the other services that have completed, such as migrations. More replicas are no reason to run them again.

@@ -191,7 +191,7 @@ fn problem(view: &TaskView, old: Option<&Task>) -> Option<Event> {
     let is_new = old.is_none_or(|old| old.generation < view.task.generation);
     let problem = view.task.problem().filter(|_| is_new)?;
     let event = Object::Container.event(&view.container_name, Action::Start, Status::Failed);
-    Some(event.because(&problem.message))
+    Some(event.with_details(&problem.message))
 }
 
 /// Returns the waits for the containers that must be healthy or complete before a task starts.

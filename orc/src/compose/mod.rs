@@ -1,7 +1,7 @@
 //! The front end that runs when orc is called in place of Docker Compose.
 //!
 //! It runs the commands of `orc`, and translates at their edges: Compose's flag syntax on the way in, and its events, ids
-//! and tables on the way out. The commands themselves do not know about it.
+//! and tables on the way out. Where Compose behaves differently, it sets an option of the command.
 
 mod call;
 mod changes;

@@ -54,8 +54,8 @@ fn real_path(path: &Path) -> PathBuf {
     compose_spec::clean_path(&found.to_string_lossy()).into()
 }
 
-/// Returns a line for each access. Files that the request itself names do not count. For an included file, neither does
-/// `rest`, which is the project without that file.
+/// Returns a line for each access. Files that the request itself names do not count. For included addresses, neither does
+/// `rest`, which is the project without them.
 pub(super) fn list(
     (request, loaded): (&LoadRequest, &Loaded),
     project: &Project,

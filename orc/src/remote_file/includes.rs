@@ -17,8 +17,6 @@ const EMPTY_FILE: &str = "/dev/null/compose.yaml";
 pub(super) struct IncludedFiles<'a> {
     disk: DiskFiles,
     known: &'a BTreeMap<String, Result<PathBuf, String>>,
-    /// A known address that counts as an empty file, too.
-    omitted: Option<&'a str>,
     unknown: RefCell<BTreeSet<String>>,
 }
 
@@ -26,12 +24,10 @@ impl<'a> IncludedFiles<'a> {
     pub(super) fn new(
         request: &LoadRequest,
         known: &'a BTreeMap<String, Result<PathBuf, String>>,
-        omitted: Option<&'a str>,
     ) -> Self {
         Self {
             disk: DiskFiles::new(request),
             known,
-            omitted,
             unknown: RefCell::default(),
         }
     }
@@ -64,7 +60,6 @@ impl Files for IncludedFiles<'_> {
 
     fn download(&self, reference: &str) -> Option<Result<PathBuf, String>> {
         match self.known.get(reference) {
-            Some(_) if self.omitted == Some(reference) => {}
             Some(known) => return Some(known.clone()),
             None if matches!(Address::parse(reference), Ok(None)) => return None,
             None => _ = self.unknown.borrow_mut().insert(reference.to_owned()),

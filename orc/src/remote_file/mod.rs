@@ -57,6 +57,10 @@ pub(crate) fn prepare(
         run_async(localizer.localize(None))?;
         global.files.clone_from(&localizer.global.files);
     }
+    // A bundle would still name the address, which its site cannot reach.
+    if matches!(command, Bundle(_)) {
+        return Ok(());
+    }
     let localizer = Mutex::new(localizer);
     client::files::download_includes_with(Box::new(move |reference| {
         let is_path = matches!(Address::parse(reference), Ok(None));
@@ -126,7 +130,7 @@ impl Localizer {
                 downloads.push((origin, download));
             }
             let request = self.request()?;
-            let files = IncludedFiles::new(&request, &self.includes, None);
+            let files = IncludedFiles::new(&request, &self.includes);
             drop(compose_spec::load(&request, &files));
             open = files
                 .into_unknown()
@@ -150,7 +154,7 @@ impl Localizer {
     /// Moves from a download to the stack's copy, once the user has agreed to its access.
     async fn approve(&mut self, origin: &Origin, download: &Download) -> Outcome {
         let request = self.request()?;
-        let loaded = self.load(&request, None);
+        let loaded = self.load(&request);
         let stack = loaded.environment.get("COMPOSE_PROJECT_NAME");
         let copy = download
             .home
@@ -177,7 +181,7 @@ impl Localizer {
         self.set(origin, download.file_in(&copy)?);
         // The same version can get more access through other variables, or through files that its containers have written.
         let request = self.request()?;
-        let loaded = self.load(&request, None);
+        let loaded = self.load(&request);
         if !self.only_reads && (self.wants_newest || !loaded.has_errors()) {
             let places = Places {
                 download: &copy,
@@ -203,12 +207,8 @@ impl Localizer {
         })
     }
 
-    /// Loads the project without one included address, or whole.
-    fn load(&self, request: &LoadRequest, omitted: Option<&str>) -> Loaded {
-        compose_spec::load(
-            request,
-            &IncludedFiles::new(request, &self.includes, omitted),
-        )
+    fn load(&self, request: &LoadRequest) -> Loaded {
+        compose_spec::load(request, &IncludedFiles::new(request, &self.includes))
     }
 
     /// Returns the access of a download. Reports the project's errors, and fails for them.
@@ -225,7 +225,7 @@ impl Localizer {
         let project = project::project(loaded)?;
         let mut lines = match origin {
             Origin::Flag(_) => access::list((request, loaded), project, None, places),
-            Origin::Include(text) => self.access_of_included(text, request, places),
+            Origin::Include(_) => self.access_of_includes(request, places),
         };
         // The file chooses the name of its stack, unless the user has.
         if request.project_name.is_none()
@@ -245,29 +245,26 @@ impl Localizer {
         Ok(lines)
     }
 
-    /// Returns the access that an included file adds to the project.
-    fn access_of_included(
-        &self,
-        reference: &str,
-        request: &LoadRequest,
-        places: Places<'_>,
-    ) -> BTreeSet<String> {
+    /// Returns the access that the included addresses add to the user's own files.
+    fn access_of_includes(&self, request: &LoadRequest, places: Places<'_>) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
-        // Only an unresolved `env_file` shows that the included file reads one of the user's own environment files.
+        // Only an unresolved `env_file` shows that an included file reads one of the user's own environment files.
         for no_env_resolution in [false, true] {
-            let request = &LoadRequest {
+            let mut request = LoadRequest {
                 no_env_resolution,
                 ..request.clone()
             };
-            let (whole, rest) = (
-                self.load(request, None),
-                self.load(request, Some(reference)),
-            );
+            let whole = self.load(&request);
+            let own = compose_spec::load(&request, &IncludedFiles::new(&request, &BTreeMap::new()));
+            // Reading the files of the other addresses is no access to the host.
+            request
+                .files
+                .extend(self.includes.values().flatten().cloned());
             if let Some(project) = &whole.project {
                 lines.extend(access::list(
-                    (request, &whole),
+                    (&request, &whole),
                     project,
-                    Some(&rest),
+                    Some(&own),
                     places,
                 ));
             }

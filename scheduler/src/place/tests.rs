@@ -8,20 +8,19 @@ use crate::testing::{Bench, found_cluster, one, stack};
 
 #[test]
 fn too_many_replicas_per_node_wait_permanently() {
-    let mut bench = Bench::with_nodes(1);
-    found_cluster(&mut bench);
+    let mut bench = Bench::with_nodes(2);
     let placement = json!({"max_replicas_per_node": 1});
     bench
         .up(one(
-            json!({"image": "x", "deploy": {"replicas": 2, "placement": placement}}),
+            json!({"image": "x", "deploy": {"replicas": 3, "placement": placement}}),
         ))
         .unwrap();
     bench.converge();
     assert_eq!(
         bench.waits(),
-        "web-2: no node fits: 1 already running 1 replica (permanent)"
+        "web-3: no node fits: 2 already running 1 replica (permanent)"
     );
-    bench.node(2, |_| {});
+    bench.node(3, |_| {});
     bench.converge();
     assert_eq!(bench.waits(), "");
 }

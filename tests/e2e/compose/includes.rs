@@ -34,6 +34,14 @@ services:
     variables().says("RELEASE=one");
     machine.run("up -d --yes").ok();
     variables().says("RELEASE=two");
+    machine
+        .run("run --rm db demo env")
+        .exits(0)
+        .says("RELEASE=two");
+    machine
+        .run("bundle -o shop.tar")
+        .exits(1)
+        .says("cannot include a URL");
 
     drop(server);
     machine.run("down -v").exits(0).never_says("cannot fetch");
@@ -42,6 +50,18 @@ services:
         .exits(1)
         .says("cannot fetch")
         .says("compose.yaml:2");
+}
+
+#[test]
+fn two_addresses_with_the_same_service_do_not_hide_its_access() {
+    let machine = Machine::new("include-twice");
+    let server = GitServer::new(&machine, "127.0.0.1:9418");
+    let privileged = UPSTREAM.replace("init: true", "privileged: true");
+    machine.file("source/copy.yaml", &privileged);
+    server.push(&privileged, "first");
+    let url = &server.url;
+    machine.compose(&format!("include: ['{url}#main', '{url}#main:copy.yaml']"));
+    machine.run("up -d").exits(1).says("`db` has `privileged");
 }
 
 #[test]

@@ -194,6 +194,7 @@ fn a_thousand_replicas_are_shown_in_parts() {
 services:
   job: {image: orc/demo, command: demo sleep, network_mode: none}
   web: {image: orc/demo, network_mode: none, scale: 1000, deploy: {placement: {constraints: [node.labels.absent == 1]}}}";
+    machine.run("cluster init --no-install --advertise 127.0.0.1");
     machine.compose(file).run("up -d");
     let (dashboard, browser) = (
         Dashboard::start(&machine, &["ui"]),

@@ -142,7 +142,7 @@ impl<'a> Pair<'a> {
     /// Avoids the uses of flags with which only Docker Compose would remove containers.
     fn adapt_flags(&self, command: &mut Command) {
         if command.has("-V") {
-            tolerate("`up -V` renews only");
+            tolerate("`orc up -V` renews only");
             command.flags.push("--force-recreate".to_owned());
         }
         let differs = |index: usize| {

@@ -97,7 +97,7 @@ impl Import<'_> {
             .values()
             .filter_map(|spec| spec.compose.image.as_deref())
             .collect();
-        copy_from_docker(&mut self.client, &self.source.daemon, &images, self.output).await;
+        copy_from_docker(&mut self.client, &self.source.daemon, &images, self.output).await?;
         let needed = NeededImages {
             loaded,
             services: services.keys().cloned().collect(),

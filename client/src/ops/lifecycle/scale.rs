@@ -32,7 +32,7 @@ pub async fn scale(
     let before = watch.view().cloned();
     for (name, size) in replicas {
         if let Some(service) = watch.view().and_then(|view| view.services.get(name)) {
-            warn_of_writers(name, &service.spec, (service.replicas, *size), output);
+            warn_of_writers(name, &service.spec, (service.size(), *size), output);
         }
     }
     if let Some(view) = watch.view().filter(|_| !no_deps) {

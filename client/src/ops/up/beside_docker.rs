@@ -75,7 +75,7 @@ pub(super) async fn check_running_project(
     {
         let message =
             format!("Docker runs project `{stack}`, and both copies would write to `{path}`");
-        return Err(Failure::new(message).hint(daemon.hint_to_leave(&stack.0)));
+        return Err(Failure::new(message).hint(daemon.import_or_stop_hint(&stack.0)));
     }
     if !running.is_empty() {
         output.warning(&format!("Docker runs project `{stack}`, too; {ADVICE}"));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cluster::access::RightsView;
-use cluster::view::StackView;
+use cluster::view::{ServiceView, StackView};
 use cluster::{ApplyStack, RevisionOrigin};
 
 use crate::Client;
@@ -18,7 +18,7 @@ pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Re
     for (name, size) in &put.scale {
         let running = before.and_then(|view| view.services.get(name));
         if let Some(spec) = put.spec.services.get(name) {
-            let sizes = (running.map_or(0, |service| service.replicas), *size);
+            let sizes = (running.map_or(0, ServiceView::size), *size);
             warn_of_writers(name, spec, sizes, output);
         }
     }

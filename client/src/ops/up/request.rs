@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::nodes::Nodes;
 use crate::ops::images::ImageOptions;
-use crate::ops::transfer;
+use crate::ops::{scope, transfer};
 use crate::provider::{ProviderVariables, Providers};
 use crate::report::Report;
 use crate::stack_request::StackRequest;
@@ -73,12 +73,18 @@ impl super::Up {
             let is_renamed = stored.is_some_and(|old| {
                 old.volumes != spec.volumes || !old.networks.keys().eq(spec.networks.keys())
             });
+            // Scaling down keeps the first replicas that exist.
+            let slots = view
+                .services
+                .get(name)
+                .map(scope::slots)
+                .unwrap_or_default();
+            let rank = |view: &TaskView| slots.range(..=view.task.slot).map(|_| 1).sum::<u32>();
             let stays = |view: &TaskView| {
                 let is_same = view.task.spec.hash == spec.hash
                     && !is_renamed
                     && !put.force_recreate.contains(name);
-                let has_slot =
-                    spec.is_global() || view.task.slot <= size.unwrap_or(spec.replicas());
+                let has_slot = spec.is_global() || rank(view) <= size.unwrap_or(spec.replicas());
                 put.no_recreate || is_same && has_slot
             };
             let tasks = view.services.get(name).into_iter();

@@ -17,11 +17,8 @@ impl StackView {
                 continue;
             };
             let key = ServiceKey::new(&self.name, name);
-            let is_gap = |slot: &u32| old.stopped_slots.get(slot) == Some(&RunState::Absent);
-            let existing = (1..=old.replicas).filter(|slot| !is_gap(slot));
-            let replicas = existing.map(|_| 1).sum();
-            if keeps_replicas(&key, &old.spec, replicas, spec) {
-                request.scale.insert(name.clone(), replicas);
+            if keeps_replicas(&key, &old.spec, old.size(), spec) {
+                request.scale.insert(name.clone(), old.size());
             }
             let is_started = old.run == RunState::Started && old.stopped_slots.is_empty();
             if is_started && health.has_completed(old) {
@@ -44,7 +41,7 @@ impl Step<'_> {
                 continue;
             };
             let is_scaled = match self.state.cluster_version >= ClusterVersion::KEPT_REPLICAS {
-                true => keeps_replicas(&key, &old.spec, old.replicas, spec),
+                true => keeps_replicas(&key, &old.spec, self.state.present_size(old), spec),
                 false => {
                     !old.spec.is_global()
                         && !spec.is_global()
@@ -52,7 +49,9 @@ impl Step<'_> {
                 }
             };
             if keeps(ManualCommand::Scale) && is_scaled {
-                request.scale.insert(name.clone(), old.replicas);
+                request
+                    .scale
+                    .insert(name.clone(), self.state.present_size(old));
             }
             let is_left_alone = match old.run == RunState::Started && old.stopped_slots.is_empty() {
                 true => self

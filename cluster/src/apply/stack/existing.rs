@@ -57,7 +57,7 @@ impl Step<'_> {
             return Some(kept);
         }
         kept.replicas = old.wanted_slots().next_back()?;
-        if self.may_have_gaps(old) {
+        if self.state.may_have_gaps(old) {
             kept.replicas = old.existing_replicas();
         }
         if self.adds_replicas(&key.service, old, request) {
@@ -90,6 +90,17 @@ impl Step<'_> {
             && request.no_recreate
             && !old.spec.is_global()
             && request.scale.get(name).is_some_and(grows)
+    }
+
+    /// Returns whether a service's next state no longer keeps some running tasks of an earlier version.
+    pub(super) fn replaces_kept_tasks(&self, key: &ServiceKey, new: &Service) -> bool {
+        let kept = self
+            .state
+            .service(key)
+            .into_iter()
+            .flat_map(|old| &old.kept_tasks);
+        let mut tasks = kept.filter_map(|id| self.state.tasks.get(id));
+        tasks.any(|task| task.is_wanted() && !new.is_current(task))
     }
 
     /// Refuses to add replicas whose version cannot run next to the existing ones.

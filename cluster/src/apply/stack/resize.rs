@@ -6,26 +6,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::Step;
-use crate::{ClusterVersion, RunState, Service, ServiceKey};
+use crate::{ClusterVersion, RunState, Service, ServiceKey, State};
 
 impl Service {
+    /// See [`crate::view::ServiceView::size`].
+    pub(crate) fn size_without_gaps(&self) -> u32 {
+        crate::stack::size_without_gaps(self.replicas, &self.stopped_slots)
+    }
+
     /// Returns the number of replicas whose containers were not removed.
     pub(in crate::apply) fn existing_replicas(&self) -> u32 {
         self.wanted_slots().map(|_| 1).sum()
     }
 }
 
-impl Step<'_> {
+impl State {
+    /// Returns the number of replicas that a request must ask for to leave a service as it is.
+    pub(in crate::apply) fn present_size(&self, service: &Service) -> u32 {
+        match self.may_have_gaps(service) {
+            true => service.size_without_gaps(),
+            false => service.replicas,
+        }
+    }
+
     /// Returns whether a service's slots need not be consecutive. The nodes or the load decide the slots of some services,
     /// and shared `pre_start` steps need the first slot.
-    pub(super) fn may_have_gaps(&self, service: &Service) -> bool {
+    pub(in crate::apply) fn may_have_gaps(&self, service: &Service) -> bool {
         let spec = &service.spec;
-        self.state.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+        self.cluster_version >= ClusterVersion::EXISTING_REPLICAS
             && !spec.is_global()
             && spec.autoscale().is_none()
             && !spec.has_shared_pre_start()
     }
+}
 
+impl Step<'_> {
     /// Turns `new.replicas` from the requested number of replicas into the last slot. Returns the gaps below that slot,
     /// which the caller adds to [`Service::stopped_slots`].
     pub(in crate::apply) fn keep_existing_slots(
@@ -34,7 +49,8 @@ impl Step<'_> {
         new: &mut Service,
     ) -> BTreeMap<u32, RunState> {
         let stored = self.state.service(key);
-        let Some(old) = stored.filter(|old| self.may_have_gaps(old) && self.may_have_gaps(new))
+        let Some(old) =
+            stored.filter(|old| self.state.may_have_gaps(old) && self.state.may_have_gaps(new))
         else {
             return BTreeMap::new();
         };

@@ -108,6 +108,39 @@ fn a_revision_does_not_succeed_on_the_replicas_of_an_earlier_one() {
 }
 
 #[test]
+fn stopping_and_starting_the_service_keeps_its_gap() {
+    let mut bench = machine();
+    up(&mut bench, scaled(release(1), 2));
+    remove(&mut bench, 1);
+    for action in [RunAction::Stop(StopOptions::default()), RunAction::Start] {
+        let services = vec![key("web")];
+        let change = ChangeKind::SetRun { services, action };
+        bench.apply(change).expect("such a service");
+        bench.converge();
+    }
+    assert_eq!(replicas(&mut bench), "2=web:1");
+}
+
+#[test]
+fn kept_replicas_are_later_replaced_as_update_config_says() {
+    let rolling = |tag: u32| {
+        let deploy = json!({"update_config": {"parallelism": 1}});
+        one(json!({"image": format!("web:{tag}"), "deploy": deploy}))
+    };
+    let mut bench = machine();
+    up(&mut bench, scaled(rolling(1), 3));
+    up(&mut bench, keeping(scaled(rolling(2), 4)));
+    bench.up(scaled(rolling(2), 4)).expect("a valid request");
+    bench.decide();
+    let successors = bench
+        .state
+        .tasks
+        .values()
+        .filter(|task| task.is_successor());
+    assert_eq!(successors.count(), 1);
+}
+
+#[test]
 fn scaling_down_removes_the_version_that_differs_from_the_file() {
     for (tag, expected) in [(2, "2=web:2"), (1, "1=web:1")] {
         let mut bench = machine();
