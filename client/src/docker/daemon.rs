@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bollard::errors::Error;
-use bollard::models::ContainerSummary;
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use bollard::query_parameters::ListContainersOptions;
 use cluster::DOCKER_SOCKETS;
 
@@ -62,7 +62,7 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// Returns the running containers of one Compose project, or of all.
+    /// Returns the running containers of one Compose project, or all containers of all projects.
     pub(crate) async fn compose_containers(
         &self,
         project: Option<&str>,
@@ -72,6 +72,7 @@ impl Daemon {
             format!("{PROJECT_LABEL}={name}")
         });
         let options = ListContainersOptions {
+            all: project.is_none(),
             filters: Some([("label".to_owned(), vec![label])].into()),
             ..Default::default()
         };
@@ -88,15 +89,24 @@ impl Daemon {
         running.unwrap_or_default()
     }
 
-    /// Returns the Compose projects with running containers, or only the one with this name.
+    /// Returns the Compose project with this name if it runs, or all projects that have containers.
     #[doc(hidden)] // Only for orc's own crates.
-    pub async fn running_projects(&self, name: Option<&str>, output: &dyn Report) -> Vec<Project> {
+    pub async fn projects(&self, name: Option<&str>, output: &dyn Report) -> Vec<Project> {
         let mut projects = BTreeMap::<String, Project>::new();
         for container in self.compose_containers(name, output).await {
             let label = |key: &str| container.labels.as_ref()?.get(key).cloned();
             let name = label(PROJECT_LABEL).unwrap_or_default();
             let directory = label("com.docker.compose.project.working_dir");
-            projects.insert(name.clone(), Project { name, directory });
+            let is_running = container.state == Some(ContainerSummaryStateEnum::RUNNING)
+                || projects.get(&name).is_some_and(|known| known.is_running);
+            projects.insert(
+                name.clone(),
+                Project {
+                    name,
+                    directory,
+                    is_running,
+                },
+            );
         }
         projects.into_values().collect()
     }
@@ -112,11 +122,12 @@ impl Daemon {
     }
 }
 
-/// A Compose project that runs in Docker.
+/// A Compose project in Docker.
 #[doc(hidden)] // Only for orc's own crates.
 pub struct Project {
     pub name: String,
     pub directory: Option<String>,
+    pub is_running: bool,
 }
 
 /// Converts an error of a request to Docker.

@@ -55,7 +55,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
     match command {
         Command::Env { unset } => env(*unset, global, output).await,
         Command::Link(args) => link::link(args, global, output).await,
-        Command::Unlink(args) => link::unlink(args, global, output),
+        Command::Unlink(args) => link::unlink(args, global, output).await,
         Command::Grant { service } => grant(service, true, global, output).await,
         Command::Revoke { service } => grant(service, false, global, output).await,
     }
@@ -110,7 +110,7 @@ pub(crate) struct InDocker {
 pub(crate) async fn project_in_docker(global: &Global, output: &Output) -> Option<InDocker> {
     let daemon = Daemon::find(global.site().ok()?.dirs()?)?;
     let name = project::stack_name(global).await?;
-    daemon.running_projects(Some(&name), output).await.pop()?;
+    daemon.projects(Some(&name), output).await.pop()?;
     let hint = daemon.import_or_stop_hint(&name);
     Some(InDocker { name, hint })
 }

@@ -102,8 +102,10 @@ services: {web: {image: app, command: sleep 600, init: true}}",
     shell("orc docker link --bin-dir commands --yes").ok();
     let name = shell("docker inspect -f {{.Name}} $(docker compose ps -q)");
     assert_eq!(name.ok(), "/shop-web-1");
-    shell("docker --context orc compose down").ok();
-    shell("orc docker unlink --bin-dir commands").ok();
+    shell("docker --context orc compose stop").ok();
+    shell("orc docker unlink --bin-dir commands")
+        .exits(0)
+        .says("orc still has `shop`");
     assert_eq!(shell("docker context ls -q").ok(), "default");
     let restored = shell("tr -d '\\n' <docker/config.json").json().remove(0);
     assert_eq!(

@@ -82,7 +82,7 @@ pub async fn from_docker(
     import.source.remove_helper().await;
     match result {
         Ok(()) => {
-            output.note("nothing in Docker was deleted; `orc down` and `docker compose up -d` bring the old project back");
+            output.note("nothing in Docker was deleted; `orc down` and Docker's own `docker compose up -d` bring the old project back");
             Ok(())
         }
         Err(failure) => Err(import.undo(failure).await),

@@ -118,7 +118,7 @@ pub(super) async fn warn_of_volumes(
         if !std::fs::read_dir(&volume.mountpoint).is_ok_and(|mut files| files.next().is_none()) {
             output.warning(&format!(
                 "volume `{name}` starts empty, but Docker has data under this name; to keep that data, run `orc down`, and move the project with \
-                 `orc import docker`"
+                 `orc import docker --replace`"
             ));
         }
     }

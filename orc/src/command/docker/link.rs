@@ -4,6 +4,8 @@ use std::fs;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
+use client::Site;
+use client::cluster::view::StackView;
 use client::docker::daemon::Daemon;
 use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
@@ -69,7 +71,7 @@ pub(super) async fn link(args: &Args, global: &Global, output: &Output) -> Outco
     let dirs = Dirs::new(global.data_dir.as_deref())?;
     let daemon = Daemon::find(&dirs);
     if let Some(daemon) = &daemon {
-        list_projects(daemon, output).await;
+        list_projects(daemon, &dirs, output).await;
     }
     if find_command("docker").is_some() {
         offer_cli(&dirs, global, output).await?;
@@ -83,16 +85,36 @@ pub(super) async fn link(args: &Args, global: &Global, output: &Output) -> Outco
     Ok(())
 }
 
-async fn list_projects(daemon: &Daemon, output: &Output) {
-    let projects = daemon.running_projects(None, output).await.into_iter();
-    let lines = projects.map(|project| match project.directory {
-        Some(directory) => format!("\n  {} in {directory}", project.name),
-        None => format!("\n  {}", project.name),
+/// Returns the stacks of this machine's engine. An engine that does not run has none that run.
+async fn stacks(dirs: &Dirs) -> Vec<StackView> {
+    match Site::local(dirs.clone()).running().await {
+        Ok(Some(mut client)) => client.list(None).await.unwrap_or_default(),
+        _ => Vec::new(),
+    }
+}
+
+/// Lists the projects that Docker runs, and the stopped ones that orc does not have yet.
+async fn list_projects(daemon: &Daemon, dirs: &Dirs, output: &Output) {
+    let stacks = stacks(dirs).await;
+    let mut projects = daemon.projects(None, output).await;
+    projects.retain(|found| found.is_running || stacks.iter().all(|own| own.name.0 != found.name));
+    let lines = projects.into_iter().map(|project| {
+        let place = project.directory.map(|path| format!(" in {path}"));
+        let state = if project.is_running {
+            "running"
+        } else {
+            "stopped"
+        };
+        format!(
+            "\n  {}{} ({state})",
+            project.name,
+            place.unwrap_or_default()
+        )
     });
     let lines = String::from_iter(lines);
     if !lines.is_empty() {
         output.warning(&format!(
-            "Docker runs these projects; their Compose commands fail until you run `orc import docker` for each:{lines}"
+            "Docker has these projects and their data; move each with `orc import docker`:{lines}"
         ));
     }
 }
@@ -100,11 +122,10 @@ async fn list_projects(daemon: &Daemon, output: &Output) {
 /// Points the other `docker` commands at orc, if the user agrees.
 async fn offer_cli(dirs: &Dirs, global: &Global, output: &Output) -> Outcome {
     let is_switched = contexts::current().is_some_and(|name| contexts::is_orc(&name));
-    if !is_switched {
+    if !is_switched && !global.yes {
         output
             .note("`docker build`, `docker exec` and the other `docker` commands still use Docker");
-        let can_ask = global.yes || std::io::stdin().is_terminal();
-        if !can_ask || !global.ask("Make them use orc, too?")? {
+        if !std::io::stdin().is_terminal() || !global.ask("Make them use orc, too?")? {
             output.note("to switch them as well, run `orc docker link --yes`");
             return Ok(());
         }
@@ -157,11 +178,21 @@ fn create_links(args: &Args, output: &Output) -> Outcome {
     Ok(())
 }
 
-pub(super) fn unlink(args: &Args, global: &Global, output: &Output) -> Outcome {
+pub(super) async fn unlink(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let dirs = Dirs::new(global.data_dir.as_deref())?;
+    let stacks = stacks(&dirs).await;
+    let names = stacks.iter().filter(|stack| !stack.name.is_system());
+    let names = Vec::from_iter(names.map(|stack| stack.name.0.as_str()));
+    if !names.is_empty() {
+        output.warning(&format!(
+            "orc still has `{}`; run `orc down` before you start a project in Docker, or both copies write to its bind mounts",
+            names.join("`, `")
+        ));
+    }
     if let Some(before) = contexts::restore()? {
         output.note(&format!("removed the Docker context `{}`", contexts::NAME));
         if !before.was_api_in_use {
-            super::release_api(&Dirs::new(global.data_dir.as_deref())?)?;
+            super::release_api(&dirs)?;
         }
     }
     let orc = own_binary()?;
