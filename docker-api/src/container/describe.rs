@@ -52,7 +52,8 @@ async fn describe(call: &Call) -> Result<Value> {
     if call.access == Access::Read {
         hide_values(&mut config);
     }
-    let (command, mut state) = (command(&config), state(container, own_status.as_ref()));
+    let command = command(&config);
+    let mut state = state(container, own_status.as_ref(), &config);
     if call.access == Access::Read && state["Error"] != "" {
         state["Error"] = json!(cluster::HIDDEN_TEXT);
     }
@@ -97,7 +98,7 @@ async fn own_status(call: &Call, view: &TaskView) -> Option<TaskStatus> {
         .ok()?
 }
 
-fn state(container: Container<'_>, own: Option<&TaskStatus>) -> Value {
+fn state(container: Container<'_>, own: Option<&TaskStatus>, config: &Object) -> Value {
     let (status, word) = (container.status, container.state());
     let (own, exit) = (
         own.and_then(|own| own.container.as_ref()),
@@ -112,12 +113,16 @@ fn state(container: Container<'_>, own: Option<&TaskStatus>) -> Value {
     });
     let check = |check: &cluster::CheckResult| json!({"Start": time(check.began_at), "End": time(check.ended_at), "ExitCode": check.code, "Output": check.output});
     let log = Vec::from_iter(own.iter().flat_map(|own| &own.checks).map(check));
-    let streak = match status.health {
+    let test = config.get("Healthcheck").map(|check| &check["Test"][0]);
+    let has_check = test.is_some_and(|kind| kind == "CMD" || kind == "CMD-SHELL");
+    let (health, streak) = match status.health {
+        // Deployment scripts take a missing `Health` to mean that the image has no check, and would accept a crash.
+        Health::None if has_check && last_exit.is_some() => ("unhealthy", 0),
         Health::None => return state,
-        Health::Unhealthy { failing_streak, .. } => failing_streak,
-        Health::Starting | Health::Healthy => 0,
+        Health::Unhealthy { failing_streak, .. } => (container.health(), failing_streak),
+        Health::Starting | Health::Healthy => (container.health(), 0),
     };
-    state["Health"] = json!({"Status": container.health(), "FailingStreak": streak, "Log": log});
+    state["Health"] = json!({"Status": health, "FailingStreak": streak, "Log": log});
     state
 }
 

@@ -111,7 +111,10 @@ impl Changes {
                     continue;
                 }
             }
-            events.extend(problem(view, earlier));
+            if let Some(failure) = problem(view, earlier) {
+                events.push(failure);
+                continue;
+            }
             let Some((action, is_done)) = self.run_change(earlier, task) else {
                 continue;
             };
@@ -189,9 +192,11 @@ fn removal(old: &TaskView, now: Option<&TaskView>, is_replaced: bool) -> Vec<Eve
 /// Returns why a container cannot start, unless that was known before the command.
 fn problem(view: &TaskView, old: Option<&Task>) -> Option<Event> {
     let is_new = old.is_none_or(|old| old.generation < view.task.generation);
-    let problem = view.task.problem().filter(|_| is_new)?;
+    let of_start = || view.task.final_exit()?.error.as_ref();
+    let problem = view.task.problem().map(|problem| &problem.message);
+    let problem = problem.or_else(of_start).filter(|_| is_new)?;
     let event = Object::Container.event(&view.container_name, Action::Start, Status::Failed);
-    Some(event.with_details(&problem.message))
+    Some(event.with_details(problem))
 }
 
 /// Returns the waits for the containers that must be healthy or complete before a task starts.
