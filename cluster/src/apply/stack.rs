@@ -102,7 +102,8 @@ impl Step<'_> {
         };
         let scaled = request.scale.get(&key.service).copied();
         new.replicas = existing::replicas(old, spec, scaled, kept);
-        let gaps = self.keep_existing_slots(key, &mut new);
+        let adds_release = old.is_some_and(|old| self.adds_replicas(&key.service, old, request));
+        let gaps = self.keep_existing_slots(key, &mut new, adds_release);
         self.skip_migration(key, old, &mut new, request);
         if !old.is_some_and(|old| old.spec.is_global()) {
             new.skipped.clear();

@@ -128,11 +128,7 @@ impl State {
         };
         let services = services.map(|(key, service)| match service.run {
             RunState::Started if needs_start && self.runs_only_kept_tasks(&key, service) => {
-                starting(
-                    &key.service,
-                    "only replicas of an earlier version run",
-                    None,
-                )
+                starting(&key.service, "running only an earlier version", None)
             }
             RunState::Started => self.service_progress(&key, service, now),
             _ if self.awaits_stopped_migration(&key, service) => {

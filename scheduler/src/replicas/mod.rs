@@ -90,10 +90,13 @@ fn forget_surplus_slots(
     service: &Service,
     occupied: &BTreeSet<u32>,
 ) {
+    // Deployment scripts leave one more gap below this slot with each release.
+    let last_wanted = service.wanted_slots().next_back();
     let is_surplus = |(number, slot): &(&u32, &cluster::Slot)| {
         let is_remembered = slot.node.is_some() && service.spec.is_global();
         // The container with which Docker Compose replaces a replica may need its fixed address.
         let keeps_address = *service.run_of(**number) == RunState::Absent
+            && last_wanted.is_none_or(|last| last < **number)
             && round.state.compose_replicas(key).next().is_none();
         !service.wants_slot(**number) && !is_remembered && !keeps_address && !service.removing
     };

@@ -181,6 +181,42 @@ fn anonymous_volumes_are_deleted_only_on_request() {
 }
 
 #[test]
+fn a_script_deploys_by_adding_a_replica_and_removing_the_first() {
+    let machine = Machine::new("compose-rollout");
+    machine.file("marker", "").run("docker env").ok();
+    let add = |release: u32, command: &str| {
+        machine.compose(&format!(
+            "name: shop
+services:
+  web:
+    {{image: orc/demo, command: {command}, init: true, environment: [RELEASE={release}], volumes: [/cache],
+     healthcheck: {{test: [CMD, demo, echo], interval: 100ms}}}}"
+        ));
+        compose(&machine, "up -d --no-recreate --scale web=2").ok();
+    };
+    let api = |method: &str, path: &str| {
+        let curl = "curl -fsS --unix-socket $ORC_DATA_DIR/run/docker.sock";
+        machine.shell(&format!(
+            "{curl} -X {method} http://docker/containers/{path}"
+        ))
+    };
+    let ids = || Vec::from_iter(compose(&machine, "ps -aq").ok().lines().map(str::to_owned));
+    for release in 1..=3 {
+        add(release, "demo sleep");
+        api("DELETE", &format!("{}?force=1", ids()[0])).ok();
+        compose(&machine, "exec web demo env").says(&format!("RELEASE={release}"));
+        compose(&machine, "exec web demo cat /cache/marker").exits(1);
+        compose(&machine, "cp marker web:/cache").ok();
+    }
+    add(4, "demo cat /missing");
+    eventually("the crashed replica is unhealthy", || {
+        let details = api("GET", &format!("{}/json", ids()[1])).json();
+        details[0]["State"]["Health"]["Status"] == "unhealthy"
+    });
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_failed_up_starts_nothing_afterward() {
     let machine = Machine::new("compose-failed");
     let file = "name: shop

@@ -135,8 +135,8 @@ impl Step<'_> {
             Some("its networks have changed, and all replicas share them")
         } else if spec.compose.ports != new.compose.ports {
             Some("its ports have changed, and all replicas share them")
-        } else if spec.volumes != new.volumes || spec.compose.volumes != new.compose.volumes {
-            Some("its mounts have changed, so the replicas would use different data")
+        } else if spec.volumes != new.volumes {
+            Some("its named volumes have changed, so the replicas would use different data")
         } else if spec.hash == new.hash {
             None
         } else if new.has_shared_pre_start() {

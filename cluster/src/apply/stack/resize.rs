@@ -42,11 +42,13 @@ impl State {
 
 impl Step<'_> {
     /// Turns `new.replicas` from the requested number of replicas into the last slot. Returns the gaps below that slot,
-    /// which the caller adds to [`Service::stopped_slots`].
+    /// which the caller adds to [`Service::stopped_slots`]. `adds_release` says that added replicas follow a new
+    /// release.
     pub(in crate::apply) fn keep_existing_slots(
         &self,
         key: &ServiceKey,
         new: &mut Service,
+        adds_release: bool,
     ) -> BTreeMap<u32, RunState> {
         let stored = self.state.service(key);
         let Some(old) =
@@ -64,11 +66,33 @@ impl Step<'_> {
         };
         let mut existing = Vec::from_iter(old.wanted_slots());
         existing.sort_by_key(is_outdated);
-        let free = (1..).filter(|slot| !old.wants_slot(*slot));
+        let first = self.first_new_slot(key, old, new).filter(|_| adds_release);
+        let free = (first.unwrap_or(1)..).filter(|slot| !old.wants_slot(*slot));
         let candidates = existing.into_iter().chain(free);
         let slots = BTreeSet::from_iter(candidates.take(new.replicas as usize));
         new.replicas = slots.last().copied().unwrap_or(0);
         let gaps = (1..new.replicas).filter(|slot| !slots.contains(slot));
         gaps.map(|slot| (slot, RunState::Absent)).collect()
+    }
+
+    /// Returns where the numbers of a new release's replicas begin. Scripts take the lowest number for the oldest
+    /// container, and a slot that was used before would bring back the anonymous volumes of an earlier release. Returns
+    /// `None` if the numbers are used up, or select the replicas' data.
+    fn first_new_slot(&self, key: &ServiceKey, old: &Service, new: &Service) -> Option<u32> {
+        let sources = new
+            .spec
+            .compose
+            .volumes
+            .iter()
+            .flat_map(|mount| &mount.source);
+        let mut names = new.spec.volumes.values().map(|name| &name.0).chain(sources);
+        let has_data_per_slot = names.any(|name| crate::has_template(name));
+        let volumes = self.state.anonymous_volumes(key, None);
+        let used = volumes
+            .map(|(owner, _)| owner.slot)
+            .chain(old.wanted_slots());
+        let last = used.max()?;
+        let fits = last.saturating_add(new.replicas) <= crate::limits::REPLICAS;
+        (fits && !has_data_per_slot).then_some(last + 1)
     }
 }

@@ -207,7 +207,10 @@ fn without_stopped_slots(service: &ServiceView) -> ServiceView {
     let count = u32::try_from(stopped.len()).unwrap_or(u32::MAX);
     service.replicas = service.replicas.saturating_sub(count);
     let runs = |slot: u32| !stopped.contains_key(&slot);
-    service.tasks.retain(|_, view| runs(view.task.slot));
+    // Scaling down is not done before the container in a new gap is gone.
+    service
+        .tasks
+        .retain(|_, view| runs(view.task.slot) || !view.task.is_wanted());
     service.pending.retain(|slot, _| runs(*slot));
     service
 }

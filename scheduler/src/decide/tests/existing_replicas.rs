@@ -74,11 +74,17 @@ fn added_replicas_follow_the_file_and_outlast_the_old_ones() {
         assert_eq!(up(&mut bench, request), "2=web:2");
         assert_eq!(bench.task("web", 2).id, task);
     }
-    assert_eq!(up(&mut bench, doubled(3)), "1=web:3 2=web:2");
+    assert_eq!(up(&mut bench, doubled(3)), "2=web:2 3=web:3");
     // The script finds the new release unhealthy, and later deploys a corrected one.
-    assert_eq!(remove(&mut bench, 1), "2=web:2");
-    assert_eq!(up(&mut bench, doubled(4)), "1=web:4 2=web:2");
-    assert_eq!(up(&mut bench, scaled(release(4), 2)), "1=web:4 2=web:4");
+    assert_eq!(remove(&mut bench, 3), "2=web:2");
+    assert_eq!(up(&mut bench, doubled(4)), "2=web:2 3=web:4");
+    assert_eq!(up(&mut bench, scaled(release(4), 2)), "2=web:4 3=web:4");
+    let service = bench.state.service(&key("web")).expect("the service");
+    assert_eq!(
+        Vec::from_iter(service.slots.keys()),
+        [&2, &3],
+        "gaps keep no addresses"
+    );
     assert_eq!(bench.waits(), "");
 }
 
@@ -161,7 +167,7 @@ fn replicas_that_cannot_run_next_to_the_old_ones_are_refused() {
             json!([{"target": 80, "published": "80"}]),
             "its ports",
         ),
-        ("volumes", mount, "its mounts"),
+        ("volumes", mount, ""),
         (
             "pre_start",
             json!([{"command": ["migrate"]}]),
