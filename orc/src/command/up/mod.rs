@@ -85,13 +85,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let result = attached.await;
         return waiting::finish(result, args, &mut up, &condition, output).await;
     };
-    let (to_load, options) = (
-        project::request(global, &args.services)?,
-        develop::Options {
-            up: options,
-            prune: true,
-        },
-    );
+    let to_load = project::request(global, &args.services)?;
+    let options = develop::Options {
+        up: options,
+        prune: true,
+    };
     let mut started = StackWatch::open(&mut up.client.clone(), &request.put.spec.name.0).await?;
     let watching = async {
         // Until then, the progress has the terminal.
