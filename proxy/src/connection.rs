@@ -65,6 +65,8 @@ pub(crate) fn builder() -> auto::Builder<LocalExecutor> {
     let mut builder = auto::Builder::new(LocalExecutor);
     // The headers must fit into the buffer.
     builder.http1().max_buf_size(HEADER_BYTES as usize);
+    // Some programs compare header names literally.
+    builder.http1().preserve_header_case(true);
     builder
         .http2()
         .max_header_list_size(HEADER_BYTES)

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use http::{Request, Response, StatusCode, header};
+use http::{Request, Response, StatusCode, Version, header};
 use hyper::body::Body;
 use tokio::time::{Instant, timeout_at};
 
@@ -58,7 +58,6 @@ pub(crate) async fn forward(
 ) -> Result<Response<Content>, Failure> {
     let has_body = !request.body().is_end_stream();
     let is_repeatable = request.method().is_idempotent() && !has_body;
-    let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let (mut retries, mut failed) = (0, None::<Rc<Pool>>);
     let mut now = Instant::now();
     let mut deadline = now + client.worker.limits().hold;
@@ -72,20 +71,17 @@ pub(crate) async fn forward(
             continue;
         };
         let pool = choice.pool;
-        let protocol = match choice.protocol {
-            Protocol::H2c if is_upgrade => Protocol::Http1,
-            other => other,
-        };
+        let version = version_for(&request, choice.protocol);
         let fresh = client.worker.limits().backend_fresh;
         let used_since = (!is_repeatable).then(|| now.checked_sub(fresh)).flatten();
         // If the backend has closed one unused connection, it may be closing all.
         let reused = is_other(&pool)
-            .then(|| pool.reuse(protocol, used_since))
+            .then(|| pool.reuse(version, used_since))
             .flatten();
         let is_new = reused.is_none();
         let lease = match reused {
             // Boxing the rare steps keeps the future of every request small.
-            None => Box::pin(connect(&pool, protocol)).await?,
+            None => Box::pin(connect(&pool, version)).await?,
             lease => lease,
         };
         if let Some(mut lease) = lease {
@@ -122,9 +118,30 @@ pub(crate) async fn forward(
     }
 }
 
+/// Returns the version of HTTP for a request. An upgrade needs HTTP/1.1, and gRPC needs HTTP/2.
+fn version_for(request: &Request<Upload>, protocol: Protocol) -> Version {
+    let headers = request.headers();
+    let is_grpc = || {
+        let kind = headers
+            .get(header::CONTENT_TYPE)
+            .map(|kind| kind.as_bytes());
+        let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
+        matches!(rest, Some([] | [b'+' | b';', ..]))
+    };
+    let is_http2 = match protocol {
+        Protocol::Http1 => false,
+        Protocol::H2c => true,
+        Protocol::Https => is_grpc(),
+    };
+    match is_http2 && !headers.contains_key(header::UPGRADE) {
+        true => Version::HTTP_2,
+        false => Version::HTTP_11,
+    }
+}
+
 /// Opens a connection. Returns `None` if a later attempt may succeed.
-async fn connect(pool: &Rc<Pool>, protocol: Protocol) -> Result<Option<Lease>, Failure> {
-    match pool.connect(protocol).await {
+async fn connect(pool: &Rc<Pool>, version: Version) -> Result<Option<Lease>, Failure> {
+    match pool.connect(version).await {
         Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
             Err(NO_TLS.because(error.to_string()).at(Some(pool.clone())))
         }
@@ -163,6 +180,8 @@ fn without_body(request: &Request<Upload>) -> Request<Upload> {
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
+    // They have the spelling of the header names.
+    *copy.extensions_mut() = request.extensions().clone();
     copy
 }
 

@@ -20,7 +20,7 @@ use crate::body::Upload;
 use crate::limits::{
     BUFFER_BYTES, CONNECT, CONNECT_PAUSE, RESPONSE_HEADERS, STREAM_WINDOW, STREAMS,
 };
-use crate::table::{Protocol, Replica};
+use crate::table::Replica;
 use crate::worker::LocalExecutor;
 use crate::{failures, sticky, tls};
 
@@ -50,7 +50,7 @@ struct Shared {
 
 enum Sender {
     Http1(http1::SendRequest<Upload>),
-    H2c(Rc<Shared>),
+    Http2(Rc<Shared>),
 }
 
 /// The use of a connection for one request. Dropping it returns the connection to the pool.
@@ -100,30 +100,27 @@ impl Pool {
     /// `used_since`, because only HTTP/2 tells which requests a closing connection has not processed.
     pub(crate) fn reuse(
         self: &Rc<Self>,
-        protocol: Protocol,
+        version: Version,
         used_since: Option<Instant>,
     ) -> Option<Lease> {
-        let sender = match protocol {
-            Protocol::Http1 | Protocol::Https => {
-                let mut idle = self.idle.borrow_mut();
-                let next = || idle.pop_if(|(_, last_use)| Some(*last_use) >= used_since);
-                let mut newest = std::iter::from_fn(next);
-                Sender::Http1(newest.find(|(sender, _)| sender.is_ready())?.0)
-            }
-            Protocol::H2c => {
-                let mut all = self.shared.borrow_mut();
-                all.retain(|shared| !shared.sender.borrow().is_closed());
-                let has_room = |shared: &&Rc<_>| Rc::strong_count(shared) <= STREAMS as usize;
-                Sender::H2c(all.iter().find(has_room)?.clone())
-            }
+        let sender = if version == Version::HTTP_2 {
+            let mut all = self.shared.borrow_mut();
+            all.retain(|shared| !shared.sender.borrow().is_closed());
+            let has_room = |shared: &&Rc<_>| Rc::strong_count(shared) <= STREAMS as usize;
+            Sender::Http2(all.iter().find(has_room)?.clone())
+        } else {
+            let mut idle = self.idle.borrow_mut();
+            let next = || idle.pop_if(|(_, last_use)| Some(*last_use) >= used_since);
+            let mut newest = std::iter::from_fn(next);
+            Sender::Http1(newest.find(|(sender, _)| sender.is_ready())?.0)
         };
         Some(self.lease(sender))
     }
 
     /// Opens a connection. A failure pauses the backend.
-    pub(crate) async fn connect(self: &Rc<Self>, protocol: Protocol) -> io::Result<Lease> {
+    pub(crate) async fn connect(self: &Rc<Self>, version: Version) -> io::Result<Lease> {
         let started = Instant::now();
-        let opened = timeout(CONNECT, self.open(protocol)).await;
+        let opened = timeout(CONNECT, self.open(version)).await;
         match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(sender) => {
                 self.paused_until.set(None);
@@ -146,14 +143,27 @@ impl Pool {
         self.connect_error.replace(error);
     }
 
-    async fn open(self: &Rc<Self>, protocol: Protocol) -> io::Result<Sender> {
+    async fn open(self: &Rc<Self>, version: Version) -> io::Result<Sender> {
         let stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
-        if self.is_tls {
-            return open_http1(tls::connect(stream, self.address.ip()).await?).await;
-        } else if protocol != Protocol::H2c {
-            return open_http1(stream).await;
+        let wants_http2 = version == Version::HTTP_2;
+        if !self.is_tls {
+            return match wants_http2 {
+                true => self.open_http2(stream).await,
+                false => open_http1(stream).await,
+            };
         }
+        let stream = tls::connect(stream, self.address.ip(), wants_http2).await?;
+        match stream.is_http2() {
+            true => self.open_http2(stream).await,
+            false => open_http1(stream).await,
+        }
+    }
+
+    async fn open_http2(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    ) -> io::Result<Sender> {
         let handshake = http2::Builder::new(LocalExecutor)
             .max_send_buf_size(BUFFER_BYTES)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -169,7 +179,7 @@ impl Pool {
         if self.left_at.get().is_none() {
             self.shared.borrow_mut().push(shared.clone());
         }
-        Ok(Sender::H2c(shared))
+        Ok(Sender::Http2(shared))
     }
 
     fn lease(self: &Rc<Self>, sender: Sender) -> Lease {
@@ -209,6 +219,11 @@ async fn open_http1(
     let handshake = http1::Builder::new()
         .max_buf_size(BUFFER_BYTES)
         .max_headers(RESPONSE_HEADERS)
+        // Browsers and other proxies accept these mistakes. hyper writes the headers anew, so they do not reach the client.
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .preserve_header_case(true)
         .handshake(TokioIo::new(stream));
     let (sender, connection) = handshake.await.map_err(io::Error::other)?;
     spawn_local(connection.with_upgrades());
@@ -230,8 +245,8 @@ impl Lease {
                 to_http1(&mut request);
                 sender.try_send_request(request).await.map_err(split)
             }
-            Sender::H2c(shared) => {
-                to_http2(&mut request);
+            Sender::Http2(shared) => {
+                to_http2(&mut request, self.pool.is_tls);
                 let response = shared.sender.borrow_mut().try_send_request(request);
                 response.await.map_err(split)
             }
@@ -248,7 +263,7 @@ impl Drop for Lease {
             Some(Sender::Http1(sender)) if sender.is_ready() => {
                 pool.idle.borrow_mut().push((sender, Instant::now()));
             }
-            Some(Sender::H2c(shared)) => shared.last_use.set(Instant::now()),
+            Some(Sender::Http2(shared)) => shared.last_use.set(Instant::now()),
             _ => return,
         }
         if !pool.has_reaper.replace(true) {
@@ -276,11 +291,11 @@ fn to_http1(request: &mut Request<Upload>) {
 }
 
 /// Moves `Host` into the URI, from which hyper takes `:authority`.
-fn to_http2(request: &mut Request<Upload>) {
+fn to_http2(request: &mut Request<Upload>, is_tls: bool) {
     *request.version_mut() = Version::HTTP_2;
     if let Some(host) = request.headers_mut().remove(header::HOST) {
         let mut parts = request.uri().clone().into_parts();
-        parts.scheme = Some(Scheme::HTTP);
+        parts.scheme = Some(if is_tls { Scheme::HTTPS } else { Scheme::HTTP });
         parts.authority = Authority::try_from(host.as_bytes()).ok();
         // hyper refuses the default URI.
         *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();

@@ -1,7 +1,9 @@
 //! Terminates TLS with the certificate for the name that the client asks for, and opens TLS connections to backends.
 
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -11,6 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::client::TlsStream;
@@ -65,11 +68,12 @@ impl fmt::Debug for Resolver {
     }
 }
 
-/// Starts TLS on a connection to a backend.
+/// Starts TLS on a connection to a backend, which may choose HTTP/2 if `offers_http2` is set.
 pub(crate) async fn connect(
     stream: TcpStream,
     address: IpAddr,
-) -> io::Result<TlsStream<TcpStream>> {
+    offers_http2: bool,
+) -> io::Result<BackendStream> {
     static CONNECTOR: LazyLock<TlsConnector> = LazyLock::new(|| {
         let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
@@ -78,7 +82,55 @@ pub(crate) async fn connect(
             .with_custom_certificate_verifier(Arc::new(AnyCertificate));
         Arc::new(config.with_no_client_auth()).into()
     });
-    CONNECTOR.connect(address.into(), stream).await
+    let protocols = match offers_http2 {
+        true => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        false => Vec::new(),
+    };
+    let connecting = CONNECTOR
+        .with_alpn(protocols)
+        .connect(address.into(), stream);
+    connecting.await.map(BackendStream)
+}
+
+/// A connection that may end without TLS's closing alert, which many servers omit. HTTP itself still detects a truncated
+/// response that has a length or chunks.
+pub(crate) struct BackendStream(TlsStream<TcpStream>);
+
+impl BackendStream {
+    pub(crate) fn is_http2(&self) -> bool {
+        self.0.get_ref().1.alpn_protocol() == Some(b"h2")
+    }
+}
+
+impl AsyncRead for BackendStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match ready!(Pin::new(&mut self.0).poll_read(context, buffer)) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            result => Poll::Ready(result),
+        }
+    }
+}
+
+impl AsyncWrite for BackendStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
 }
 
 /// Accepts each backend. Services that insist on HTTPS create their own certificates, often in formats too old to

@@ -9,5 +9,6 @@ mod lifecycle;
 mod limits;
 mod options;
 mod protocols;
+mod responses;
 mod routes;
 pub(crate) mod support;

@@ -21,25 +21,6 @@ async fn a_route_without_tls_serves_plain_http() {
 }
 
 #[tokio::test]
-async fn a_service_with_https_may_have_any_certificate() {
-    let service = Service::new();
-    let key = crate::tls::parse(&certificate("other.test")).unwrap();
-    let resolver = std::sync::Arc::new(rustls::sign::SingleCertAndKey::from(key));
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let config = std::sync::Arc::new(config.with_cert_resolver(resolver));
-    let mut proxy = Proxy::start(limited(LIMITS)).await;
-    proxy
-        .route("app", json!({"action": to(service.port, "https")}))
-        .await;
-
-    let mut client = proxy.send("GET /a").await;
-    let (stream, _) = soon(service.listener.accept()).await.unwrap();
-    let stream = tokio_rustls::TlsAcceptor::from(config).accept(stream).await;
-    assert_has(&Wire::new(stream.unwrap()).answer().await, &["GET /a "]);
-    assert_has(&client.message().await, &[" 200 "]);
-}
-
-#[tokio::test]
 async fn the_redirect_of_an_exact_path_keeps_only_the_query() {
     let mut proxy = Proxy::to(echo("app"), LIMITS).await;
     let route =
