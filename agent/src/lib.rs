@@ -64,8 +64,8 @@ pub use backup::OLDEST_RESTIC;
 pub use disk::Space;
 pub use execute::TaskSocket;
 pub use images::{
-    Credentials, MAIN_FILE, ProjectFiles, add_document, export_logins, insecure_registries,
-    pull_project, push_project,
+    Credentials, MAIN_FILE, ProjectFiles, add_document, docker_daemon_settings, export_logins,
+    insecure_registries, pull_project, push_project,
 };
 pub use node::{NodeService, log_in};
 pub use proxy::LATENCY_BOUNDS;

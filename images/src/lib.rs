@@ -66,6 +66,7 @@ pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::artifact::{MAIN_FILE, ProjectFiles, add_document, pull_project, push_project};
 pub use registry::credentials::export_logins;
+pub use registry::daemon::docker_daemon_settings;
 pub use registry::insecure::insecure_registries;
 pub use registry::platform::ARCHITECTURE;
 pub use registry::signature::Signed;

@@ -4,6 +4,7 @@
 //! A running engine checks itself, because its privileges, mounts and `PATH` can differ from the command's. Otherwise
 //! the command runs the checks, and neither starts an engine nor creates a file.
 
+mod daemon;
 mod probe;
 mod programs;
 mod storage;
@@ -182,6 +183,7 @@ pub(crate) async fn check_here(dirs: &Dirs, scope: Scope) -> Vec<Check> {
     if scope == Scope::All {
         checks.extend(system::rootless_limits(&Abilities::detect()));
         checks.extend(system::selinux().filter(|_| !uses_docker(dirs)));
+        checks.extend(daemon::ignored_settings().filter(|_| !uses_docker(dirs)));
         checks.extend(programs::check_all().await);
     }
     checks

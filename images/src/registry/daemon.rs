@@ -10,6 +10,16 @@ use crate::limits;
 
 /// Returns the value of a key, which is `null` if the key or the file is missing. Blocking.
 pub(super) fn setting(path: &Path, key: &str) -> io::Result<Value> {
+    Ok(docker_daemon_settings(path)?
+        .remove(key)
+        .unwrap_or_default())
+}
+
+/// Returns all settings, of which a missing file has none. Blocking.
+///
+/// # Errors
+/// The file cannot be read, or is not a JSON object.
+pub fn docker_daemon_settings(path: &Path) -> io::Result<Map<String, Value>> {
     let mut text = String::new();
     match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => 0,
@@ -18,8 +28,7 @@ pub(super) fn setting(path: &Path, key: &str) -> io::Result<Value> {
     // Docker accepts a byte order mark, and an empty file.
     let text = text.trim_start_matches('\u{feff}').trim();
     if text.is_empty() {
-        return Ok(Value::Null);
+        return Ok(Map::new());
     }
-    let mut settings: Map<String, Value> = serde_json::from_slice(text.as_bytes())?;
-    Ok(settings.remove(key).unwrap_or_default())
+    Ok(serde_json::from_slice(text.as_bytes())?)
 }

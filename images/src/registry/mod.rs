@@ -7,7 +7,7 @@ pub(super) mod artifact;
 mod certificates;
 mod connect;
 pub(super) mod credentials;
-mod daemon;
+pub(super) mod daemon;
 mod helper;
 mod http;
 pub(super) mod insecure;
