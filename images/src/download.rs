@@ -31,12 +31,7 @@ pub async fn download(url: &str, known: Option<&str>, to: &Path) -> Result<Optio
     let address: Url = url
         .parse()
         .map_err(|_| failed("the URL is not valid".to_owned()))?;
-    let is_local = matches!(
-        address.host_str(),
-        Some("localhost" | "127.0.0.1" | "[::1]")
-    );
-    let http =
-        Http::new(is_local, Default::default()).map_err(|error| failed(error.to_string()))?;
+    let http = Http::new(outbound::Tls::default()).map_err(|error| failed(error.to_string()))?;
     let mut attempts = Attempts::default();
     loop {
         let mut file = File::create(to).map_err(Error::file("cannot write", to))?;

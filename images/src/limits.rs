@@ -82,8 +82,6 @@ pub const VOLUME_NAME_BYTES: usize = 255;
 /// Length of an image reference, in bytes.
 pub const REFERENCE_BYTES: usize = 1024;
 
-/// Time to establish a connection to a registry. It includes the 5 s that a dead DNS server costs.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time without any data from a registry, after which a request fails.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for uploads. Buffers hide the progress of their last megabytes, and registries verify a blob before they answer.

@@ -126,6 +126,6 @@ fn plain_http_needs_no_trusted_certificates() {
     machine.run("notify add http://127.0.0.1:7000/").ok();
     machine
         .run("notify add https://127.0.0.1:7000/")
-        .says("No CA certificates");
+        .says("did not answer with TLS");
     machine.run("engine stop").ok();
 }

@@ -115,7 +115,10 @@ fn pulls_use_the_proxy_of_the_environment() {
             .expect("it runs");
         Outcome::new(format!("pull {image}"), &output)
     };
-    pull("registry.example/hello:1").exits(1);
+    pull("registry.example/hello:1")
+        .exits(1)
+        .says("through the proxy `127.0.0.1:3128`")
+        .never_says("insecure-registries");
     let first = asked.try_recv().unwrap_or_default();
     assert!(
         first.starts_with("CONNECT registry.example:443 "),

@@ -200,8 +200,13 @@ impl Build {
             () = self.stopped() => return Err(Diagnostic::error(location, "the build was cancelled")),
         };
         let image = pulled.map_err(|error| {
-            Diagnostic::error(location, chain(&error))
-                .hint("check the name and the platform; a private image needs `orc login`")
+            let diagnostic = Diagnostic::error(location, chain(&error));
+            match error {
+                images::Error::Registry {
+                    is_missing: true, ..
+                } => diagnostic.hint("check the name and the tag"),
+                _ => diagnostic,
+            }
         })?;
         let reference = |text: &str| text.parse::<Reference>().ok();
         match self.builder.is_node && reference(name) == reference(DEMO_REFERENCE) {

@@ -1,4 +1,4 @@
-//! The connection to an authority. It uses the HTTP client of the rest of orc, with the host's proxy settings and authorities.
+//! The connection to a certificate authority.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Limited};
 use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
+use outbound::{Tls, Trust};
 
 use super::core::{self, Failure};
 use super::limits::{ANSWER_BYTES, REQUEST_TIME};
@@ -25,19 +26,13 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new(settings: &AcmeSettings) -> Result<Self, Failure> {
-        // An error means that the program has chosen a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let build = || {
-            let roots = reqwest::Certificate::from_pem_bundle(settings.roots.as_bytes())?;
-            let builder = reqwest::Client::builder()
-                .tls_certs_merge(roots)
-                .https_only(true);
-            builder
-                .timeout(REQUEST_TIME)
-                .redirect(reqwest::redirect::Policy::none())
-                .build()
+        let tls = Tls {
+            trust: Trust::SystemAnd(settings.roots.clone().into()),
+            identity: None,
         };
-        let client = build().map_err(|error| format!("cannot set up TLS: {}", causes(&error)))?;
+        let builder = outbound::http_client(&tls).https_only(true);
+        let client = (builder.timeout(REQUEST_TIME).build())
+            .map_err(|error| format!("cannot set up TLS: {error}"))?;
         Ok(Self {
             client,
             retry_after: Arc::default(),
@@ -51,11 +46,13 @@ impl Authority {
     pub(crate) fn explain(&self, error: Error) -> Failure {
         match error {
             Error::Api(problem) => self.refusal(&problem),
-            Error::Other(cause) => format!(
-                "cannot reach the certificate authority: {}",
-                causes(&*cause)
-            )
-            .into(),
+            Error::Other(cause) => {
+                let failure = match cause.downcast_ref() {
+                    Some(error) => outbound::Failure::of_request(error),
+                    None => outbound::Failure::of(&*cause, "the server"),
+                };
+                format!("cannot reach the certificate authority: {}", failure.reason).into()
+            }
             Error::Unsupported(feature) => {
                 format!("the certificate authority does not support {feature}").into()
             }
@@ -130,12 +127,4 @@ fn milliseconds(text: &str) -> Option<u64> {
         .ok()
         .or_else(|| until().map(|left| left.as_secs()));
     seconds.map(|seconds: u64| seconds.saturating_mul(1_000))
-}
-
-/// Returns an error with its last cause, which names the actual problem.
-fn causes(error: &(dyn std::error::Error + 'static)) -> String {
-    match std::iter::successors(error.source(), |cause| cause.source()).last() {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
-    }
 }

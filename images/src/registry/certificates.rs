@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use reqwest::Identity;
+use outbound::{Identity, Tls, Trust};
 
 use crate::{Credentials, Error, Reference, Result, limits};
 
@@ -15,6 +15,17 @@ pub(crate) struct Certificates {
     pub(super) trusted: Vec<Vec<u8>>,
     /// The first file `NAME.cert`, with its `NAME.key`, as one PEM file.
     pub(super) client: Option<Vec<u8>>,
+    /// The parsed form of `client`.
+    identity: Option<Identity>,
+}
+
+impl From<Certificates> for Tls {
+    fn from(certificates: Certificates) -> Tls {
+        Tls {
+            trust: Trust::SystemAnd(certificates.trusted.join(&b'\n')),
+            identity: certificates.identity,
+        }
+    }
 }
 
 /// Returns the certificates for a registry, or `None` if it has no directory. Blocking.
@@ -52,8 +63,8 @@ pub(super) fn find(
             Some("crt") => found.trusted.push(read(&path)?),
             Some("cert") if found.client.is_none() && !credentials.hides_client_certificate => {
                 let pem = [read(&path)?, read(&path.with_extension("key"))?].join(&b'\n');
-                let reason = "the certificate and its key must be PEM files without a passphrase";
-                Identity::from_pem(&pem).map_err(|_| failed(&path, reason.to_owned()))?;
+                let identity = Identity::from_pem(&pem, &pem);
+                found.identity = Some(identity.map_err(|error| failed(&path, error.to_string()))?);
                 found.client = Some(pem);
             }
             _ => {}

@@ -24,7 +24,7 @@ impl<'a> Registry<'a> {
     /// Connects to the registry, and logs in if it requires that.
     ///
     /// # Errors
-    /// The registry cannot be reached within [`limits::CONNECT_TIMEOUT`], or rejects the credentials.
+    /// The registry cannot be reached within [`outbound::CONNECT_TIMEOUT`], or rejects the credentials.
     pub(crate) async fn connect(
         reference: &'a Reference,
         access: Access,
@@ -77,8 +77,7 @@ impl<'a> Registry<'a> {
                 Some(api_url("http", reference)?),
             ),
         };
-        let is_direct = base.scheme() == "http" && reference.is_loopback();
-        let http = Http::new(is_direct, certificates.unwrap_or_default())
+        let http = Http::new(certificates.unwrap_or_default().into())
             .map_err(|error| failed(reference, &chain(&error)))?;
         let mut registry = Registry {
             http,

@@ -5,18 +5,17 @@
 //! while it sends, so silence is measured here.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use outbound::{Tls, Trust};
 use reqwest::header::{self, HeaderName};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, ClientBuilder, Method, RequestBuilder, Response, Url};
+use reqwest::{Client, ClientBuilder, Method, RequestBuilder, Response, Url};
 use tokio::sync::Mutex;
 
-use super::certificates::Certificates;
-use super::insecure::{InsecureRegistries, Listed, localhost};
+use super::insecure::{InsecureRegistries, Listed};
 use super::retry::{Failure, Pace, wait_of};
 use super::token::Challenges;
 use crate::limits;
@@ -73,8 +72,9 @@ impl Request {
 /// The connections to one registry.
 pub(crate) struct Http {
     client: Client,
-    /// The client certificate and its key.
-    identity: Option<Vec<u8>>,
+    tls: Tls,
+    /// Whether the registry has answered any request.
+    has_answered: AtomicBool,
     /// `None` unless the registry itself is listed, so that the setting never weakens another registry.
     insecure_registries: Option<Arc<InsecureRegistries>>,
     /// The clients that verify no certificates, by origin. `None` for an origin that is not listed.
@@ -82,18 +82,11 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    /// `plain` is for registries on this machine: no proxy is used for them, as in Docker.
-    pub(crate) fn new(plain: bool, certificates: Certificates) -> reqwest::Result<Http> {
-        let trusted = (certificates.trusted.iter())
-            .map(|pem| Certificate::from_pem(pem))
-            .collect::<reqwest::Result<Vec<_>>>()?;
-        let builder = || Self::builder(plain, certificates.client.as_deref());
-        // The library refuses a host that trusts nobody, although plain HTTP works there.
-        let client = (builder()?.tls_certs_merge(trusted.clone()).build())
-            .or_else(|_| builder()?.tls_certs_only(trusted).build())?;
+    pub(crate) fn new(tls: Tls) -> reqwest::Result<Http> {
         Ok(Http {
-            client,
-            identity: certificates.client,
+            client: builder(&tls).build()?,
+            tls,
+            has_answered: AtomicBool::new(false),
             insecure_registries: None,
             insecure_clients: Mutex::default(),
         })
@@ -136,11 +129,14 @@ impl Http {
         let listed = crate::blocking(move || Ok(list.find(&target))).await;
         let listed = listed.map_err(|error| Failure::permanent(error.to_string()))?;
         let build = |listed| {
-            let mut builder = Self::builder(is_loopback(url), self.identity.as_deref())?;
+            let mut builder = builder(&Tls {
+                trust: Trust::Anyone,
+                identity: self.tls.identity.clone(),
+            });
             if let (Listed::BySubnet { addresses }, Some(name)) = (listed, url.domain()) {
                 builder = builder.resolve_to_addrs(name, &addresses);
             }
-            builder.tls_danger_accept_invalid_certs(true).build()
+            builder.build()
         };
         let client = listed.map(build).transpose()?;
         clients.insert(origin, client.clone());
@@ -154,31 +150,17 @@ impl Http {
         patience: Duration,
     ) -> Result<Response, Failure> {
         let request = request.build()?;
-        let Some(client) = self.insecure_client(request.url()).await? else {
-            return within(patience, self.client.execute(request)).await;
-        };
+        let insecure = self.insecure_client(request.url()).await?;
+        let client = insecure.as_ref().unwrap_or(&self.client);
         let response = within(patience, client.execute(request)).await;
+        let has_answered = (self.has_answered).fetch_or(response.is_ok(), Ordering::Relaxed);
         response.map_err(|failure| Failure {
-            // The host is listed already.
-            insecure_host: None,
+            // Users should see a wrong address at once, but an outage of a registry that has answered should not end a pull.
+            is_transient: failure.is_transient || failure.is_unreachable && has_answered,
+            // A host that has an insecure client is listed already.
+            insecure_host: failure.insecure_host.filter(|_| insecure.is_none()),
             ..failure
         })
-    }
-
-    fn builder(plain: bool, identity: Option<&[u8]>) -> reqwest::Result<ClientBuilder> {
-        // An error means that the program has chosen a provider already.
-        let _chosen = rustls::crypto::ring::default_provider().install_default();
-        let builder = Client::builder()
-            .redirect(Policy::none())
-            .connect_timeout(limits::CONNECT_TIMEOUT)
-            .tcp_user_timeout(limits::UPLOAD_TIMEOUT)
-            .resolve_to_addrs("localhost", &localhost(0))
-            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")));
-        let builder = match identity {
-            Some(pem) => builder.identity(reqwest::Identity::from_pem(pem)?),
-            None => builder,
-        };
-        Ok(if plain { builder.no_proxy() } else { builder })
     }
 
     /// Sends a GET request and follows redirects. `auth` is sent only to the origin of `url`.
@@ -246,13 +228,8 @@ impl Http {
     }
 }
 
-/// Returns whether a URL names this machine.
-pub(super) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|address: IpAddr| address.is_loopback())
+fn builder(tls: &Tls) -> ClientBuilder {
+    outbound::http_client(tls).tcp_user_timeout(limits::UPLOAD_TIMEOUT)
 }
 
 async fn within<T>(

@@ -3,7 +3,7 @@
 //!
 //! As in Docker, a name matches only with the same port, and a subnet matches every port of every host with an address in it.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use ipnet::IpNet;
@@ -122,7 +122,7 @@ impl InsecureRegistries {
             return None;
         }
         let mut addresses = match url.host_str()? {
-            "localhost" => localhost(url.port_or_known_default()?).to_vec(),
+            "localhost" => outbound::localhost(url.port_or_known_default()?).to_vec(),
             _ => url.socket_addrs(|| None).ok()?,
         };
         addresses.retain(|address| {
@@ -146,14 +146,6 @@ impl InsecureRegistries {
         }
         text
     }
-}
-
-/// Returns the addresses of `localhost`. Some hosts know this name only through a plug-in of their C library.
-pub(super) fn localhost(port: u16) -> [SocketAddr; 2] {
-    [
-        (Ipv4Addr::LOCALHOST, port).into(),
-        (Ipv6Addr::LOCALHOST, port).into(),
-    ]
 }
 
 #[cfg(test)]

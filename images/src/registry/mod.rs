@@ -279,7 +279,26 @@ impl Registry<'_> {
         request().await
     }
 
+    /// Returns what to do about a refused pull. Registries also refuse a repository that does not exist.
+    fn advice_after_refusal(&self, refusal: &str) -> String {
+        let registry = self.reference.registry();
+        let change =
+            format!("`orc login {registry}` replaces it, and `orc logout {registry}` removes it");
+        if self.credentials == Auth::Anonymous {
+            format!("check the image name, or run `orc login {registry}` if the image is private")
+        } else if refusal.starts_with(token::LOGIN_FAILED) {
+            format!("the stored login was rejected: {change}")
+        } else {
+            format!("check the image name and the stored login: {change}")
+        }
+    }
+
     fn error(&self, mut failure: Failure) -> Error {
+        if let Some(refusal) = failure.reason.strip_suffix(LOGIN_ADVICE)
+            && self.access == Access::Pull
+        {
+            failure.reason = format!("{refusal}; {}", self.advice_after_refusal(refusal));
+        }
         if let Some(host) = &failure.insecure_host
             && !self.reference.is_docker_hub()
         {
@@ -287,6 +306,10 @@ impl Registry<'_> {
             let registry = (!self.http.allows_insecure()).then(|| self.reference.registry());
             let mut hosts = Vec::from_iter(registry.into_iter().chain([host.as_str()]));
             hosts.dedup();
+            if failure.reason.ends_with("trust store") {
+                let registry = self.reference.registry();
+                failure.reason += &format!(" or to /etc/docker/certs.d/{registry}/ca.crt");
+            }
             failure.reason += &self.insecure_registries.advice(&hosts);
         }
         if let Some(problem) = &self.helper_problem {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use outbound::Cause;
 use reqwest::Url;
 use serde::Deserialize;
 
@@ -14,6 +15,8 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     /// Whether the same request may succeed later.
     pub(crate) is_transient: bool,
+    /// Whether no connection was established.
+    pub(super) is_unreachable: bool,
     /// Whether the registry requires a login, or a new token.
     pub(crate) is_unauthorized: bool,
     /// Whether the registry does not have the requested object.
@@ -38,6 +41,7 @@ impl Failure {
         Failure {
             reason: reason.into(),
             is_transient: false,
+            is_unreachable: false,
             is_unauthorized: false,
             is_missing: false,
             retry_after: None,
@@ -59,9 +63,6 @@ impl Failure {
 
 /// Ends the reason of a refused request.
 pub const LOGIN_ADVICE: &str = "; add credentials with `orc login REGISTRY`";
-
-/// How rustls reports an answer in another protocol.
-const NOT_TLS: &str = "received corrupt message of type InvalidContentType";
 
 /// The body of an error response, as defined by the OCI distribution specification.
 #[derive(Deserialize)]
@@ -115,32 +116,19 @@ impl Failure {
     }
 }
 
-/// Failed connections are not retried here: the caller has its own back-off, and the user should see the problem
-/// immediately.
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Failure {
-        let is_permanent = error.is_connect() || error.is_builder() || error.is_redirect();
-        let reason = reason(&error);
-        let failure = match is_permanent {
-            true => Failure::permanent(reason),
-            false => Failure::transient(reason),
+        let outbound::Failure { cause, reason } = outbound::Failure::of_request(&error);
+        let failure = Failure {
+            is_transient: cause == Cause::Interrupted,
+            is_unreachable: cause == Cause::Unreachable,
+            ..Failure::permanent(reason)
         };
         match error.url() {
-            Some(url) if error.is_connect() && lacks_trusted_tls(&root_cause(&error), url) => {
-                failure.insecure_at(url)
-            }
+            Some(url) if cause == Cause::Insecure => failure.insecure_at(url),
             _ => failure,
         }
     }
-}
-
-/// Returns whether a failed connection suggests an untrusted certificate, or a server that speaks only HTTP.
-fn lacks_trusted_tls(root_cause: &str, url: &Url) -> bool {
-    let handshake_errors = ["invalid peer certificate", NOT_TLS, "tls handshake eof"];
-    let has_failed_handshake = (handshake_errors.iter()).any(|text| root_cause.contains(text));
-    // A registry whose name has no port may listen on port 80 only.
-    let is_port_443_closed = url.port().is_none() && root_cause.contains("Connection refused");
-    url.scheme() == "https" && (has_failed_handshake || is_port_443_closed)
 }
 
 fn describe(error: &RegistryError) -> String {
@@ -165,41 +153,6 @@ pub(super) fn shorten(text: &str) -> String {
         .collect::<String>()
         .escape_debug()
         .to_string()
-}
-
-/// Returns the reason why a request failed.
-fn reason(error: &reqwest::Error) -> String {
-    explain(root_cause(error), error.url().and_then(Url::host_str))
-}
-
-/// Replaces the messages of libraries that name neither the host nor a remedy.
-fn explain(root_cause: String, host: Option<&str>) -> String {
-    let host = host.unwrap_or("the registry");
-    match root_cause.as_str() {
-        text if text.ends_with("UnknownIssuer") => format!(
-            "the certificate of `{host}` is from an unknown certificate authority; install the package `ca-certificates`, or add the CA certificate to the system's trust store or, for a registry, to /etc/docker/certs.d/REGISTRY/ca.crt"
-        ),
-        text if text.starts_with("failed to lookup address") => {
-            format!("cannot resolve `{host}`; check your network connection")
-        }
-        NOT_TLS => format!("`{host}` did not answer with TLS"),
-        _ => root_cause,
-    }
-}
-
-/// Returns the text of the last source, without the wrappers that the HTTP library adds.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut last = error.to_string();
-    let mut next = error.source();
-    while let Some(source) = next {
-        last = source.to_string();
-        next = source.source();
-    }
-    // Remove the error number, which repeats the text.
-    last.split(" (os error")
-        .next()
-        .unwrap_or_default()
-        .to_owned()
 }
 
 /// Measures the speed of a download, to stop one that would take forever.
@@ -319,17 +272,6 @@ mod tests {
         );
         assert_eq!(wait("Thu, 01 Jan 1970 00:00:01 GMT"), None);
         assert_eq!(wait("-1"), None);
-    }
-
-    #[test]
-    fn missing_name_servers_are_explained() {
-        let explained = |root_cause: &str| explain(root_cause.to_owned(), Some("registry.example"));
-        assert_eq!(explained("Connection refused"), "Connection refused");
-        let text = explained("failed to lookup address information: Name or service not known");
-        assert!(
-            text.contains("cannot resolve") && text.contains("`registry.example`"),
-            "{text}"
-        );
     }
 
     #[test]

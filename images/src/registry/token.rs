@@ -12,6 +12,9 @@ use super::http::{self, Auth, Http, Request};
 use super::retry::Failure;
 use crate::{Reference, limits};
 
+/// Begins the reason of a failure to get a token.
+pub(super) const LOGIN_FAILED: &str = "login failed";
+
 /// The headers of an answer that say how to log in.
 #[derive(Debug)]
 pub(super) struct Challenges {
@@ -112,7 +115,7 @@ fn refresh_request(realm: Url, token: &str, service: Option<&str>, scope: &str) 
 
 async fn read_token(response: Response) -> Result<Auth, Failure> {
     let login_failed = |failure: Failure| Failure {
-        reason: format!("login failed: {}", failure.reason),
+        reason: format!("{LOGIN_FAILED}: {}", failure.reason),
         // Another login would fail in the same way.
         is_unauthorized: false,
         ..failure
@@ -127,7 +130,7 @@ async fn read_token(response: Response) -> Result<Auth, Failure> {
         .filter(|token| !token.is_empty());
     token
         .map(Auth::Token)
-        .ok_or_else(|| Failure::permanent("login failed: no token in the response"))
+        .ok_or_else(|| Failure::permanent(format!("{LOGIN_FAILED}: no token in the response")))
 }
 
 /// Returns the URL that issues tokens, if it is safe to send the password there.
@@ -142,7 +145,7 @@ fn realm(text: &str, needs_tls: bool, registry_is_loopback: bool) -> Result<Url,
     ));
     match url.scheme() {
         "https" => Ok(url),
-        "http" if !needs_tls || http::is_loopback(&url) && registry_is_loopback => Ok(url),
+        "http" if !needs_tls || outbound::is_loopback(&url) && registry_is_loopback => Ok(url),
         "http" => Err(refusal.insecure_at(&url)),
         _ => Err(refusal),
     }

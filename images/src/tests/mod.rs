@@ -4,6 +4,7 @@ mod archives;
 mod damaged;
 mod insecure;
 mod logins;
+mod outages;
 mod pulls;
 mod pushes;
 mod server;

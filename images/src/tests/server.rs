@@ -255,6 +255,10 @@ fn serve(
     fault: &Fault,
 ) -> Option<()> {
     let mut reader = BufReader::new(&mut stream);
+    // Like a real registry, it answers a TLS handshake with an HTTP error.
+    if !reader.fill_buf().ok()?.first()?.is_ascii_uppercase() {
+        return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").ok();
+    }
     let mut lines = reader.by_ref().lines().map_while(Result::ok);
     let request_line = lines.next()?;
     let mut words = request_line.split(' ').map(str::to_owned);
