@@ -1,59 +1,66 @@
 //! Encodes lines for Loki's push API: a protobuf `PushRequest` inside a Snappy block.
 
+use prost::Message;
 use runtime::{LogLine, Stream};
 
 use super::{Batch, Encoder, stream_name};
 
-/// The tag of a Snappy literal whose length follows in two bytes, and the most that it can hold.
-const LITERAL: u8 = 61 << 2;
-const LITERAL_BYTES: usize = 1 << 16;
+#[derive(Message)]
+struct PushRequest {
+    #[prost(message, repeated, tag = "1")]
+    streams: Vec<LabeledStream>,
+}
 
-/// Returns the `entries` field of a stream for one line.
+#[derive(Message)]
+struct LabeledStream {
+    #[prost(string, tag = "1")]
+    labels: String,
+    /// Each is an encoded [`Entry`], which has the same form on the wire.
+    #[prost(bytes, repeated, tag = "2")]
+    entries: Vec<Vec<u8>>,
+}
+
+#[derive(Message)]
+struct Entry {
+    #[prost(message, required, tag = "1")]
+    time: Time,
+    #[prost(string, tag = "2")]
+    line: String,
+}
+
+#[derive(Message)]
+struct Time {
+    #[prost(uint64, tag = "1")]
+    seconds: u64,
+    #[prost(uint64, tag = "2")]
+    nanos: u64,
+}
+
 pub(super) fn entry(line: &LogLine) -> Vec<u8> {
     // Loki sorts by time, and drops a line whose time and text it has already. The log's times are milliseconds, so the
     // record's number fills the rest. That keeps equal lines apart, while a line that is sent again is still recognized.
-    let nanos = line.at_ms % 1000 * 1_000_000 + line.seq % 1_000_000;
-    let mut time = Vec::new();
-    for (field, value) in [(1, line.at_ms / 1000), (2, nanos)] {
-        time.push(field << 3);
-        add_varint(&mut time, value);
-    }
-    let mut entry = Vec::new();
-    add_field(&mut entry, 1, &time);
-    add_field(
-        &mut entry,
-        2,
-        String::from_utf8_lossy(&line.bytes).as_bytes(),
-    );
-    let mut field = Vec::new();
-    add_field(&mut field, 2, &entry);
-    field
+    let time = Time {
+        seconds: line.at_ms / 1000,
+        nanos: line.at_ms % 1000 * 1_000_000 + line.seq % 1_000_000,
+    };
+    let line = String::from_utf8_lossy(&line.bytes).into_owned();
+    Entry { time, line }.encode_to_vec()
 }
 
 impl Encoder {
     /// Returns the body of the request for a batch.
     pub(in crate::forwarding) fn loki_request(&self, batch: &Batch) -> Vec<u8> {
-        let mut request = Vec::new();
-        for source in [Stream::Stdout, Stream::Stderr] {
-            let mut stream = Vec::new();
-            add_field(&mut stream, 1, self.loki_labels(source).as_bytes());
-            let without_entries = stream.len();
-            for entry in batch.messages.iter().filter(|entry| entry.stream == source) {
-                stream.extend_from_slice(&entry.bytes);
+        let mut streams = Vec::from([Stream::Stdout, Stream::Stderr].map(|source| {
+            let entries = batch.messages.iter().filter(|entry| entry.stream == source);
+            LabeledStream {
+                labels: self.loki_labels(source),
+                entries: entries.map(|entry| entry.bytes.clone()).collect(),
             }
-            if stream.len() > without_entries {
-                add_field(&mut request, 1, &stream);
-            }
-        }
-        // A block may consist of literals only, which needs no compressor.
-        let mut block = Vec::new();
-        add_varint(&mut block, request.len() as u64);
-        for literal in request.chunks(LITERAL_BYTES) {
-            block.push(LITERAL);
-            block.extend(((literal.len() - 1) as u16).to_le_bytes());
-            block.extend_from_slice(literal);
-        }
-        block
+        }));
+        streams.retain(|stream| !stream.entries.is_empty());
+        let request = PushRequest { streams }.encode_to_vec();
+        let block = snap::raw::Encoder::new().compress_vec(&request);
+        block.expect("a batch is smaller than 4 GiB")
     }
 
     /// Returns a stream's labels in the syntax of Prometheus, whose strings accept the escapes of JSON.
@@ -64,19 +71,4 @@ impl Encoder {
         }
         format!("{text}source=\"{}\"}}", stream_name(source))
     }
-}
-
-/// Adds a length-delimited field.
-fn add_field(message: &mut Vec<u8>, number: u8, value: &[u8]) {
-    message.push((number << 3) | 2);
-    add_varint(message, value.len() as u64);
-    message.extend_from_slice(value);
-}
-
-fn add_varint(message: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        message.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    message.push(value as u8);
 }

@@ -68,8 +68,8 @@ impl Encoder {
     /// Returns the size up to which the records of a long line are joined.
     pub(super) fn longest_line(&self) -> usize {
         match (&self.protocol, self.address.is_datagram()) {
-            // Syslog servers cut long datagrams, so joining would lose more of a line.
-            (Protocol::Syslog { .. }, true) => LOG_LINE_BYTES,
+            // Syslog servers cut a long message, or close the connection.
+            (Protocol::Syslog { .. }, _) => LOG_LINE_BYTES,
             (_, true) => FORWARDING_DATAGRAM_LINE_BYTES,
             (_, false) => WHOLE_LINE_BYTES,
         }

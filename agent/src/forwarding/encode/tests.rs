@@ -48,7 +48,9 @@ fn check(driver: &str, options: &[(&str, &str)], expected: &[u8]) {
     let (mut encoder, _) = encoder_for(driver, options);
     let batch = batch_of(&mut encoder, b"hi");
     let bytes = match driver {
-        "loki" => encoder.loki_request(&batch),
+        "loki" => snap::raw::Decoder::new()
+            .decompress_vec(&encoder.loki_request(&batch))
+            .unwrap(),
         _ => encoder.stream_bytes(&batch).0,
     };
     let expected = expected.escape_ascii().to_string();
@@ -82,7 +84,7 @@ fn structured_messages_carry_the_fields_of_the_container() {
     check(
         "loki",
         &[("loki-url", "http://logs")],
-        b"\x32\xf4\x31\0\x0a\x30\x0a\x1b{_a=\"b\\n\", source=\"stdout\"}\x12\x11\x0a\x0b\x08\xff\xb4\x84\xaf\x06\x10\xc7\xa9\xd3\x3a\x12\x02hi",
+        b"\x0a\x30\x0a\x1b{_a=\"b\\n\", source=\"stdout\"}\x12\x11\x0a\x0b\x08\xff\xb4\x84\xaf\x06\x10\xc7\xa9\xd3\x3a\x12\x02hi",
     );
 }
 
