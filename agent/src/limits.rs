@@ -273,10 +273,10 @@ pub(crate) const FORWARDING_ACK_POLL: Backoff = Backoff {
     first_ms: 1,
     longest_ms: 50,
 };
-/// The time for connecting to a log collector.
-pub(crate) const FORWARDING_CONNECT: Duration = Duration::from_secs(10);
 /// The time for sending one batch.
 pub(crate) const FORWARDING_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a collector's host may ignore a connection before its name is resolved again.
+pub(crate) const FORWARDING_SILENCE: Duration = Duration::from_secs(15);
 /// How long a new connection is watched for a refusal before its first batch counts as sent.
 pub(crate) const FORWARDING_REFUSAL_WAIT: Duration = Duration::from_millis(100);
 /// How long a collector may be unavailable before users get a warning.

@@ -4,7 +4,6 @@
 //! Both ends use HTTP/2 keep-alive, or a broken connection would go unnoticed.
 
 mod client;
-mod external;
 mod first_contact;
 mod server;
 
@@ -18,7 +17,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use webpki::EndEntityCert;
 
 pub use self::client::{Expected, connect, connect_as_stranger, connect_with_keep_alive};
-pub use self::external::ExternalClient;
 pub use self::first_contact::{
     FirstContact, FirstContactError, first_contact, first_contact_within,
 };

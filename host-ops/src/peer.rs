@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
+use std::time::Duration;
 
 use rustix::process::{Pid, Uid};
 
@@ -20,6 +21,23 @@ pub fn has_queued_output(socket: impl AsFd) -> bool {
     // SAFETY: SIOCOUTQ, which has the number of TIOCOUTQ, writes one `int`.
     let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
     result == 0 && bytes > 0
+}
+
+/// Returns how long the host at the other end of a TCP socket has been silent, if it owes an answer. A host whose program
+/// has stopped reading still answers the kernel's probes.
+#[allow(unsafe_code)]
+pub fn unanswered_for(socket: impl AsFd) -> Option<Duration> {
+    let mut info = std::mem::MaybeUninit::<libc::tcp_info>::zeroed();
+    let (fd, value) = (socket.as_fd().as_raw_fd(), info.as_mut_ptr().cast());
+    let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the kernel writes at most `length` bytes, and all bytes are valid for these integers. A failure leaves zeros.
+    let info = unsafe {
+        libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, value, &raw mut length);
+        info.assume_init()
+    };
+    // The answer to the latest probe may still be on its way.
+    let owes_answer = info.tcpi_retransmits > 0 || info.tcpi_probes > 1;
+    owes_answer.then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
 }
 
 /// Returns the peer of a connected socket. The kernel reports the PID 0 for a hidden process, which the result of rustix's

@@ -187,6 +187,61 @@ fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_contai
 }
 
 #[test]
+fn syslog_gets_a_long_line_in_parts_that_servers_accept() {
+    let machine = Machine::new("log-long-line");
+    let listener = machine.listen("127.0.0.1:1514");
+    let long = "x".repeat(40_000);
+    machine.compose(&format!(
+        "services: {{box: {{image: orc/demo, command: [demo, echo, {long}], \
+         logging: {{driver: syslog, options: {{syslog-address: 'tcp://127.0.0.1:1514'}}}}}}}}"
+    ));
+    machine.run("up -d").ok();
+    let lines = accept(&listener).lines().take(3);
+    let lengths = lines.map(|line| line.expect("a line").rsplit(' ').next().map(str::len));
+    assert_eq!(Vec::from_iter(lengths.flatten()), [16_384, 16_384, 7_232]);
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "waits until the collector's host counts as gone"]
+fn a_collector_whose_host_is_gone_is_found_at_its_new_address() {
+    let machine = Machine::new("log-moved");
+    machine.own_etc("echo 127.0.0.2 logs.test > etc/hosts");
+    let [old, new] = ["127.0.0.2:1514", "127.0.0.3:1514"].map(|address| machine.listen(address));
+    machine.compose(
+        "services: {box: {image: orc/demo, command: [demo, count, '20'], \
+         logging: {driver: syslog, options: {syslog-address: 'tcp://logs.test:1514'}}}}",
+    );
+    machine.run("up -d").ok();
+    let number = |line: std::io::Result<String>| -> u32 {
+        let line = line.expect("a line");
+        let number = line.rsplit(' ').next().and_then(|text| text.parse().ok());
+        number.expect("a number")
+    };
+    let mut before = accept(&old);
+    before.fill_buf().expect("a first line");
+    let drop_packets = "nft 'add table ip gone; add chain ip gone input { type filter hook input priority 0; }; \
+                        add rule ip gone input ip daddr 127.0.0.2 drop'";
+    machine
+        .shell(&format!(
+            "echo 127.0.0.3 logs.test > etc/hosts && {drop_packets}"
+        ))
+        .ok();
+    let first = number(accept(&new).lines().next().expect("a line"));
+    before
+        .get_ref()
+        .set_nonblocking(true)
+        .expect("it is a socket");
+    let last = before.lines().take_while(Result::is_ok).map(number).last();
+    assert!(
+        last.is_some_and(|last| first <= last + 1),
+        "lines are missing between {last:?} and {first}"
+    );
+    machine.shell("nft delete table ip gone").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
 fn loki_gets_a_long_line_whole_and_its_password_is_never_shown() {
     let machine = Machine::new("loki");
     let listener = machine.listen("127.0.0.1:3100");
@@ -202,14 +257,20 @@ fn loki_gets_a_long_line_whole_and_its_password_is_never_shown() {
         .never_says("hunter2")
         .ok();
     let mut connection = accept(&listener);
-    let mut request = Vec::new();
-    while !request.ends_with(long.as_bytes()) {
-        let mut part = [0; 4096];
-        let length = connection.read(&mut part).expect("a request");
-        assert!(length > 0, "the request has no whole line");
-        request.extend(&part[..length]);
-    }
-    let request = String::from_utf8_lossy(&request);
+    let head = (&mut connection)
+        .lines()
+        .map(|line| line.expect("a header"));
+    let head = Vec::from_iter(head.take_while(|line| !line.is_empty()));
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.expect("a length")];
+    connection.read_exact(&mut body).expect("a body");
+    let body = snap::raw::Decoder::new()
+        .decompress_vec(&body)
+        .expect("a Snappy block");
+    assert!(body.ends_with(long.as_bytes()), "the line is not whole");
+    let request = head.join("\n") + &String::from_utf8_lossy(&body);
     for part in [
         "POST /loki/api/v1/push ",
         "Basic bWU6aHVudGVyMg==",
@@ -292,7 +353,7 @@ fn rsyslog_parses_the_lines_that_arrive_over_udp_tcp_and_tls() {
     }
     eventually("the unknown certificate is reported", || {
         let why = machine.run("why distrusting").stdout;
-        why.contains("invalid peer certificate")
+        why.contains("unknown certificate authority")
     });
     machine.shell("cat received").never_says("distrusting");
     machine.kill(pid.ok().trim().parse().expect("a pid"), "KILL");

@@ -17,6 +17,7 @@ mod http;
 mod job;
 mod reader;
 mod store;
+mod stream;
 mod transport;
 mod worker;
 

@@ -7,28 +7,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::compose_spec::log_forwarding::{Address, Endpoint, Forwarding, Protocol, Tls};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use outbound::{CONNECT_TIMEOUT, Identity, Trust};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream};
 use tokio::time::{Instant, sleep, timeout};
 use units::Backoff;
 
 use super::encode::{Batch, Encoder};
 use super::http;
+use super::stream::ByteStream;
 use crate::limits::{
-    FORWARDING_ACK_POLL, FORWARDING_BATCH_BYTES, FORWARDING_CONNECT, FORWARDING_DATAGRAM_BURST,
-    FORWARDING_FLUSH, FORWARDING_IDLE, FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT,
-    FORWARDING_PEM_BYTES, FORWARDING_REFUSAL_WAIT, FORWARDING_RESPONSE_BYTES, FORWARDING_RETRY,
-    FORWARDING_TIMEOUT,
+    FORWARDING_BATCH_BYTES, FORWARDING_DATAGRAM_BURST, FORWARDING_FLUSH, FORWARDING_IDLE,
+    FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT, FORWARDING_PEM_BYTES,
+    FORWARDING_REFUSAL_WAIT, FORWARDING_RETRY, FORWARDING_TIMEOUT,
 };
 
 pub(super) const NO_RESPONSE: &str = "it does not respond";
-/// Where Linux distributions keep the certificate authorities that the system trusts.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 pub(super) enum SendError {
     /// Another attempt may succeed.
@@ -55,12 +49,6 @@ enum Connection {
 enum Datagrams {
     Udp(UdpSocket),
     Unix(UnixDatagram),
-}
-
-struct ByteStream {
-    io: Box<dyn Io>,
-    /// A second handle of the socket below `io`, if that is TCP.
-    tcp: Option<std::net::TcpStream>,
 }
 
 pub(super) struct Transport {
@@ -139,12 +127,11 @@ impl Transport {
         let (mut connection, opened) = match kept {
             Some(kept) => kept,
             None => {
-                let connecting = timeout(FORWARDING_CONNECT, connect(settings, failures));
+                let connecting = timeout(CONNECT_TIMEOUT, connect(settings, failures));
                 (connecting.await.map_err(no_response)??, Instant::now())
             }
         };
         // A stream to a slow collector is not given up, because each new connection would repeat the batch's beginning.
-        // TCP itself detects a host that is gone.
         let default_limit = match connection {
             Connection::Stream(_) => Duration::MAX,
             _ => FORWARDING_TIMEOUT,
@@ -214,55 +201,6 @@ impl Datagrams {
     }
 }
 
-impl ByteStream {
-    /// Returns when the collector's host has acknowledged the bytes. A write alone also succeeds if the collector is gone.
-    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.io.write_all(bytes).await?;
-        self.io.flush().await?;
-        let Some(tcp) = &self.tcp else {
-            return Ok(());
-        };
-        for polls in 0.. {
-            let is_acknowledged = !host_ops::peer::has_queued_output(tcp);
-            tcp.take_error()?.map_or(Ok(()), Err)?;
-            if is_acknowledged {
-                break;
-            }
-            sleep(FORWARDING_ACK_POLL.delay(polls)).await;
-        }
-        Ok(())
-    }
-
-    /// Fails if a new connection breaks at once. A port forwarder accepts connections before its backend does, and a TLS
-    /// server rejects a client certificate only after the handshake.
-    async fn wait_for_refusal(&mut self) -> io::Result<()> {
-        let watch = async {
-            while self.io.read(&mut [0; 256]).await? > 0 {}
-            // Simple servers such as `nc` close their own direction, but keep reading.
-            sleep(FORWARDING_REFUSAL_WAIT).await;
-            Ok::<(), io::Error>(())
-        };
-        timeout(FORWARDING_REFUSAL_WAIT, watch)
-            .await
-            .unwrap_or(Ok(()))?;
-        let error = self.tcp.as_ref().map(std::net::TcpStream::take_error);
-        error.transpose()?.flatten().map_or(Ok(()), Err)
-    }
-
-    /// Reads until the response contains `ack`.
-    async fn expect(&mut self, ack: &[u8]) -> io::Result<()> {
-        let mut response: Vec<u8> = Vec::new();
-        while !response.windows(ack.len()).any(|window| window == ack) {
-            if response.len() > FORWARDING_RESPONSE_BYTES
-                || self.io.read_buf(&mut response).await? == 0
-            {
-                return Err(io::Error::other("it did not acknowledge the lines"));
-            }
-        }
-        Ok(())
-    }
-}
-
 async fn connect(settings: &Forwarding, failures: u32) -> io::Result<Connection> {
     let (endpoint, tls) = match &settings.address {
         Address::UnixDatagram(path) => {
@@ -287,7 +225,8 @@ async fn connect(settings: &Forwarding, failures: u32) -> io::Result<Connection>
     };
     let proxy = loki.and_then(|loki| loki.proxy.as_ref());
     let first_hop = proxy.map_or(endpoint, |proxy| &proxy.endpoint);
-    let mut socket = TcpStream::connect((first_hop.host.as_str(), first_hop.port)).await?;
+    let socket = TcpStream::connect((first_hop.host.as_str(), first_hop.port)).await;
+    let mut socket = socket.map_err(explained(&first_hop.host))?;
     socket.set_nodelay(true)?;
     let tcp = Some(std::net::TcpStream::from(
         socket.as_fd().try_clone_to_owned()?,
@@ -299,15 +238,21 @@ async fn connect(settings: &Forwarding, failures: u32) -> io::Result<Connection>
                 http::open_tunnel(&mut socket, proxy, endpoint).await?;
             }
             let files = Tls::clone(tls);
-            let client = host_ops::task::spawn_blocking(move || tls_client(&files)).await??;
+            let client = host_ops::task::spawn_blocking(move || read_tls(&files)).await??;
             let name = tls.server_name.as_ref().unwrap_or(&endpoint.host);
-            Box::new(client.connect(socket, name.clone()).await?)
+            let stream = client.connect(socket, name).await;
+            Box::new(stream.map_err(explained(name))?)
         }
     };
     Ok(match loki {
         Some(loki) => Connection::Http(http::Connection::open(io, loki).await?),
         None => Connection::Stream(ByteStream { io, tcp }),
     })
+}
+
+/// Returns a function that gives an error of a connection to `host` the wording that all clients share.
+fn explained(host: &str) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::other(outbound::Failure::of(&error, host).reason)
 }
 
 /// Connects to one of the host's addresses, and to another one after each failure.
@@ -327,28 +272,27 @@ async fn connect_udp(endpoint: &Endpoint, failures: u32) -> io::Result<UdpSocket
 }
 
 /// Reads the files again for each connection, so that renewed certificates take effect.
-fn tls_client(tls: &Tls) -> io::Result<api::tls::ExternalClient> {
+fn read_tls(tls: &Tls) -> io::Result<outbound::Tls> {
     let read = |path: &str| {
         host_ops::file::read_regular(Path::new(path), FORWARDING_PEM_BYTES)
             .map_err(|error| io::Error::other(format!("cannot read `{path}`: {error}")))
     };
     let read_option = |path: &Option<String>| path.as_deref().map(read).transpose();
     let identity = read_option(&tls.certificate_file)?.zip(read_option(&tls.key_file)?);
-    if tls.skips_verification {
-        return api::tls::ExternalClient::new(None, identity);
-    }
-    let mut trusted = read_option(&tls.ca_file)?.unwrap_or_default();
-    if !tls.trusts_only_ca_file {
-        let chosen = std::env::var("SSL_CERT_FILE").ok();
-        let mut bundles = chosen.as_deref().into_iter().chain(SYSTEM_BUNDLES);
-        trusted.push(b'\n');
-        trusted.extend(bundles.find_map(|path| read(path).ok()).unwrap_or_default());
-    }
-    api::tls::ExternalClient::new(Some(&trusted), identity)
+    let identity = identity.map(|(chain, key)| Identity::from_pem(&chain, &key));
+    let ca_file = || read_option(&tls.ca_file).map(Option::unwrap_or_default);
+    let trust = match (tls.skips_verification, tls.trusts_only_ca_file) {
+        (true, _) => Trust::Anyone,
+        (false, true) => Trust::Only(ca_file()?),
+        (false, false) => Trust::SystemAnd(ca_file()?),
+    };
+    let identity = identity.transpose()?;
+    Ok(outbound::Tls { trust, identity })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
     use super::super::encode::tests::{batch_of, encoder_for};
