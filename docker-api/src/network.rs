@@ -274,7 +274,7 @@ pub(crate) async fn remove(call: Call) -> Answer {
     no_content()
 }
 
-/// Removes unused networks. For those of a stack, a filter must name the stack.
+/// Removes unused networks. A stack's networks are removed only if a filter names the stack.
 pub(crate) async fn prune(call: Call) -> Answer {
     let filters = call.filters(&["label", "label!", "until"])?;
     let until = filters.time("until")?;

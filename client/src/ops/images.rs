@@ -261,7 +261,7 @@ impl NeededImages<'_> {
     }
 }
 
-/// Copies those of the images that only Docker has, or that Docker has replaced.
+/// Copies the images that only Docker has, or that Docker has replaced.
 pub(crate) async fn copy_from_docker(
     client: &mut Client,
     daemon: &Daemon,

@@ -143,7 +143,7 @@ impl Call {
 
 /// Returns whether a name means the context that `orc docker link` has created, and not one of `orc context ls`.
 fn is_local_docker_context(name: &str) -> bool {
-    contexts::is_orc(name) && !Contexts::read().is_ok_and(|own| own.address(name).is_ok())
+    contexts::is_orc(name) && !Contexts::read().is_ok_and(|known| known.address(name).is_ok())
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ impl Changes {
             at: client::api::now(),
             removed_volumes: BTreeSet::new(),
         });
-        // The standalone stack has the containers that Docker Compose created, among those of all other clients.
+        // The standalone stack has the containers that Docker Compose and all other clients have created.
         let is_of_project = |service: &ServiceView| {
             let labels = service.spec.compose_labels();
             labels.is_some_and(|labels| projects.contains(&labels.service.stack))

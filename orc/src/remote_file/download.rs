@@ -20,7 +20,7 @@ use super::git;
 pub(super) struct Record {
     pub(super) version: String,
     pub(super) accepted: BTreeSet<String>,
-    /// The files that came from a registry. For those of a commit, git has an index.
+    /// The files that came from a registry. Git's index lists the files from a commit.
     files: BTreeSet<PathBuf>,
 }
 

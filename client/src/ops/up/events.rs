@@ -1,4 +1,4 @@
-//! The events of `up` that no change of the stack shows: those of a dry run, and those of containers that stay.
+//! The events that `up` reports for a dry run and for unchanged containers, which no change of the stack shows.
 
 use api::control::ApplyStackReply;
 use cluster::view::{StackView, TaskView};

@@ -7,7 +7,7 @@ use crate::apply::Step;
 use crate::{ApplyStack, NetworkName, Service};
 
 impl Step<'_> {
-    /// Declares the networks of the file, and those of services that the request does not change. Other networks are
+    /// Declares the file's networks, and the networks of services that the request does not change. Other networks are
     /// removed once their last task is gone.
     pub(in crate::apply) fn apply_networks(&mut self, request: &ApplyStack) -> bool {
         let keeps_both = self.state.cluster_version >= crate::ClusterVersion::VOLUME_IDS;

@@ -97,7 +97,8 @@ async fn stacks(dirs: &Dirs) -> Vec<StackView> {
 async fn list_projects(daemon: &Daemon, dirs: &Dirs, output: &Output) {
     let stacks = stacks(dirs).await;
     let mut projects = daemon.projects(None, output).await;
-    projects.retain(|found| found.is_running || stacks.iter().all(|own| own.name.0 != found.name));
+    projects
+        .retain(|found| found.is_running || stacks.iter().all(|stack| stack.name.0 != found.name));
     let lines = projects.into_iter().map(|project| {
         let place = project.directory.map(|path| format!(" in {path}"));
         let state = if project.is_running {
