@@ -16,6 +16,7 @@ mod encode;
 mod http;
 mod job;
 mod reader;
+mod reporter;
 mod store;
 mod stream;
 mod transport;
@@ -30,8 +31,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use self::job::Job;
+use self::reporter::Reporter;
 use self::store::{Cursor, JobDirectory};
-use self::worker::{Progress, Reporter, Worker};
+use self::worker::{Progress, Worker};
 use crate::chain;
 use crate::limits::{FORWARDING_FLUSH, FORWARDING_REMOVED_CONTAINERS};
 use crate::run::Event;
