@@ -57,16 +57,12 @@ impl Space {
         if !afterwards.is_full(false) {
             return Ok(());
         }
-        let size = |done_bytes| cluster::step::Transfer {
-            done_bytes,
-            total_bytes: 0,
-        };
         Err(match bytes {
             0 => "the node's disk is nearly full".to_owned(),
             _ => format!(
                 "{} more would fill the node's disk, which has {} left",
-                size(bytes),
-                size(self.free_bytes)
+                api::size_text(bytes),
+                api::size_text(self.free_bytes)
             ),
         })
     }

@@ -29,7 +29,6 @@ pub mod readers;
 pub mod refusal;
 pub mod relay;
 mod router;
-mod size;
 pub mod tls;
 pub mod token;
 pub mod tunnel;
@@ -43,7 +42,7 @@ pub use clock::SteadyClock;
 pub use clock::{now, now_ms};
 pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
-pub use size::size_text;
+pub use units::size_text;
 
 /// Answers `Dispatch.CheckSignature`. The engine provides it, because it needs both the state and a registry.
 #[tonic::async_trait]

@@ -5,8 +5,12 @@ mod backoff;
 mod capability;
 mod processor;
 mod scalar;
+mod size;
+mod wildcard;
 
 pub use backoff::Backoff;
 pub use capability::CAPABILITIES;
 pub use processor::*;
 pub use scalar::*;
+pub use size::{SizeStyle, size_text};
+pub use wildcard::matches_wildcard;

@@ -108,7 +108,7 @@ impl User {
         let matching = self
             .roles
             .iter()
-            .filter(|(pattern, _)| is_project && matches(pattern, &stack.0));
+            .filter(|(pattern, _)| is_project && units::matches_wildcard(pattern, &stack.0));
         matching.map(|(_, role)| *role).max()
     }
 
@@ -219,24 +219,6 @@ pub fn check_pattern(pattern: &str) -> Result<(), String> {
             limits::PATTERN_BYTES
         )),
     }
-}
-
-/// Returns whether a name matches a pattern in which `*` stands for any text.
-fn matches(pattern: &str, name: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(mut rest) = parts.next().and_then(|first| name.strip_prefix(first)) else {
-        return false;
-    };
-    let Some(last) = parts.next_back() else {
-        return rest.is_empty();
-    };
-    for part in parts {
-        match rest.split_once(part) {
-            Some((_, after)) => rest = after,
-            None => return false,
-        }
-    }
-    rest.ends_with(last)
 }
 
 #[cfg(test)]

@@ -89,17 +89,5 @@ pub(super) fn directory_name(path: &Path) -> String {
 
 /// Returns whether a name matches a pattern with `*`. As in a shell, `*` does not match a leading dot.
 pub(super) fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, pattern)) = pattern.split_once('*') else {
-        return pattern == name;
-    };
-    let (middle, last) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let inner = name
-        .strip_prefix(first)
-        .and_then(|rest| rest.strip_suffix(last));
-    let rest = inner.and_then(|inner| {
-        middle
-            .split('*')
-            .try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))
-    });
-    rest.is_some() && !(first.is_empty() && name.starts_with('.'))
+    units::matches_wildcard(pattern, name) && !(pattern.starts_with('*') && name.starts_with('.'))
 }

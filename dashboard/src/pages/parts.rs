@@ -46,11 +46,5 @@ pub(super) fn loading() -> Markup {
 
 /// Shorter than `api::size_text`, so that it fits beside a plot.
 pub(super) fn size(bytes: f64) -> String {
-    let mebibytes = bytes / f64::from(1 << 20);
-    match mebibytes {
-        ..1.0 => format!("{:.0} KiB", bytes / 1024.0),
-        ..10.0 => format!("{mebibytes:.1} MiB"),
-        ..1000.0 => format!("{mebibytes:.0} MiB"),
-        _ => format!("{:.1} GiB", mebibytes / 1024.0),
-    }
+    units::SizeStyle::Digits(3).format(bytes as u64)
 }

@@ -177,6 +177,6 @@ mod tests {
         check(1024, "1.0 KiB");
         check(1536, "1.5 KiB");
         check(5 * 1024 * 1024 + 100_000, "5.0 MiB");
-        check(u64::MAX, "16777215.9 TiB");
+        check(u64::MAX, "16383.9 PiB");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::api::node::Usage;
 use client::cluster::view::TaskView;
 use serde_json::{Value, json};
+use units::SizeStyle;
 
 use crate::global::Global;
 use crate::output::Output;
@@ -127,19 +128,19 @@ impl Row {
             name: task.container_name.clone(),
             memory: format!(
                 "{} / {}",
-                format_memory(usage.memory_bytes),
-                format_memory(limit)
+                SizeStyle::DockerMemory.format(usage.memory_bytes),
+                SizeStyle::DockerMemory.format(limit)
             ),
             memory_share: percent(ratio(usage.memory_bytes, limit)),
             network: format!(
                 "{} / {}",
-                format_traffic(usage.received_bytes),
-                format_traffic(usage.sent_bytes)
+                SizeStyle::Docker.format(usage.received_bytes),
+                SizeStyle::Docker.format(usage.sent_bytes)
             ),
             block: format!(
                 "{} / {}",
-                format_traffic(usage.read_bytes),
-                format_traffic(usage.written_bytes)
+                SizeStyle::Docker.format(usage.read_bytes),
+                SizeStyle::Docker.format(usage.written_bytes)
             ),
             pids: usage.pids.to_string(),
         }
@@ -215,53 +216,13 @@ fn percent(hundredths: u64) -> String {
     format!("{}.{:02}%", hundredths / 100, hundredths % 100)
 }
 
-/// Formats memory as Docker does: `12.5MiB`.
-fn format_memory(bytes: u64) -> String {
-    size(bytes, 1024, &["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 4)
-}
-
-/// Formats traffic as Docker does: `1.05kB`.
-pub(crate) fn format_traffic(bytes: u64) -> String {
-    size(bytes, 1000, &["B", "kB", "MB", "GB", "TB", "PB"], 3)
-}
-
-/// Formats a size in the largest unit that fits, with at most `digits` digits.
-fn size(bytes: u64, step: u64, units: &[&str], digits: usize) -> String {
-    let mut unit = 0;
-    let mut scale = 1;
-    while bytes / scale >= step && unit + 1 < units.len() {
-        scale *= step;
-        unit += 1;
-    }
-    let whole = (bytes / scale).to_string();
-    let places = digits.saturating_sub(whole.len());
-    let power = 10_u64.pow(u32::try_from(places).unwrap_or(0));
-    let fraction = u128::from(bytes % scale) * u128::from(power) / u128::from(scale);
-    let fraction = format!("{fraction:0places$}");
-    let fraction = fraction.trim_end_matches('0');
-    let point = if places == 0 || fraction.is_empty() {
-        ""
-    } else {
-        "."
-    };
-    let fraction = if point.is_empty() { "" } else { fraction };
-    format!("{whole}{point}{fraction}{}", units[unit])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_percentages_are_formatted_as_in_docker() {
+    fn percentages_are_formatted_as_in_docker() {
         let check = |got: String, expect: &str| assert_eq!(got, expect);
-        check(format_memory(0), "0B");
-        check(format_memory(1_536), "1.5KiB");
-        check(format_memory(3_645_440), "3.476MiB");
-        check(format_memory(16 << 30), "16GiB");
-        check(format_traffic(999), "999B");
-        check(format_traffic(1_050), "1.05kB");
-        check(format_traffic(12_345_678), "12.3MB");
         check(percent(ratio(1, 3)), "33.33%");
         check(percent(ratio(1, 0)), "0.00%");
         let before = Usage {

@@ -5,7 +5,7 @@ use client::docker::container::Row;
 use client::failure::Outcome;
 use serde_json::{Value, json};
 
-use crate::command::{images, ps, stats, version};
+use crate::command::{images, ps, version};
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
@@ -83,7 +83,7 @@ pub(super) async fn images(args: &images::Args, global: &Global, output: &Output
             let names = ["ContainerName", "Repository", "Tag", "Platform"];
             table.row(names.map(|field| text(&object[field])).into_iter().chain([
                 client::ops::transfer::short(&text(&object["ID"])),
-                stats::format_traffic(used.size()),
+                units::SizeStyle::Docker.format(used.size()),
                 created.map_or("N/A".to_owned(), age),
             ]));
             objects.push(object);

@@ -111,17 +111,9 @@ fn describe(group: &[&Reason]) -> String {
     }
 }
 
-/// Formats a size with the largest binary unit that leaves a whole number.
-fn bytes(n: u64) -> String {
-    let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    match units
-        .into_iter()
-        .find(|(unit, _)| n >= *unit && n.is_multiple_of(*unit))
-    {
-        Some((unit, name)) => format!("{} {name}", n / unit),
-        None if n >= 1 << 20 => format!("{} MiB", n >> 20),
-        None => format!("{n} bytes"),
-    }
+/// Formats a size precisely enough to show that a node is one mebibyte short.
+fn bytes(size: u64) -> String {
+    units::SizeStyle::Digits(4).format(size)
 }
 
 /// Formats billionths of a core as a number of cores with up to two decimals.
