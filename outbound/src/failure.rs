@@ -129,7 +129,11 @@ fn of_certificate(error: &CertificateError) -> (Cause, String) {
         ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYetContext,
     };
     let (cause, problem) = match error {
-        error if lacks_issuer(error) => (
+        CertificateError::Other(_) if lacks_issuer(error) => (
+            Cause::Insecure,
+            "is from an unknown certificate authority, or is itself marked as one; add the server's own certificate to the system's trust store",
+        ),
+        CertificateError::UnknownIssuer => (
             Cause::Insecure,
             "is from an unknown certificate authority; install the package `ca-certificates`, or add the CA certificate to the system's trust store",
         ),

@@ -6,6 +6,7 @@
 mod failure;
 mod limits;
 mod proxy;
+mod signatures;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -4,12 +4,12 @@ use std::sync::OnceLock;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use crate::signatures::ALGORITHMS;
 use crate::tls::{Trust, certificates};
 
 #[derive(Debug)]
@@ -17,7 +17,6 @@ pub(crate) struct Verifier {
     trust: Trust,
     /// Loaded by the first handshake, so that plain HTTP does not wait for the system's files.
     trusted: OnceLock<Trusted>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 #[derive(Debug)]
@@ -31,7 +30,6 @@ impl Verifier {
         Self {
             trust,
             trusted: OnceLock::new(),
-            algorithms: default_provider().signature_verification_algorithms,
         }
     }
 
@@ -87,7 +85,7 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
         let parsed = ParsedCertificate::try_from(end_entity)?;
-        let (roots, all) = (&trusted.roots, self.algorithms.all);
+        let (roots, all) = (&trusted.roots, ALGORITHMS.all);
         let is_listed = || (trusted.certificates.iter()).any(|known| known[..] == end_entity[..]);
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
             // As in Docker, a certificate that is itself trusted needs no issuer.
@@ -106,7 +104,7 @@ impl ServerCertVerifier for Verifier {
         match self.trust {
             // The signature of an unverified certificate proves nothing, and that certificate may be too old to parse.
             Trust::Anyone => Ok(HandshakeSignatureValid::assertion()),
-            _ => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+            _ => verify_tls12_signature(message, certificate, signature, &ALGORITHMS),
         }
     }
 
@@ -118,11 +116,11 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match self.trust {
             Trust::Anyone => Ok(HandshakeSignatureValid::assertion()),
-            _ => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+            _ => verify_tls13_signature(message, certificate, signature, &ALGORITHMS),
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }
