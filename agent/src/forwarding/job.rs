@@ -68,13 +68,13 @@ impl Job {
             labels,
             attributes,
         };
-        job.tag = values.expand(&settings.tag).unwrap_or_default();
+        job.tag = expand(&values, &settings.tag)?;
         job.fields = match &settings.protocol {
             Protocol::Syslog { .. } => Fields::new(),
             Protocol::Journal => journal_fields(&values, &job.tag),
             Protocol::Gelf { .. } => gelf_fields(&values, &job.tag, source.created_at_ms),
             Protocol::Fluentd { .. } => fluentd_fields(&values),
-            Protocol::Loki(loki) => loki_labels(&values, loki, log),
+            Protocol::Loki(loki) => loki_labels(&values, loki, log)?,
         };
         if job.tag.len() + api::convert::to_json(&job.fields).len() > FORWARDING_FIELD_BYTES {
             return Err(format!(
@@ -106,6 +106,12 @@ impl Job {
 pub(super) fn hostname() -> String {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().into_owned()
+}
+
+/// The check of the Compose file has not seen the branches and texts that depend on the container.
+fn expand(values: &TemplateValues, template: &str) -> Result<String, String> {
+    let text = values.expand(template);
+    text.ok_or_else(|| format!("cannot expand the template `{template}` in `logging.options`"))
 }
 
 fn select(all: &Fields, selection: &Selection, option: &str) -> Result<Fields, String> {
@@ -189,10 +195,10 @@ fn fluentd_fields(values: &TemplateValues) -> Fields {
     with_attributes(&own, values, str::to_owned)
 }
 
-fn loki_labels(values: &TemplateValues, loki: &Loki, log: &Path) -> Fields {
+fn loki_labels(values: &TemplateValues, loki: &Loki, log: &Path) -> Result<Fields, String> {
     let mut labels = Fields::new();
     for (name, template) in &loki.labels {
-        labels.insert(name.clone(), values.expand(template).unwrap_or_default());
+        labels.insert(name.clone(), expand(values, template)?);
     }
     labels.extend(with_attributes(&[], values, |name| {
         match name.starts_with(|c: char| c.is_ascii_digit()) {
@@ -209,7 +215,7 @@ fn loki_labels(values: &TemplateValues, loki: &Loki, log: &Path) -> Fields {
     labels.insert("filename".to_owned(), log.display().to_string());
     // The encoder sets it for each line.
     labels.remove("source");
-    labels
+    Ok(labels)
 }
 
 #[cfg(test)]

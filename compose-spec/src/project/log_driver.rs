@@ -296,7 +296,6 @@ mod tests {
                 "is not an option of the log driver `journald`",
             ),
             ("journald", "tag", "{{.Wat}}", "expected a text"),
-            ("syslog", "tag", "two words", "expected one word"),
             (
                 "syslog",
                 "syslog-address",

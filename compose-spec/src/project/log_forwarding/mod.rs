@@ -120,15 +120,10 @@ impl Logging {
             "loki" => self.loki(&mut tuning)?,
             _ => return Ok(None),
         };
-        // A space would end the tag in a syslog header.
-        let is_syslog = matches!(protocol, Protocol::Syslog { .. });
-        let expected = match is_syslog {
-            true => "expected one word with templates such as `{{.Name}}`",
-            false => "expected a text with templates such as `{{.Name}}`",
-        };
+        let expected = "expected a text with templates such as `{{.Name}}`";
         let tag = self.check("tag", expected, |text| {
-            let sample = TemplateValues::default().expand(text)?;
-            (!is_syslog || !sample.contains(char::is_whitespace)).then(|| text.to_owned())
+            TemplateValues::default().expand(text)?;
+            Some(text.to_owned())
         })?;
         Ok(Some(Forwarding {
             protocol,

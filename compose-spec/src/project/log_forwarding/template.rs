@@ -1,12 +1,29 @@
-//! Expands the part of Go's template language that log tags and Loki labels use in practice.
+//! Expands the Go templates of log tags and Loki labels.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use gotmpl::{MissingKey, Template, TemplateError, Value};
+use regex::Regex;
 
 /// The length of a short container or image ID.
 const SHORT_ID: usize = 12;
 
-/// Expansion stops at this many bytes, so that a template cannot exhaust the memory. The engine refuses far less.
-const LONGEST_TEXT: usize = 1 << 20;
+/// The most bytes in a template, and the most characters in each text that it handles. The engine refuses longer tags.
+const LONGEST_TEXT: usize = 32 << 10;
+
+/// The most bytes in the format of `printf`, in which each verb can add 64 KiB.
+const LONGEST_FORMAT: usize = 256;
+
+/// Finds loops and nested templates, which could run for any time.
+static REPETITION: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\{\{-?\s*(range|template|block)\b").expect("it is valid"));
+
+/// Finds the use of a map's entry as a field, which must give an empty text if the entry is missing.
+static ENTRY: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?:\.(ContainerLabels)|\(\.(ExtraAttributes)\s+nil\))\.([^\s"|)}]+)"#)
+        .expect("it is valid")
+});
 
 /// The facts about a container that templates can refer to.
 #[derive(Clone, Debug, Default)]
@@ -28,67 +45,90 @@ impl TemplateValues {
     /// Replaces each `{{...}}` in a text. Returns `None` if one of them is not supported.
     #[must_use]
     pub fn expand(&self, template: &str) -> Option<String> {
-        let mut parts = template.split("{{");
-        let mut text = parts.next()?.to_owned();
-        for part in parts {
-            let (action, rest) = part.split_once("}}")?;
-            let mut commands = action.split('|').map(str::trim);
-            let first = self.evaluate(commands.next()?)?;
-            text += &commands.try_fold(first, |value, function| call(function, &value))?;
-            text += rest;
-            if text.len() > LONGEST_TEXT {
-                break;
-            }
+        if template.len() > LONGEST_TEXT || REPETITION.is_match(template) {
+            return None;
         }
-        Some(text)
+        let template = ENTRY.replace_all(template, r#"(index .$1$2 "$3")"#);
+        let template = functions().parse(&template).ok()?;
+        template.execute_to_string(&self.fields()).ok()
     }
 
-    fn evaluate(&self, command: &str) -> Option<String> {
-        let entry = |map: &BTreeMap<String, String>, key: &str| map.get(key).cloned();
-        match Vec::from_iter(command.split_whitespace())[..] {
-            [field] => self.field(field),
-            ["index", ".ContainerLabels", key] => {
-                let key = key.strip_prefix('"')?.strip_suffix('"')?;
-                Some(entry(&self.labels, key).unwrap_or_default())
-            }
-            ["(.ExtraAttributes", rest] => {
-                let key = rest.strip_prefix("nil).")?;
-                Some(entry(&self.attributes, key).unwrap_or_default())
-            }
-            ["truncate", field, length] => {
-                Some(truncate(&self.field(field)?, length.parse().ok()?))
-            }
-            [function, field] => call(function, &self.field(field)?),
-            _ => None,
-        }
-    }
-
-    fn field(&self, field: &str) -> Option<String> {
-        Some(match field {
-            ".ID" => truncate(&self.id, SHORT_ID),
-            ".FullID" | ".ContainerID" => self.id.clone(),
-            ".Name" => self.name.clone(),
-            ".ContainerName" => format!("/{}", self.name),
-            ".ImageID" => truncate(self.image_id.trim_start_matches("sha256:"), SHORT_ID),
-            ".ImageFullID" | ".ContainerImageID" => self.image_id.clone(),
-            ".ImageName" | ".ContainerImageName" => self.image_name.clone(),
-            ".Command" => self.command.clone(),
-            ".Hostname" => self.hostname.clone(),
-            ".DaemonName" => "orc".to_owned(),
-            _ => {
-                let key = field.strip_prefix(".ContainerLabels.")?;
-                self.labels.get(key).cloned().unwrap_or_default()
-            }
-        })
+    fn fields(&self) -> Value {
+        let text = |text: &str| Value::from(truncate(text, LONGEST_TEXT));
+        let map = |map: &BTreeMap<String, String>| {
+            let entries = map.iter().map(|(key, value)| (key.clone(), text(value)));
+            Value::from(BTreeMap::from_iter(entries))
+        };
+        let image_digits = self.image_id.trim_start_matches("sha256:");
+        let fields = [
+            ("ID", text(&truncate(&self.id, SHORT_ID))),
+            ("FullID", text(&self.id)),
+            ("ContainerID", text(&self.id)),
+            ("Name", text(&self.name)),
+            ("ContainerName", text(&format!("/{}", self.name))),
+            ("ImageID", text(&truncate(image_digits, SHORT_ID))),
+            ("ImageFullID", text(&self.image_id)),
+            ("ContainerImageID", text(&self.image_id)),
+            ("ImageName", text(&self.image_name)),
+            ("ContainerImageName", text(&self.image_name)),
+            ("Command", text(&self.command)),
+            ("Hostname", text(&self.hostname)),
+            ("DaemonName", text("orc")),
+            ("ContainerLabels", map(&self.labels)),
+            ("ExtraAttributes", map(&self.attributes)),
+        ];
+        BTreeMap::from(fields.map(|(name, value)| (name.to_owned(), value))).into()
     }
 }
 
-fn call(function: &str, value: &str) -> Option<String> {
-    match function {
-        "lower" => Some(value.to_lowercase()),
-        "upper" => Some(value.to_uppercase()),
-        _ => None,
+/// Returns an empty template with Docker's functions.
+fn functions() -> Template {
+    let invalid = || TemplateError::Exec("invalid arguments".to_owned());
+    let on_text = |change: fn(&str) -> String| {
+        move |args: &[Value]| match args {
+            [Value::String(text)] => Ok(change(text).into()),
+            _ => Err(invalid()),
+        }
+    };
+    let mut template = Template::new("")
+        .missing_key(MissingKey::Error)
+        .func("lower", on_text(str::to_lowercase))
+        .func("upper", on_text(str::to_uppercase))
+        .func("truncate", move |args| match args {
+            [Value::String(text), Value::Int(length @ 0..)] => {
+                Ok(truncate(text, *length as usize).into())
+            }
+            _ => Err(invalid()),
+        })
+        .func("index", move |args| match args {
+            [Value::Map(map), Value::String(key)] => Ok(map.get(key).cloned().unwrap_or("".into())),
+            _ => Err(invalid()),
+        });
+    for name in ["print", "printf", "println", "html", "js", "urlquery"] {
+        template = template.func(name, move |args| {
+            call_limited(name, args).ok_or_else(invalid)
+        });
     }
+    template
+}
+
+/// Calls one of Go's functions that make a text longer. A short pipeline of them could otherwise exhaust the memory.
+fn call_limited(name: &str, args: &[Value]) -> Option<Value> {
+    let mut bytes = 0;
+    for (index, argument) in args.iter().enumerate() {
+        bytes += argument.to_string().len();
+        let limit = if (name, index) == ("printf", 0) {
+            LONGEST_FORMAT
+        } else {
+            LONGEST_TEXT
+        };
+        if bytes > limit {
+            return None;
+        }
+    }
+    let list = String::from_iter((0..args.len()).map(|index| format!(" (index . {index})")));
+    let text = gotmpl::execute(&format!("{{{{{name}{list}}}}}"), &args.to_vec().into()).ok()?;
+    (text.len() <= LONGEST_TEXT).then(|| text.into())
 }
 
 fn truncate(text: &str, length: usize) -> String {

@@ -129,7 +129,14 @@ fn templates_expand_as_in_docker() {
         ("a.{{ (.ExtraAttributes nil).STAGE }}", Some("a.test")),
         ("{{.Nmae}}", None),
         ("{{.Name", None),
-        ("{{if .Name}}a{{end}}", None),
+        ("{{.ContainerLabels.missing}}", Some("")),
+        (r#"{{index .ContainerLabels "missing"}}"#, Some("")),
+        ("{{if .Command}}a{{else}}b{{end}}", Some("b")),
+        (r#"{{printf "%s-%.4s" .Name .ID}}"#, Some("Web-0123")),
+        ("{{range 9999999}}a{{end}}", None),
+        (r#"{{define "a"}}b{{end}}{{template "a"}}"#, None),
+        (r#"{{printf "%20000s" .ID | printf "%[1]s%[1]s"}}"#, None),
+        (&format!("{{{{`\\`{}}}}}", " | js".repeat(64)), None),
     ] {
         assert_eq!(values.expand(template).as_deref(), expected, "{template}");
     }
