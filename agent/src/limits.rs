@@ -277,8 +277,15 @@ pub(crate) const FORWARDING_ACK_POLL: Backoff = Backoff {
 pub(crate) const FORWARDING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a collector's host may ignore a connection before its name is resolved again.
 pub(crate) const FORWARDING_SILENCE: Duration = Duration::from_secs(15);
-/// How long a new connection is watched for a refusal before its first batch counts as sent.
+/// How long a new connection is watched for a refusal.
 pub(crate) const FORWARDING_REFUSAL_WAIT: Duration = Duration::from_millis(100);
+/// How long a connection must stay open before the lines on it count as delivered. HAProxy tries to reach a stopped
+/// backend for 3 seconds, and idle timeouts are rarely shorter than 5 seconds.
+pub(crate) const FORWARDING_CONFIRMATION: Duration = Duration::from_secs(4);
+/// The bytes that are kept for sending them again. A peer that has taken more is reading them.
+pub(crate) const FORWARDING_UNCONFIRMED_BYTES: usize = 1 << 20;
+/// If a connection in use breaks at a younger age, a load balancer may have been waiting for its backend all along.
+pub(crate) const FORWARDING_SHORT_CONNECTION: Duration = Duration::from_secs(30);
 /// How long a collector may be unavailable before users get a warning.
 pub(crate) const FORWARDING_PATIENCE: Duration = Duration::from_secs(5);
 /// How long the warning about lost lines stays.

@@ -310,7 +310,7 @@ action(type="omfile" file="./received" template="parsed")
 #[test]
 #[ignore = "downloads rsyslog"]
 fn rsyslog_parses_the_lines_that_arrive_over_udp_tcp_and_tls() {
-    let rsyslogd = crate::support::rsyslog();
+    let rsyslogd = crate::support::syslog_servers().join("rsyslogd");
     let machine = Machine::new("rsyslog");
     let work = machine.work().display().to_string();
     machine

@@ -46,15 +46,18 @@ impl Connection {
         let status = format!("HTTP status {}", head.status);
         match head.status {
             code if code.is_success() => Ok(()),
-            // These are about the lines. Other errors, such as a wrong password, can be corrected without losing any.
-            StatusCode::BAD_REQUEST
-            | StatusCode::PAYLOAD_TOO_LARGE
-            | StatusCode::UNPROCESSABLE_ENTITY => {
+            // Loki stores the valid lines of such a request.
+            StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => {
                 let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
                 let body = text.chars().take(QUOTED_CHARACTERS).collect();
                 Err(SendError::Rejected { status, body })
             }
-            _ => Err(SendError::Failed(status)),
+            // A proxy or a web application firewall in front of Loki may object to a single line.
+            StatusCode::PAYLOAD_TOO_LARGE | StatusCode::FORBIDDEN => Err(SendError::Refused {
+                reason: status,
+                is_orderly: false,
+            }),
+            _ => Err(SendError::Unavailable(status)),
         }
     }
 

@@ -1,17 +1,19 @@
 //! Forwards the output of containers to log collectors, for the drivers `syslog`, `journald`, `gelf`, `fluentd` and `loki`.
 //!
 //! A container only writes to its own log. One worker per container reads that log from a stored cursor, so a slow or
-//! missing collector costs neither memory nor time of the container.
+//! missing collector never holds up the container.
 //!
 //! ```text
-//! shim ──► log files ──► reader ──► encode ──► transport ──► collector
-//!                           ▲                      │
-//!                           └────── cursor ◄───────┘
+//! shim ──► log files ──► reader ──► encode ──► delivery ──► transport ──► collector
+//!                           ▲                     │
+//!                           └────── cursor ◄──────┘
 //! ```
 //!
 //! Forwarding begins when this release first starts a container, at the end of the log that exists then. A shim of orc 0.3
 //! forwards by itself, so its lines are never sent twice.
 
+mod connect;
+mod delivery;
 mod encode;
 mod http;
 mod job;
@@ -30,6 +32,7 @@ use runtime::{ContainerConfig, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use self::delivery::Delivery;
 use self::job::Job;
 use self::reporter::Reporter;
 use self::store::{Cursor, JobDirectory};
@@ -223,14 +226,12 @@ impl Forwarders {
             copy: directory.log(),
             is_removed: is_removed.subscribe(),
         };
+        let reader = reader::Reader::new(source, cursor, encoder.longest_line());
+        let reporter = Reporter::new(id, &job.container, self.0.events.clone());
         let worker = Worker {
-            reader: reader::Reader::new(source, cursor, encoder.longest_line()),
-            encoder,
-            transport: transport::Transport::new(settings),
-            reporter: Reporter::new(id, &job.container, self.0.events.clone()),
-            directory,
+            reader,
+            delivery: Delivery::new(settings, encoder, reporter, directory, progress_sender),
             flush_to: flush_to.subscribe(),
-            progress: progress_sender,
         };
         let task = host_ops::task::spawn(worker.run(is_removed.subscribe()));
         let handle = WorkerHandle {

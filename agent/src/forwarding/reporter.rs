@@ -1,7 +1,5 @@
 //! Writes the troubles of a worker to the engine's log and to the status of its task.
 
-use std::time::Duration;
-
 use cluster::TaskId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -15,9 +13,17 @@ pub(super) struct Reporter {
     pub(super) container: String,
     events: mpsc::Sender<Event>,
     failure: Option<String>,
-    /// Why lines were lost, and when the engine's log last said so.
-    pub(super) loss: Option<(String, Instant)>,
+    loss: Option<Loss>,
     shown: Option<String>,
+}
+
+/// The lines that may have been lost since the warning about that appeared.
+struct Loss {
+    lines: u64,
+    latest_reason: String,
+    latest_at: Instant,
+    /// The warning with its time. It is renewed rarely, because each change is written to the cluster's state.
+    warning: Option<(String, Instant)>,
 }
 
 impl Reporter {
@@ -42,17 +48,28 @@ impl Reporter {
         }
     }
 
-    /// Reports that lines will never arrive. Only the engine's log gets `detail`, because it may quote them.
-    pub(super) async fn lose(&mut self, reason: String, detail: &str) {
-        if !self.has_lost_within(FORWARDING_IDLE) {
+    /// Counts lines that may never arrive. Only the engine's log gets `detail`, because it may quote them.
+    pub(super) async fn lose(&mut self, lines: u64, reason: String, detail: &str) {
+        let earlier = self.loss.take();
+        let earlier_lines = earlier.as_ref().map_or(0, |loss| loss.lines);
+        let loss = self.loss.insert(Loss {
+            lines: earlier_lines + lines,
+            latest_reason: reason,
+            latest_at: Instant::now(),
+            warning: earlier.and_then(|loss| loss.warning),
+        });
+        if let Some(warning) = loss.renew_warning() {
             let separator = if detail.is_empty() { "" } else { ": " };
             tracing::warn!(
-                "log forwarding of {}: {reason}{separator}{detail}",
+                "log forwarding of {}: {warning}{separator}{detail}",
                 self.container
             );
-            self.loss = Some((reason, Instant::now()));
             self.show().await;
         }
+    }
+
+    pub(super) fn has_loss(&self) -> bool {
+        self.loss.is_some()
     }
 
     /// Withdraws the warnings that no longer apply.
@@ -60,21 +77,20 @@ impl Reporter {
         if self.failure.take().is_some() {
             tracing::info!("log forwarding of {} works again", self.container);
         }
-        if !self.has_lost_within(FORWARDING_LOSS_SHOWN) {
-            self.loss = None;
+        self.loss
+            .take_if(|loss| loss.latest_at.elapsed() >= FORWARDING_LOSS_SHOWN);
+        if let Some(warning) = self.loss.as_mut().and_then(Loss::renew_warning) {
+            tracing::warn!("log forwarding of {}: {warning}", self.container);
         }
         self.show().await;
     }
 
-    fn has_lost_within(&self, time: Duration) -> bool {
-        self.loss
-            .as_ref()
-            .is_some_and(|(_, at)| at.elapsed() < time)
-    }
-
     async fn show(&mut self) {
-        let loss = self.loss.as_ref().map(|(reason, _)| reason);
-        let warning = self.failure.as_ref().or(loss).cloned();
+        let loss = self.loss.as_ref().and_then(|loss| loss.warning.as_ref());
+        let parts = self.failure.iter().chain(loss.map(|(text, _)| text));
+        let warning = parts
+            .cloned()
+            .reduce(|first, second| first + "; " + &second);
         if let Some(task) = self.task.filter(|_| warning != self.shown) {
             self.shown.clone_from(&warning);
             // The receiver is dropped only when the agent stops.
@@ -83,5 +99,22 @@ impl Reporter {
                 .send(Event::News(Input::LogWarning(task, warning)))
                 .await;
         }
+    }
+}
+
+impl Loss {
+    /// Returns the new warning, if it has changed and the last one is old enough.
+    fn renew_warning(&mut self) -> Option<&str> {
+        let noun = if self.lines == 1 { "line" } else { "lines" };
+        let text = format!(
+            "{} {noun} may have been lost: {}",
+            self.lines, self.latest_reason
+        );
+        let is_due =
+            |(shown, at): &(String, Instant)| *shown != text && at.elapsed() >= FORWARDING_IDLE;
+        if !self.warning.as_ref().is_none_or(is_due) {
+            return None;
+        }
+        Some(&self.warning.insert((text, Instant::now())).0)
     }
 }

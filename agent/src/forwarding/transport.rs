@@ -1,60 +1,100 @@
-//! Connects to a collector, and sends batches in a way that shows whether they have arrived.
+//! Makes single attempts to send a batch, and classifies their failures.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::fd::AsFd;
-use std::path::Path;
 use std::time::Duration;
 
-use cluster::compose_spec::log_forwarding::{Address, Endpoint, Forwarding, Protocol, Tls};
-use outbound::{CONNECT_TIMEOUT, Identity, Trust};
+use cluster::compose_spec::log_forwarding::{Address, Forwarding, Protocol};
+use outbound::CONNECT_TIMEOUT;
+use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream};
+use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::time::{Instant, sleep, timeout};
 use units::Backoff;
 
+use super::connect::connect;
 use super::encode::{Batch, Encoder};
 use super::http;
-use super::stream::ByteStream;
+use super::stream::{ByteStream, is_orderly_close};
 use crate::limits::{
     FORWARDING_BATCH_BYTES, FORWARDING_DATAGRAM_BURST, FORWARDING_FLUSH, FORWARDING_IDLE,
-    FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT, FORWARDING_PEM_BYTES,
-    FORWARDING_REFUSAL_WAIT, FORWARDING_RETRY, FORWARDING_TIMEOUT,
+    FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT, FORWARDING_REFUSAL_WAIT,
+    FORWARDING_RETRY, FORWARDING_TIMEOUT,
 };
 
 pub(super) const NO_RESPONSE: &str = "it does not respond";
 
 pub(super) enum SendError {
-    /// Another attempt may succeed.
-    Failed(String),
-    /// The collector will never accept these lines.
+    /// The collector takes no lines at the moment.
+    Unavailable(String),
+    /// The collector has closed the connection, or has refused the batch. One of the lines may be the reason.
+    Refused {
+        reason: String,
+        /// Whether the peer had read all earlier lines.
+        is_orderly: bool,
+    },
+    /// The collector has dropped some of the lines for good.
     Rejected { status: String, body: String },
 }
 
 impl From<io::Error> for SendError {
     fn from(error: io::Error) -> Self {
-        Self::Failed(crate::chain(&error))
+        Self::Unavailable(reason_of(&error))
     }
 }
 
-pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+impl SendError {
+    pub(super) fn into_reason(self) -> String {
+        match self {
+            Self::Unavailable(reason) | Self::Refused { reason, .. } => reason,
+            Self::Rejected { status, .. } => status,
+        }
+    }
 
-enum Connection {
+    /// Classifies an error that has followed a write.
+    fn after_write(error: io::Error) -> Self {
+        let is_orderly = is_orderly_close(&error);
+        let is_refused = is_orderly
+            || error.kind() == io::ErrorKind::ConnectionReset
+            || Errno::from_io_error(&error) == Some(Errno::MSGSIZE);
+        let reason = reason_of(&error);
+        match is_refused {
+            true => Self::Refused { reason, is_orderly },
+            false => Self::Unavailable(reason),
+        }
+    }
+}
+
+fn reason_of(error: &io::Error) -> String {
+    match is_orderly_close(error) {
+        true => "it closed the connection".to_owned(),
+        false => outbound::Failure::of(error, "the collector").reason,
+    }
+}
+
+pub(super) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+
+pub(super) enum Connection {
     Datagrams(Datagrams),
     Stream(ByteStream),
     Http(http::Connection),
 }
 
-enum Datagrams {
+pub(super) enum Datagrams {
     Udp(UdpSocket),
     Unix(UnixDatagram),
 }
 
 pub(super) struct Transport {
     settings: Forwarding,
-    /// With the time at which it was opened.
-    connection: Option<(Connection, Instant)>,
+    connection: Option<(Connection, Usage)>,
+}
+
+/// The history of a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Usage {
+    pub(super) opened_at: Instant,
+    pub(super) messages: usize,
 }
 
 impl Transport {
@@ -71,6 +111,14 @@ impl Transport {
 
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_some()
+    }
+
+    /// Returns the history of the connection if it is a stream, on which a write does not show that lines have arrived.
+    pub(super) fn stream_usage(&self) -> Option<Usage> {
+        match self.connection {
+            Some((Connection::Stream(_), usage)) => Some(usage),
+            _ => None,
+        }
     }
 
     pub(super) fn batch_bytes(&self) -> usize {
@@ -108,29 +156,40 @@ impl Transport {
     }
 
     /// Makes one attempt, after which `batch` has the messages that must be sent again. A failure closes the connection.
+    /// A new stream must stay open for `trial` before it gets the batch.
     pub(super) async fn send(
         &mut self,
         batch: &mut Batch,
         encoder: &Encoder,
         failures: u32,
+        trial: Duration,
     ) -> Result<(), SendError> {
         let settings = &self.settings;
         // Nothing else would show that a name has a new address, or that a port leads to a new container.
         let udp_max_age = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
         let longest_age = settings.tuning.connection_age.or(udp_max_age);
-        let is_young = |opened: Instant| longest_age.is_none_or(|age| opened.elapsed() < age);
-        let kept = self
-            .connection
-            .take()
-            .filter(|(_, opened)| is_young(*opened));
-        let is_new = kept.is_none();
-        let (mut connection, opened) = match kept {
+        let is_young =
+            |usage: &Usage| longest_age.is_none_or(|age| usage.opened_at.elapsed() < age);
+        let kept = self.connection.take().filter(|(_, usage)| is_young(usage));
+        let (mut connection, mut usage) = match kept {
             Some(kept) => kept,
             None => {
-                let connecting = timeout(CONNECT_TIMEOUT, connect(settings, failures));
-                (connecting.await.map_err(no_response)??, Instant::now())
+                let mut connection = self.connect(failures).await?;
+                if let Connection::Stream(stream) = &mut connection {
+                    stream.wait_for_refusal(trial).await?;
+                }
+                let opened_at = Instant::now();
+                (
+                    connection,
+                    Usage {
+                        opened_at,
+                        messages: 0,
+                    },
+                )
             }
         };
+        let is_new = usage.messages == 0;
+        usage.messages += batch.messages.len();
         // A stream to a slow collector is not given up, because each new connection would repeat the batch's beginning.
         let default_limit = match connection {
             Connection::Stream(_) => Duration::MAX,
@@ -138,29 +197,61 @@ impl Transport {
         };
         let sending = async {
             match &mut connection {
-                Connection::Datagrams(socket) => socket.send(batch, is_new).await?,
-                Connection::Http(client) => client.post(encoder.loki_request(batch)).await?,
+                Connection::Datagrams(socket) => socket
+                    .send(batch, is_new)
+                    .await
+                    .map_err(SendError::after_write),
+                Connection::Http(client) => client.post(encoder.loki_request(batch)).await,
                 Connection::Stream(stream) => {
+                    // The lines cannot be the reason if the peer had closed the connection before it got any.
+                    let classify = match is_new && stream.is_half_closed {
+                        true => SendError::from,
+                        false => SendError::after_write,
+                    };
                     let (bytes, ack) = encoder.stream_bytes(batch);
-                    stream.send(&bytes).await?;
-                    match ack {
-                        Some(ack) => {
-                            let limit = settings.tuning.ack_timeout.unwrap_or(FORWARDING_TIMEOUT);
-                            timeout(limit, stream.expect(&ack))
-                                .await
-                                .map_err(no_response)??;
-                        }
-                        None if is_new => stream.wait_for_refusal().await?,
-                        None => {}
-                    }
+                    stream.send(&bytes).await.map_err(classify)?;
+                    let Some(ack) = ack else { return Ok(()) };
+                    let limit = settings.tuning.ack_timeout.unwrap_or(FORWARDING_TIMEOUT);
+                    let answer = timeout(limit, stream.expect(&ack)).await;
+                    answer.map_err(no_response)?.map_err(classify)
                 }
             }
-            Ok::<(), SendError>(())
         };
         let limit = settings.tuning.timeout.unwrap_or(default_limit);
         timeout(limit, sending).await.map_err(no_response)??;
-        self.connection = Some((connection, opened));
+        self.connection = Some((connection, usage));
         Ok(())
+    }
+
+    /// Returns when the collector has closed a stream. Cancel safe.
+    pub(super) async fn closed(&mut self) {
+        match &mut self.connection {
+            Some((Connection::Stream(stream), _)) => stream.closed().await,
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Fails, and drops the connection, if [`Transport::closed`] has returned.
+    pub(super) fn check(&mut self) -> Result<(), SendError> {
+        if let Some((Connection::Stream(stream), _)) = &mut self.connection
+            && let Some(error) = stream.error.take()
+        {
+            self.connection = None;
+            return Err(SendError::after_write(error));
+        }
+        Ok(())
+    }
+
+    /// Returns whether nothing accepts connections at the address. A load balancer still does when its backend is gone.
+    pub(super) async fn has_stopped(&self) -> bool {
+        // A server that stops may close its connections before its port.
+        sleep(FORWARDING_REFUSAL_WAIT).await;
+        self.connect(0).await.is_err()
+    }
+
+    async fn connect(&self, failures: u32) -> Result<Connection, SendError> {
+        let connecting = timeout(CONNECT_TIMEOUT, connect(&self.settings, failures));
+        Ok(connecting.await.map_err(no_response)??)
     }
 
     pub(super) async fn close(&mut self) {
@@ -172,7 +263,7 @@ impl Transport {
 }
 
 fn no_response(_: tokio::time::error::Elapsed) -> SendError {
-    SendError::Failed(NO_RESPONSE.to_owned())
+    SendError::Unavailable(NO_RESPONSE.to_owned())
 }
 
 impl Datagrams {
@@ -195,99 +286,10 @@ impl Datagrams {
                     socket.take_error()?.map_or(Ok(()), Err)?;
                 }
             }
-            batch.messages.pop_front();
+            batch.pop_front();
         }
         Ok(())
     }
-}
-
-async fn connect(settings: &Forwarding, failures: u32) -> io::Result<Connection> {
-    let (endpoint, tls) = match &settings.address {
-        Address::UnixDatagram(path) => {
-            let socket = UnixDatagram::unbound()?;
-            socket.connect(path)?;
-            return Ok(Connection::Datagrams(Datagrams::Unix(socket)));
-        }
-        Address::UnixStream(path) => {
-            let io = Box::new(UnixStream::connect(path).await?);
-            return Ok(Connection::Stream(ByteStream { io, tcp: None }));
-        }
-        Address::Udp(endpoint) => {
-            let socket = connect_udp(endpoint, failures).await?;
-            return Ok(Connection::Datagrams(Datagrams::Udp(socket)));
-        }
-        Address::Tcp(endpoint) => (endpoint, None),
-        Address::Tls { endpoint, tls } => (endpoint, Some(tls)),
-    };
-    let loki = match &settings.protocol {
-        Protocol::Loki(loki) => Some(loki),
-        _ => None,
-    };
-    let proxy = loki.and_then(|loki| loki.proxy.as_ref());
-    let first_hop = proxy.map_or(endpoint, |proxy| &proxy.endpoint);
-    let socket = TcpStream::connect((first_hop.host.as_str(), first_hop.port)).await;
-    let mut socket = socket.map_err(explained(&first_hop.host))?;
-    socket.set_nodelay(true)?;
-    let tcp = Some(std::net::TcpStream::from(
-        socket.as_fd().try_clone_to_owned()?,
-    ));
-    let io: Box<dyn Io> = match tls {
-        None => Box::new(socket),
-        Some(tls) => {
-            if let Some(proxy) = proxy {
-                http::open_tunnel(&mut socket, proxy, endpoint).await?;
-            }
-            let files = Tls::clone(tls);
-            let client = host_ops::task::spawn_blocking(move || read_tls(&files)).await??;
-            let name = tls.server_name.as_ref().unwrap_or(&endpoint.host);
-            let stream = client.connect(socket, name).await;
-            Box::new(stream.map_err(explained(name))?)
-        }
-    };
-    Ok(match loki {
-        Some(loki) => Connection::Http(http::Connection::open(io, loki).await?),
-        None => Connection::Stream(ByteStream { io, tcp }),
-    })
-}
-
-/// Returns a function that gives an error of a connection to `host` the wording that all clients share.
-fn explained(host: &str) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::other(outbound::Failure::of(&error, host).reason)
-}
-
-/// Connects to one of the host's addresses, and to another one after each failure.
-async fn connect_udp(endpoint: &Endpoint, failures: u32) -> io::Result<UdpSocket> {
-    let found = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await?;
-    let mut addresses = Vec::from_iter(found);
-    addresses.sort_by_key(std::net::SocketAddr::is_ipv6);
-    let address = addresses.get(failures as usize % addresses.len().max(1));
-    let address = *address.ok_or_else(|| io::Error::other("the name has no address"))?;
-    let any: IpAddr = match address.is_ipv4() {
-        true => Ipv4Addr::UNSPECIFIED.into(),
-        false => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0)).await?;
-    socket.connect(address).await?;
-    Ok(socket)
-}
-
-/// Reads the files again for each connection, so that renewed certificates take effect.
-fn read_tls(tls: &Tls) -> io::Result<outbound::Tls> {
-    let read = |path: &str| {
-        host_ops::file::read_regular(Path::new(path), FORWARDING_PEM_BYTES)
-            .map_err(|error| io::Error::other(format!("cannot read `{path}`: {error}")))
-    };
-    let read_option = |path: &Option<String>| path.as_deref().map(read).transpose();
-    let identity = read_option(&tls.certificate_file)?.zip(read_option(&tls.key_file)?);
-    let identity = identity.map(|(chain, key)| Identity::from_pem(&chain, &key));
-    let ca_file = || read_option(&tls.ca_file).map(Option::unwrap_or_default);
-    let trust = match (tls.skips_verification, tls.trusts_only_ca_file) {
-        (true, _) => Trust::Anyone,
-        (false, true) => Trust::Only(ca_file()?),
-        (false, false) => Trust::SystemAnd(ca_file()?),
-    };
-    let identity = identity.transpose()?;
-    Ok(outbound::Tls { trust, identity })
 }
 
 #[cfg(test)]
@@ -309,11 +311,21 @@ mod tests {
         let address = format!("tcp://{}", listener.local_addr().unwrap());
         let (mut transport, mut encoder) = transport("syslog", &[("syslog-address", &address)]);
         let mut batch = batch_of(&mut encoder, b"one");
-        assert!(transport.send(&mut batch, &encoder, 0).await.is_ok());
+        assert!(
+            transport
+                .send(&mut batch, &encoder, 0, Duration::ZERO)
+                .await
+                .is_ok()
+        );
         let (mut accepted, _) = listener.accept().await.unwrap();
         assert!(accepted.read(&mut [0; 256]).await.unwrap() > 0);
         drop(accepted);
-        assert!(transport.send(&mut batch, &encoder, 0).await.is_err());
+        assert!(
+            transport
+                .send(&mut batch, &encoder, 0, Duration::ZERO)
+                .await
+                .is_err()
+        );
     }
 
     #[tokio::test]
@@ -324,7 +336,12 @@ mod tests {
         socket.connect(socket.local_addr().unwrap()).await.unwrap();
         let (mut transport, mut encoder) = transport("gelf", &[("gelf-address", &address)]);
         let mut batch = batch_of(&mut encoder, b"one");
-        assert!(transport.send(&mut batch, &encoder, 0).await.is_err());
+        assert!(
+            transport
+                .send(&mut batch, &encoder, 0, Duration::ZERO)
+                .await
+                .is_err()
+        );
         assert_eq!(batch.messages.len(), 1);
     }
 }

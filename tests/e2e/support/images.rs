@@ -146,13 +146,13 @@ pub(crate) fn conda(packages: &[&str]) -> PathBuf {
         .unwrap_or_else(|| skip::needs(&format!("`{}` from conda-forge", packages[0])))
 }
 
-/// Returns the path of this distribution's `rsyslogd`.
-pub(crate) fn rsyslog() -> PathBuf {
+/// Returns the directory with this distribution's `rsyslogd` and `syslog-ng`.
+pub(crate) fn syslog_servers() -> PathBuf {
     let script = Command::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../tests/e2e/support/install-rsyslog"
+        "/../tests/e2e/support/install-syslog"
     ));
-    create(script, "rsyslog").unwrap_or_else(|| skip::needs("rsyslog from apt"))
+    create(script, "syslog").unwrap_or_else(|| skip::needs("rsyslog and syslog-ng from apt"))
 }
 
 impl super::Machine {

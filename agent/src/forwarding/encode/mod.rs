@@ -21,8 +21,37 @@ use crate::limits::FORWARDING_DATAGRAM_LINE_BYTES;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) messages: VecDeque<Message>,
-    /// The size of all messages that were added.
+    /// The size of all messages.
     pub(super) bytes: usize,
+}
+
+impl Batch {
+    pub(super) fn extend(&mut self, messages: impl IntoIterator<Item = Message>) {
+        for message in messages {
+            self.bytes += message.bytes.len();
+            self.messages.push_back(message);
+        }
+    }
+
+    /// Returns the messages before the middle byte, the message with that byte, and the rest. A very long message
+    /// therefore ends up alone.
+    pub(super) fn split(self) -> [Self; 3] {
+        let middle = self.bytes / 2;
+        let mut parts = <[Self; 3]>::default();
+        let mut end = 0;
+        for message in self.messages {
+            let start = end;
+            end += message.bytes.len();
+            let index = usize::from(end > middle) + usize::from(start > middle);
+            parts[index].extend([message]);
+        }
+        parts
+    }
+
+    pub(super) fn pop_front(&mut self) {
+        let first = self.messages.pop_front();
+        self.bytes -= first.map_or(0, |message| message.bytes.len());
+    }
 }
 
 /// A datagram, a framed message, or an entry of a Loki stream.
@@ -50,7 +79,7 @@ impl Encoder {
         let mut tag = job.tag.clone();
         let mut time_zone = TimeZone::UTC;
         if matches!(settings.protocol, Protocol::Syslog { .. }) {
-            // A template may have brought in a space or a line feed.
+            // A space would end the tag in a syslog header.
             tag = tag.replace(char::is_whitespace, "_");
             time_zone = TimeZone::system();
         }
@@ -89,11 +118,8 @@ impl Encoder {
             Protocol::Fluentd { has_subseconds, .. } => vec![self.fluentd(line, has_subseconds)],
             Protocol::Loki(_) => vec![loki::entry(line)],
         };
-        for bytes in messages {
-            batch.bytes += bytes.len();
-            let stream = line.stream;
-            batch.messages.push_back(Message { stream, bytes });
-        }
+        let stream = line.stream;
+        batch.extend(messages.into_iter().map(|bytes| Message { stream, bytes }));
     }
 
     /// Returns the bytes of a batch for a connection, and the text with which the collector acknowledges them, if it does.
@@ -102,15 +128,21 @@ impl Encoder {
         for message in &batch.messages {
             bytes.extend_from_slice(&message.bytes);
         }
-        let wants_ack = matches!(
+        let ack = self
+            .wants_ack()
+            .then(|| self.request_fluentd_ack(&mut bytes));
+        (bytes, ack)
+    }
+
+    /// Returns whether the collector is asked to acknowledge the batches on a stream.
+    pub(super) fn wants_ack(&self) -> bool {
+        matches!(
             self.protocol,
             Protocol::Fluentd {
                 wants_ack: true,
                 ..
             }
-        );
-        let ack = wants_ack.then(|| self.request_fluentd_ack(&mut bytes));
-        (bytes, ack)
+        )
     }
 
     fn next_message_id(&mut self) -> u64 {

@@ -135,3 +135,21 @@ fn a_long_gelf_message_is_chunked_and_split_if_it_needs_too_many_chunks() {
         assert!(String::from_iter(messages.values().map(text)).as_bytes() == line);
     }
 }
+
+#[test]
+fn a_split_leaves_the_message_with_the_middle_byte_alone() {
+    for (sizes, expected) in [
+        (&[1, 1][..], [1, 1, 0]),
+        (&[1, 1, 1, 1, 1], [2, 1, 2]),
+        (&[90, 1, 1], [0, 1, 2]),
+        (&[1, 1, 1, 90, 1], [3, 1, 1]),
+    ] {
+        let mut batch = Batch::default();
+        batch.extend(sizes.iter().map(|&size| Message {
+            stream: Stream::Stdout,
+            bytes: vec![0; size],
+        }));
+        let lengths = batch.split().map(|part| part.messages.len());
+        assert_eq!(lengths, expected, "{sizes:?}");
+    }
+}
