@@ -112,16 +112,31 @@ pub(crate) fn spawn(worker: &Rc<Worker>, accepted: Accepted) -> io::Result<()> {
         match timeout(worker.limits().first_request, header).await {
             Ok(Ok(client)) => start(worker, stream, client.unwrap_or(peer), port, slot),
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                if let Some(skipped) = worker.error_log.admit(Instant::now()) {
-                    let fields = [("peer", &*peer.to_string()), ("cause", &error.to_string())];
-                    worker.access_log.write(access_log::error(&fields, skipped));
-                }
+                log_refusal(&worker, peer, &error.to_string());
             }
             // A check for an open port sends nothing.
             _ => {}
         }
     });
     Ok(())
+}
+
+fn log_refusal(worker: &Worker, peer: IpAddr, cause: &str) {
+    if let Some(skipped) = worker.error_log.admit(Instant::now()) {
+        let fields = [("peer", &*peer.to_string()), ("cause", cause)];
+        worker.access_log.write(access_log::error(&fields, skipped));
+    }
+}
+
+/// Waits for the first bytes of a connection, and logs a PROXY header, which will fail as HTTP or TLS.
+async fn log_unexpected_header(worker: &Worker, stream: &TcpStream, peer: IpAddr) {
+    if proxy_protocol::has_signature(stream).await {
+        log_refusal(
+            worker,
+            peer,
+            "a PROXY header came from an address that `--proxy-protocol` does not list",
+        );
+    }
 }
 
 /// Starts the task that serves the requests of the client at `address`.
@@ -136,12 +151,23 @@ fn start(worker: Rc<Worker>, stream: TcpStream, address: IpAddr, port: Port, slo
         _slot: slot,
     });
     if port != Port::Https {
-        tokio::task::spawn_local(async move { serve(&client, stream).await });
+        tokio::task::spawn_local(async move {
+            let mut closing = client.worker.closing.subscribe();
+            tokio::select! {
+                () = log_unexpected_header(&client.worker, &stream, address) => {}
+                () = client.expired() => return,
+                _ = closing.wait_for(|closing| *closing) => {}
+            }
+            serve(&client, stream).await;
+        });
         return;
     }
     tokio::task::spawn_local(async move {
         let worker = &client.worker;
-        let handshake = timeout(worker.limits().first_request, worker.tls.accept(stream));
+        let handshake = timeout(worker.limits().first_request, async {
+            log_unexpected_header(worker, &stream, address).await;
+            worker.tls.accept(stream).await
+        });
         // The state of TLS is large. In a box, the futures below do not each reserve room for it.
         let Ok(Ok(stream)) = Box::pin(handshake).await.map(|done| done.map(Box::new)) else {
             return;

@@ -3,7 +3,7 @@
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, RETRY_AFTER, VARY,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
@@ -85,6 +85,10 @@ impl Cors {
         }
         if let Some(names) = &self.expose_headers {
             response.insert(ACCESS_CONTROL_EXPOSE_HEADERS, names.clone());
+        }
+        // A script needs it to obey a rate limit.
+        if response.contains_key(RETRY_AFTER) {
+            response.append(ACCESS_CONTROL_EXPOSE_HEADERS, RETRY_AFTER.into());
         }
     }
 }

@@ -22,6 +22,13 @@ pub(crate) async fn is_next(stream: &TcpStream) -> io::Result<bool> {
     Ok([SIGNATURE_1[0], SIGNATURE_2[0]].contains(&first[0]))
 }
 
+/// Waits for the first bytes of a connection, and returns whether they are the beginning of a header.
+pub(crate) async fn has_signature(stream: &TcpStream) -> bool {
+    let mut start = [0; SIGNATURE_2.len()];
+    let _ = stream.peek(&mut start).await;
+    start.starts_with(SIGNATURE_1) || start == SIGNATURE_2
+}
+
 /// Reads exactly the header. Returns the client's address, or `None` if the load balancer connects for itself.
 pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     // No header is shorter.

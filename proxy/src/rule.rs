@@ -112,7 +112,10 @@ impl Policy {
             request_headers: Edits::new(&route.request_headers)?,
             response_headers: Edits::new(&route.response_headers)?,
             cors: route.options.cors.as_ref().map(Cors::new).transpose()?,
-            sticky: route.options.is_sticky.then(|| Sticky::new(id)),
+            sticky: route.options.is_sticky.then(|| {
+                let cors = route.options.cors.as_ref();
+                Sticky::new(id, cors.is_some_and(|cors| cors.credentials))
+            }),
             rate_limit: rate_limit.transpose()?,
             rewrites: Rewrites::new(&route.options.rewrites)?,
         })

@@ -8,12 +8,15 @@ use crate::pool::Pool;
 /// The cookie of a route.
 pub(crate) struct Sticky {
     name: String,
+    /// Whether the route lets scripts on other sites send cookies.
+    is_cross_site: bool,
 }
 
 impl Sticky {
-    pub(crate) fn new(route_id: &str) -> Self {
+    pub(crate) fn new(route_id: &str, is_cross_site: bool) -> Self {
         Self {
             name: format!("orc_replica_{}", &digest(route_id)[..8]),
+            is_cross_site,
         }
     }
 
@@ -30,11 +33,13 @@ impl Sticky {
 
     /// Returns the `Set-Cookie` that brings the client back to this backend.
     pub(crate) fn cookie(&self, backend: &Pool, is_https: bool) -> HeaderValue {
-        let secure = if is_https { "; Secure" } else { "" };
-        let cookie = format!(
-            "{}={}; Path=/; HttpOnly; SameSite=Lax{secure}",
-            self.name, backend.tag
-        );
+        // Browsers accept `SameSite=None` only with `Secure`.
+        let scope = match (is_https, self.is_cross_site) {
+            (true, true) => "SameSite=None; Secure",
+            (true, false) => "SameSite=Lax; Secure",
+            (false, _) => "SameSite=Lax",
+        };
+        let cookie = format!("{}={}; Path=/; HttpOnly; {scope}", self.name, backend.tag);
         HeaderValue::try_from(cookie).expect("digests are printable")
     }
 }

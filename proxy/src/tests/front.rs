@@ -50,6 +50,17 @@ async fn only_a_listed_load_balancer_names_its_clients() {
 }
 
 #[tokio::test]
+async fn a_header_from_an_unlisted_address_is_logged() {
+    for (header, is_https) in [(LINE.to_vec(), false), (block(0x21), true)] {
+        let mut proxy = Proxy::to(echo("app"), LIMITS).await;
+        let (http, https) = (proxy.process.http, proxy.process.https);
+        let _client = send_after(&header, if is_https { https } else { http }).await;
+        let expect = [r#"peer="127.0.0.1""#, "`--proxy-protocol` does not list"];
+        assert_has(&proxy.process.log.until("\n").await, &expect);
+    }
+}
+
+#[tokio::test]
 async fn a_malformed_header_closes_only_its_connection() {
     let mut proxy = Proxy::to(echo("app"), LIMITS).await;
     let http = proxy.process.http;

@@ -87,6 +87,29 @@ async fn a_cookie_keeps_a_client_with_its_replica_while_that_is_ready() {
 }
 
 #[tokio::test]
+async fn scripts_on_a_listed_origin_keep_their_replica_and_see_when_to_retry() {
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    proxy.table.settings.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
+    let request = "GET /|origin: https://a.test|x-forwarded-proto: https";
+    let limit = json!({"requests": 1, "period": {"secs": 60, "nanos": 0}, "burst": 2});
+    for (credentials, expect) in [(false, "SameSite=Lax"), (true, "SameSite=None; Secure")] {
+        let cors = json!({"origins": ["https://a.test"], "credentials": credentials});
+        let options = json!({"is_sticky": true, "cors": cors, "rate_limit": limit});
+        proxy
+            .route(
+                "app",
+                json!({"options": options, "action": to(echo("app"), "http1")}),
+            )
+            .await;
+        assert_has(&proxy.ask(request).await, &[expect, "!expose-headers"]);
+    }
+    assert_has(
+        &proxy.ask(request).await,
+        &[" 429 ", "expose-headers: retry-after"],
+    );
+}
+
+#[tokio::test]
 async fn a_preflight_needs_no_login_and_only_listed_origins_may_read() {
     let cors = json!({"origins": ["https://a.test"], "credentials": true, "max_age_seconds": 60});
     let auth = json!({"basic": {"ann": bcrypt::hash("secret", 4).unwrap()}});
