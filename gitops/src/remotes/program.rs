@@ -50,7 +50,14 @@ pub(super) fn cause(messages: &str) -> String {
     let fatal = lines().find_map(|line| line.strip_prefix("fatal: "));
     // This text follows the message of `ssh`, which says more.
     let fatal = fatal.filter(|text| !text.starts_with("Could not read from remote"));
-    let line = fatal.or_else(|| lines().next()).unwrap_or("`git` failed");
+    // Git servers frame their message with lines such as `error:` or `remote: ====`.
+    let mut texts = lines().map(|line| {
+        line.trim_start_matches("remote:")
+            .trim_start_matches("error:")
+            .trim()
+    });
+    let first = texts.find(|text| text.contains(char::is_alphanumeric));
+    let line = fatal.or(first).unwrap_or("`git` failed");
     let after_url = line
         .strip_prefix("unable to access '")
         .and_then(|rest| rest.split_once("': "));
@@ -63,4 +70,24 @@ pub(super) fn printable(text: &str) -> String {
         .filter(|c| !c.is_control())
         .take(GIT_TEXT_CHARS)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_the_first_line_with_words() {
+        for (messages, expected) in [
+            ("warning: a\nfatal: b", "b"),
+            (
+                "error:\nerror: no access\nerror:\nfatal: Could not read from remote repository.",
+                "no access",
+            ),
+            ("remote:\nremote: ====\nremote: no access", "no access"),
+            ("", "`git` failed"),
+        ] {
+            assert_eq!(cause(messages), expected);
+        }
+    }
 }

@@ -12,6 +12,8 @@ pub(super) struct Location {
     pub(super) credentials: SourceCredentials,
     /// Whether the source has a login for this server that a preview does not get.
     pub(super) lacks_login: bool,
+    /// The same repository over the source's SSH connection, for the case that `url` needs a login.
+    pub(super) ssh_url: Option<String>,
 }
 
 pub(super) const UNKNOWN_TO_SOURCE: &str =
@@ -41,6 +43,7 @@ pub(super) fn locate(
     let is_allowed = known.is_none_or(|known| known.contains(&url));
     let mut credentials = SourceCredentials::default();
     let mut lacks_login = false;
+    let mut ssh_url = None;
     match (server, Remote::parse(&url)?) {
         (Remote::Http { origin, .. }, Remote::Http { origin: other, .. })
             if origin.eq_ignore_ascii_case(other) =>
@@ -50,6 +53,16 @@ pub(super) fn locate(
         }
         (_, Remote::Http { origin, .. }) if source.restricted && origin.starts_with("http:") => {
             return Err("a restricted source must use https for other servers".to_owned());
+        }
+        // The key may not be valid for a public repository, so SSH is only the second choice.
+        (Remote::Ssh { host, .. }, Remote::Http { host: other, .. })
+            if host.eq_ignore_ascii_case(other) =>
+        {
+            let server = split_path(&source.url).0;
+            let root = if server.contains("://") { "/" } else { "" };
+            let path = split_path(&url).1.trim_start_matches('/');
+            ssh_url = is_allowed.then(|| format!("{server}{root}{path}"));
+            lacks_login = !is_allowed;
         }
         (_, Remote::Http { .. }) => {}
         (
@@ -86,6 +99,7 @@ pub(super) fn locate(
         url,
         credentials,
         lacks_login,
+        ssh_url,
     })
 }
 
@@ -138,9 +152,10 @@ mod tests {
             declared,
         ) {
             Ok(found) => format!(
-                "{} {}",
+                "{} {} {:?}",
                 found.url,
-                found.credentials.token.unwrap_or("-".into())
+                found.credentials.token.unwrap_or("-".into()),
+                found.ssh_url
             ),
             Err(reason) => reason,
         };
@@ -218,7 +233,25 @@ mod tests {
             "https://git.test@evil.test/a",
             "https://evil.test/a -",
         );
-        check(SSH, "", "https://git.test/a", "https://git.test/a -");
+        check(
+            SSH,
+            "",
+            "https://git.test/a",
+            r#"https://git.test/a - Some("git@git.test:a")"#,
+        );
+        check(
+            "ssh://git.test:22/app",
+            "",
+            "https://git.test/a",
+            "ssh://git.test:22/a",
+        );
+        check(SSH, "", "https://evil.test/a", "https://evil.test/a - None");
+        check(
+            SSH,
+            "preview",
+            "https://git.test/a",
+            "https://git.test/a - None",
+        );
         check(SSH, "", "git@evil.test:a", "no SSH key");
         check(SSH, "", "ssh://git@git.test:23/a", "no SSH key");
     }

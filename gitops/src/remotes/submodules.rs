@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use client::now_ms;
 use client::source::Remote;
+use cluster::SourceCredentials;
 use tokio::time::{Instant, timeout_at};
 
 use super::Repository;
@@ -23,6 +24,9 @@ use crate::limits::{
     SUBMODULE_DEPTH, SUBMODULE_PAUSE_FACTOR, SUBMODULES,
 };
 use crate::snapshot::{Content, Submodule};
+
+/// GitHub refuses to add one deploy key to two repositories.
+const SHARED_KEY_HINT: &str = "the source's key needs access to both repositories; if a deploy key cannot have that, use the key of a machine user, or an https URL with a token for the source";
 
 /// A submodule as its parent declares it.
 #[derive(Default)]
@@ -125,16 +129,28 @@ impl Fetcher {
             commit: commit.to_owned(),
         };
         let began = now_ms();
-        let fetch = async {
-            let remote = Remote::parse(&location.url).map_err(CheckError::new)?;
-            let access = self.access(remote, &location.credentials).await?;
+        let fetch_from = async |url: &str, credentials: &SourceCredentials| {
+            let remote = Remote::parse(url).map_err(CheckError::new)?;
+            let access = self.access(remote, credentials).await?;
             // Without this, a firewall would hold up the commit for minutes, even if no stack needs the submodule.
             if Remote::parse(&check.settings.url) != Ok(remote) {
-                access
-                    .probe(&location.url, SUBMODULE_ANSWER_TIMEOUT)
-                    .await?;
+                access.probe(url, SUBMODULE_ANSWER_TIMEOUT).await?;
             }
-            (self.fetch(&access, &location.url, &target, copy, Some(budget.bytes))).await
+            (self.fetch(&access, url, &target, copy, Some(budget.bytes))).await
+        };
+        let fetch = async {
+            match (
+                fetch_from(&location.url, &location.credentials).await,
+                &location.ssh_url,
+            ) {
+                (Err(first), Some(url)) => {
+                    let second = fetch_from(url, &check.settings.credentials).await;
+                    second.map_err(|error| {
+                        CheckError::new(format!("{}; over SSH: {}", first.message, error.message))
+                    })
+                }
+                (result, _) => result,
+            }
         };
         let late = |_| Err(CheckError::new("the submodules take too long to fetch"));
         let error = match timeout_at(budget.deadline, fetch)
@@ -147,6 +163,9 @@ impl Fetcher {
         let mut reason = format!("{}: {}", printable(&location.url), error.message);
         if location.lacks_login {
             reason = format!("{reason}; {UNKNOWN_TO_SOURCE}");
+        }
+        if location.ssh_url.is_some() || location.credentials.key.is_some() {
+            reason = format!("{reason}; {SHARED_KEY_HINT}");
         }
         // A server that does not answer must not slow down every check.
         let pause = now_ms().saturating_sub(began) * SUBMODULE_PAUSE_FACTOR;

@@ -128,6 +128,36 @@ fn a_submodule_that_cannot_be_fetched_removes_no_discovered_stack() {
 }
 
 #[test]
+#[ignore = "downloads an SSH server"]
+fn an_ssh_source_fetches_a_private_https_submodule_with_its_key() {
+    let machine = Machine::new("git-submodule-ssh");
+    let repository = GitServer::local(&machine);
+    let server = GitDaemon::ssh(&machine, "127.0.0.1:22");
+    machine.file("theme/color", "red");
+    script(
+        &machine,
+        "release theme; pin source lib theme https://127.0.0.1/theme.git; mv served/theme.git hidden",
+    );
+    let file = "services: {web: {image: orc/demo, scale: 0, volumes: ['./lib:/lib:ro']}}";
+    repository.push(file, "Start");
+    machine
+        .shell("ssh-keygen -q -t ecdsa -N '' -f key && cp key.pub served/authorized_keys")
+        .ok();
+    machine.run(&format!(
+        "git add git@127.0.0.1:infra.git --key key --host-key {}",
+        server.greeting
+    ));
+    machine
+        .run("git sync")
+        .exits(1)
+        .says("over SSH: ")
+        .says("machine user");
+    machine.shell("mv hidden served/theme.git").ok();
+    machine.run("git sync").ok();
+    machine.run("git rm infra --down").ok();
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_preview_gets_the_token_only_for_the_submodules_of_its_source() {
     let machine = Machine::new("git-submodule-token");
