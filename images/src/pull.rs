@@ -8,8 +8,8 @@ use host_ops::task::spawn_blocking;
 use tokio::sync::oneshot;
 
 use super::config::{self, Parsed};
+use super::registry::Registry;
 use super::registry::mirror::{Source, Sources};
-use super::registry::{Access, Registry};
 use super::store::{Arriving, Blob, Layer, chain_ids, is_demo};
 use super::{
     Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Result,
@@ -130,10 +130,13 @@ impl ImageStore {
                 reference: reference.familiar(),
             });
         }
-        let digest = Registry::connect(&reference, Access::Pull, credentials, &|_| {})
-            .await?
-            .digest()
-            .await?;
+        let (target, settings) = (reference.clone(), credentials.clone());
+        let sources = blocking(move || Ok(Sources::of(target, &settings))).await?;
+        let ask = |source| async move {
+            let registry = Registry::of_source(source, credentials, &|_| {}).await?;
+            registry.digest().await
+        };
+        let digest = sources.try_each(&|_| {}, ask).await?;
         Ok(reference.pinned(digest))
     }
 

@@ -287,6 +287,13 @@ fn mirrors_are_used_instead_of_docker_hub() {
         ["docker.io/library/app:1"]
     );
     assert!(!server.requests("/v2/library/app/manifests/1").is_empty());
+    let pinned = super::runtime().block_on(test.store.resolve("app:1", &credentials));
+    assert!(
+        pinned
+            .unwrap()
+            .to_string()
+            .starts_with("docker.io/library/app")
+    );
 }
 
 #[test]

@@ -361,3 +361,17 @@ zone:\n  - domain: shop.test\n    file: {work}/zone\n    acl: acme\n"
     });
     super::clients::output(knot);
 }
+
+#[test]
+fn a_profile_that_the_authority_does_not_offer_is_not_ordered() {
+    let machine = Machine::new("acme-profile");
+    set_hosts(&machine, "127.0.0.1 shop.test");
+    let pebble = Pebble::start(&machine, "127.0.0.1", ("127.0.0.1", 80), 86_400);
+    let flags = pebble.flags("127.0.0.1");
+    machine
+        .run(&format!("route set {flags} --acme-profile shortlive"))
+        .ok();
+    let up = machine.compose(&file("shop.test")).run("up -d --wait");
+    up.exits(0).says("has no profile `shortlive`");
+    assert_eq!(pebble.count("Added order"), 0);
+}

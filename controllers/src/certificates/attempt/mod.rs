@@ -219,6 +219,15 @@ impl Attempt {
         account: &Account,
         names: &[Identifier],
     ) -> Result<Order, Failure> {
+        let profile = &self.settings.profile;
+        if !profile.is_empty() && account.profiles().all(|offered| offered.name != profile) {
+            let offered = Vec::from_iter(account.profiles().map(|offered| offered.name));
+            return Err(format!(
+                "the certificate authority has no profile `{profile}`; it offers [{}], so change `orc route set --acme-profile`",
+                offered.join(", ")
+            )
+            .into());
+        }
         let order = account.new_order(&request(names, &self.settings)).await;
         if let Err(Error::Api(problem)) = &order
             && problem.r#type.as_ref().is_some_and(|kind| {
