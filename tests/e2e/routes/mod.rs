@@ -7,6 +7,7 @@ mod dashboard;
 mod load_balancers;
 mod one_machine;
 mod options;
+mod webhooks;
 
 use serde_json::Value;
 
