@@ -86,7 +86,7 @@ impl Cors {
         if let Some(names) = &self.expose_headers {
             response.insert(ACCESS_CONTROL_EXPOSE_HEADERS, names.clone());
         }
-        // A script needs it to obey a rate limit.
+        // A script needs `Retry-After` to obey a rate limit.
         if response.contains_key(RETRY_AFTER) {
             response.append(ACCESS_CONTROL_EXPOSE_HEADERS, RETRY_AFTER.into());
         }

@@ -180,7 +180,7 @@ fn without_body(request: &Request<Upload>) -> Request<Upload> {
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
-    // They have the spelling of the header names.
+    // The extensions hold the spelling of the header names.
     *copy.extensions_mut() = request.extensions().clone();
     copy
 }

@@ -155,3 +155,27 @@ fn a_line_that_the_collector_always_refuses_is_skipped_and_counted() {
     });
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_collector_in_the_stack_gets_the_final_lines_of_a_quiet_service() {
+    let machine = Machine::new("log-final-lines");
+    machine.with_box().compose(
+        "services:
+  logs:
+    build: box
+    command: [nc, -ll, -p, '514', -e, sh, -c, 'cat >>/out/received']
+    init: true
+    volumes: ['./out:/out']
+    ports: ['127.0.0.1:1514:514']
+  quiet:
+    build: box
+    command: [sh, -c, 'trap \"echo goodbye; exit\" TERM; touch /ready; sleep 999 & wait']
+    healthcheck: {test: [CMD, test, -e, /ready], start_period: 1m, start_interval: 100ms}
+    depends_on: [logs]
+    logging: {driver: syslog, options: {syslog-address: 'tcp://127.0.0.1:1514'}}",
+    );
+    machine.run("up -d --wait").ok();
+    machine.run("down").ok();
+    machine.shell("cat out/received").says("goodbye");
+    machine.leaves_nothing();
+}

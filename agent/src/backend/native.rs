@@ -86,7 +86,11 @@ impl Backend for Native {
     }
 
     async fn wait_main_process(&self, id: &str) -> Result<()> {
-        self.runtime.wait_main_process(id).await
+        // The report of the exit lets the services that this one depends on stop, and one of them may be its collector.
+        match self.forwarders.is_forwarding(id) {
+            true => self.wait_exit(id)?.await.map(drop),
+            false => self.runtime.wait_main_process(id).await,
+        }
     }
 
     async fn signal(&self, id: &str, signal: i32) -> Result<()> {

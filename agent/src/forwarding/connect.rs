@@ -65,7 +65,7 @@ pub(super) async fn connect(settings: &Forwarding, failures: u32) -> io::Result<
 
 /// Returns a function that gives an error of a connection to `host` the wording that all clients share.
 fn explained(host: &str) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::other(outbound::Failure::of(&error, host).reason)
+    move |error| io::Error::new(error.kind(), outbound::Failure::of(&error, host).reason)
 }
 
 /// Connects to one of the host's addresses, and to another one after each failure.
@@ -93,7 +93,16 @@ fn read_tls(tls: &Tls) -> io::Result<outbound::Tls> {
     let read_option = |path: &Option<String>| path.as_deref().map(read).transpose();
     let identity = read_option(&tls.certificate_file)?.zip(read_option(&tls.key_file)?);
     let identity = identity.map(|(chain, key)| Identity::from_pem(&chain, &key));
-    let ca_file = || read_option(&tls.ca_file).map(Option::unwrap_or_default);
+    let ca_file = || {
+        let Some(path) = &tls.ca_file else {
+            return Ok(Vec::new());
+        };
+        let pem = read(path)?;
+        match String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----") {
+            true => Ok(pem),
+            false => Err(io::Error::other(format!("`{path}` has no PEM certificate"))),
+        }
+    };
     let trust = match (tls.skips_verification, tls.trusts_only_ca_file) {
         (true, _) => Trust::Anyone,
         (false, true) => Trust::Only(ca_file()?),

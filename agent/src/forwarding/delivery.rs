@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::encode::{Batch, Encoder};
 use super::reporter::Reporter;
 use super::store::{Cursor, JobDirectory};
-use super::transport::{NO_RESPONSE, SendError, Transport, Usage};
+use super::transport::{ConnectionHistory, NO_RESPONSE, SendError, Transport};
 use super::worker::Progress;
 use crate::limits::{
     FORWARDING_CONFIRMATION, FORWARDING_PATIENCE, FORWARDING_REFUSAL_WAIT,
@@ -34,6 +34,8 @@ pub(super) struct Delivery {
     unconfirmed: VecDeque<Sent>,
     /// When lines were first held up, and the number of failed attempts since then.
     outage: Option<(Instant, u32)>,
+    /// When the last connection broke if it was short, and its confirmed lines that have not been counted as lost.
+    short_connection: Option<(Instant, usize)>,
 }
 
 /// A batch that may still have to be sent again.
@@ -60,6 +62,7 @@ impl Delivery {
             progress,
             unconfirmed: VecDeque::new(),
             outage: None,
+            short_connection: None,
         }
     }
 
@@ -67,17 +70,17 @@ impl Delivery {
     pub(super) async fn deliver(&mut self, mut batch: Batch, start: Cursor) {
         self.forget_confirmed();
         if self.transport.is_connected() {
-            let usage = self.transport.stream_usage();
+            let history = self.transport.stream_history();
             let Err(error) = self.attempt(&mut batch, Duration::ZERO).await else {
-                return self.keep(batch, start);
+                return self.keep_until_confirmed(batch, start);
             };
-            if let Some(mut earlier) = self.take_unconfirmed(&error, usage).await {
+            if let Some(mut earlier) = self.take_unconfirmed(&error, history).await {
                 earlier.extend(batch.messages);
                 return self.deliver_in_parts(earlier).await;
             }
         }
         match self.send(&mut batch, FORWARDING_REFUSAL_WAIT).await {
-            Ok(()) => self.keep(batch, start),
+            Ok(()) => self.keep_until_confirmed(batch, start),
             Err(_) => self.deliver_in_parts(batch).await,
         }
     }
@@ -108,10 +111,10 @@ impl Delivery {
     }
 
     fn needs_confirmation(&self) -> bool {
-        self.transport.stream_usage().is_some() && !self.encoder.wants_ack()
+        self.transport.stream_history().is_some() && !self.encoder.wants_ack()
     }
 
-    fn keep(&mut self, batch: Batch, start: Cursor) {
+    fn keep_until_confirmed(&mut self, batch: Batch, start: Cursor) {
         if self.needs_confirmation() && !batch.messages.is_empty() {
             let at = Instant::now();
             self.unconfirmed.push_back(Sent { batch, start, at });
@@ -132,7 +135,11 @@ impl Delivery {
     }
 
     /// Returns the lines that must be sent again after their connection has failed, and moves the cursor back to them.
-    async fn take_unconfirmed(&mut self, error: &SendError, usage: Option<Usage>) -> Option<Batch> {
+    async fn take_unconfirmed(
+        &mut self,
+        error: &SendError,
+        history: Option<ConnectionHistory>,
+    ) -> Option<Batch> {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);
         let start = unconfirmed.front()?.start;
         if self.has_read_all(error).await {
@@ -141,17 +148,30 @@ impl Delivery {
         let _ = self.directory.save(start);
         let mut batch = Batch::default();
         batch.extend(unconfirmed.into_iter().flat_map(|sent| sent.batch.messages));
-        let doubtful = usage
-            .filter(|usage| usage.opened_at.elapsed() < FORWARDING_SHORT_CONNECTION)
-            .map_or(0, |usage| {
-                usage.messages.saturating_sub(batch.messages.len())
-            });
-        if doubtful > 0 {
-            let address = self.transport.address();
-            let reason = format!("the connection to `{address}` broke soon after it was opened");
-            self.reporter.lose(doubtful as u64, reason, "").await;
+        if let Some(history) = history {
+            self.count_doubtful(history, batch.messages.len()).await;
         }
         Some(batch)
+    }
+
+    /// Counts the confirmed lines of a short connection as possibly lost if the one before it was short too. A single one
+    /// usually means that the collector has restarted.
+    async fn count_doubtful(&mut self, history: ConnectionHistory, resent: usize) {
+        let earlier = self.short_connection.take();
+        if history.opened_at.elapsed() >= FORWARDING_SHORT_CONNECTION {
+            return;
+        }
+        let mut lines = history.messages.saturating_sub(resent);
+        if let Some((ended_at, uncounted)) = earlier
+            && history.opened_at < ended_at + FORWARDING_SHORT_CONNECTION
+            && lines > 0
+        {
+            let address = self.transport.address();
+            let reason = format!("the connections to `{address}` keep breaking");
+            let total = uncounted + std::mem::take(&mut lines);
+            self.reporter.lose(total as u64, reason, "").await;
+        }
+        self.short_connection = Some((Instant::now(), lines));
     }
 
     /// Returns whether a connection has failed only because the collector has stopped, after it had read all lines.
@@ -169,30 +189,37 @@ impl Delivery {
     async fn deliver_in_parts(&mut self, batch: Batch) {
         self.progress
             .send_modify(|progress| progress.is_failing = true);
-        // A load balancer without a backend also closes a connection that has no lines on it.
-        let mut trial = FORWARDING_CONFIRMATION;
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
-            if self.send_and_confirm(&mut part, trial).await.is_ok() {
+            let Err(reason) = self.send_and_confirm(&mut part).await else {
+                continue;
+            };
+            let address = self.transport.address().to_string();
+            self.reporter.fail(cannot_send(&address, &reason)).await;
+            if part.messages.len() > 1 {
+                parts.extend(part.split().into_iter().rev());
                 continue;
             }
-            trial = FORWARDING_REFUSAL_WAIT;
-            match part.messages.len() {
-                1 => self.deliver_or_skip(part).await,
-                _ => parts.extend(part.split().into_iter().rev()),
-            }
+            self.deliver_or_skip(part, reason).await;
+            // The cause has been found, so the rest can go together.
+            let mut rest = Batch::default();
+            rest.extend(parts.drain(..).rev().flat_map(|part| part.messages));
+            parts.push(rest);
         }
     }
 
-    /// Sends a refused line and a notice about it in turns, until the collector accepts one of them.
-    async fn deliver_or_skip(&mut self, mut line: Batch) {
-        let trial = FORWARDING_REFUSAL_WAIT;
+    /// Sends a line that was just refused and a notice about it in turns, until the collector accepts one of them.
+    async fn deliver_or_skip(&mut self, mut line: Batch, mut reason: String) {
         loop {
             let mut notice = self.notice(&line);
-            let accepts_others = self.send_and_confirm(&mut notice, trial).await.is_ok();
-            let Err(reason) = self.send_and_confirm(&mut line, trial).await else {
-                return;
-            };
+            let accepts_others = self.send_and_confirm(&mut notice).await.is_ok();
+            if !accepts_others {
+                self.back_off(&reason).await;
+            }
+            match self.send_and_confirm(&mut line).await {
+                Ok(()) => return,
+                Err(latest) => reason = latest,
+            }
             if accepts_others {
                 let address = self.transport.address();
                 let reason = format!(
@@ -201,7 +228,6 @@ impl Delivery {
                 );
                 return self.reporter.lose(1, reason, "").await;
             }
-            self.back_off(&reason).await;
         }
     }
 
@@ -211,7 +237,7 @@ impl Delivery {
             line.bytes
         );
         let notice = LogLine {
-            at_ms: api::now_ms(),
+            at_ms: line.messages.front().map_or(0, |message| message.at_ms),
             stream: Stream::Stderr,
             bytes: text.into_bytes(),
             seq: 0,
@@ -223,21 +249,22 @@ impl Delivery {
     }
 
     /// Like [`Delivery::send`], but also waits until the lines count as delivered.
-    async fn send_and_confirm(&mut self, batch: &mut Batch, trial: Duration) -> Result<(), String> {
-        self.send(batch, trial).await?;
+    async fn send_and_confirm(&mut self, batch: &mut Batch) -> Result<(), String> {
+        // A load balancer without a backend closes an empty connection too, so the long wait keeps lines from being blamed.
+        self.send(batch, FORWARDING_CONFIRMATION).await?;
         if self.needs_confirmation() && !batch.messages.is_empty() {
             let _ = timeout(FORWARDING_CONFIRMATION, self.transport.closed()).await;
         }
-        match self.transport.check() {
+        match self.transport.take_close_error() {
             Err(error) if !self.has_read_all(&error).await => Err(error.into_reason()),
             _ => Ok(()),
         }
     }
 
     /// Sends a batch as soon as the collector is available. Returns the reason if the collector refuses it.
-    async fn send(&mut self, batch: &mut Batch, trial: Duration) -> Result<(), String> {
+    async fn send(&mut self, batch: &mut Batch, wait_before_write: Duration) -> Result<(), String> {
         loop {
-            match self.attempt(batch, trial).await {
+            match self.attempt(batch, wait_before_write).await {
                 Err(SendError::Unavailable(reason)) => self.back_off(&reason).await,
                 result => return result.map_err(SendError::into_reason),
             }
@@ -245,16 +272,23 @@ impl Delivery {
     }
 
     /// Makes one attempt. Lines that the collector has rejected for good count as sent.
-    async fn attempt(&mut self, batch: &mut Batch, trial: Duration) -> Result<(), SendError> {
-        self.transport.check()?;
-        let lines = batch.messages.len() as u64;
-        if lines == 0 {
+    async fn attempt(
+        &mut self,
+        batch: &mut Batch,
+        wait_before_write: Duration,
+    ) -> Result<(), SendError> {
+        self.transport.take_close_error()?;
+        if batch.messages.is_empty() {
             return Ok(());
         }
         let address = self.transport.address().to_string();
         let failures = self.outage.map_or(0, |(_, failures)| failures);
-        let mut send = std::pin::pin!(self.transport.send(batch, &self.encoder, failures, trial));
-        let result = match timeout(trial + FORWARDING_PATIENCE, &mut send).await {
+        let mut send =
+            std::pin::pin!(
+                self.transport
+                    .send(batch, &self.encoder, failures, wait_before_write)
+            );
+        let result = match timeout(wait_before_write + FORWARDING_PATIENCE, &mut send).await {
             Ok(result) => result,
             Err(_) => {
                 self.progress
@@ -263,11 +297,17 @@ impl Delivery {
                 send.await
             }
         };
-        let Err(SendError::Rejected { status, body }) = result else {
+        let Err(SendError::Rejected {
+            lines,
+            reason,
+            detail,
+        }) = result
+        else {
             return result;
         };
-        let reason = format!("`{address}` rejected lines with {status}");
-        self.reporter.lose(lines, reason, &body).await;
+        self.reporter
+            .lose(lines as u64, format!("`{address}` {reason}"), &detail)
+            .await;
         Ok(())
     }
 

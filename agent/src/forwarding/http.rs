@@ -32,7 +32,7 @@ impl Connection {
         Ok(Self { sender, loki })
     }
 
-    pub(super) async fn post(&mut self, body: Vec<u8>) -> Result<(), SendError> {
+    pub(super) async fn post(&mut self, body: Vec<u8>, lines: usize) -> Result<(), SendError> {
         let request = self.request(body).map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
         let response = self.sender.send_request(request).await;
@@ -49,8 +49,13 @@ impl Connection {
             // Loki stores the valid lines of such a request.
             StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => {
                 let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
-                let body = text.chars().take(QUOTED_CHARACTERS).collect();
-                Err(SendError::Rejected { status, body })
+                let detail = text.chars().take(QUOTED_CHARACTERS).collect();
+                let reason = format!("rejected lines with {status}");
+                Err(SendError::Rejected {
+                    lines,
+                    reason,
+                    detail,
+                })
             }
             // A proxy or a web application firewall in front of Loki may object to a single line.
             StatusCode::PAYLOAD_TOO_LARGE | StatusCode::FORBIDDEN => Err(SendError::Refused {

@@ -98,7 +98,7 @@ impl Forwarders {
     /// Begins to forward the log of a container that is about to start, unless that has begun already. A failure is only
     /// reported, because it must not keep the container from running.
     pub(crate) async fn begin(&self, id: &str) {
-        if self.workers().contains_key(id) {
+        if self.is_forwarding(id) {
             return;
         }
         if let Err(error) = self.create(id).await {
@@ -154,6 +154,10 @@ impl Forwarders {
     pub(crate) async fn remove_stack(&self, stack: &str) {
         self.discard_removed(|_, worker| worker.stack == stack)
             .await;
+    }
+
+    pub(crate) fn is_forwarding(&self, id: &str) -> bool {
+        self.workers().contains_key(id)
     }
 
     /// Returns whether any log is being forwarded.

@@ -7,7 +7,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::transport::{Io, NO_RESPONSE};
-use crate::limits::{FORWARDING_ACK_POLL, FORWARDING_RESPONSE_BYTES, FORWARDING_SILENCE};
+use crate::limits::{
+    FORWARDING_ACK_POLL, FORWARDING_REFUSAL_WAIT, FORWARDING_RESPONSE_BYTES, FORWARDING_SILENCE,
+};
+
+/// The key of Fluentd's acknowledgment in MessagePack, and more than the size of a whole one.
+const ACK_KEY: &[u8] = b"\xa3ack";
+const ACK_BYTES: usize = 64;
 
 pub(super) struct ByteStream {
     pub(super) io: Box<dyn Io>,
@@ -81,21 +87,33 @@ impl ByteStream {
             .error
             .take_if(|error| is_orderly_close(error))
             .is_some();
+        if self.is_half_closed {
+            // A peer that closes both directions may need a moment for the second one, and discards lines until then.
+            sleep(FORWARDING_REFUSAL_WAIT).await;
+        }
         self.error.take().map_or(Ok(()), Err)
     }
 
-    /// Reads until the response contains `ack`.
-    pub(super) async fn expect(&mut self, ack: &[u8]) -> io::Result<()> {
+    /// Reads until the response contains `last`, the acknowledgment of the last of so many messages. Returns how many
+    /// acknowledgments are missing before it.
+    pub(super) async fn read_acks(&mut self, last: &[u8], messages: usize) -> io::Result<usize> {
         let mut response: Vec<u8> = Vec::new();
-        while !response.windows(ack.len()).any(|window| window == ack) {
-            if response.len() > FORWARDING_RESPONSE_BYTES {
+        let count = |response: &[u8], text: &[u8]| {
+            response
+                .windows(text.len())
+                .filter(|window| *window == text)
+                .count()
+        };
+        while count(&response, last) == 0 {
+            if response.len() > FORWARDING_RESPONSE_BYTES + messages * ACK_BYTES {
                 return Err(io::Error::other("it did not acknowledge the lines"));
             }
+            response.reserve(FORWARDING_RESPONSE_BYTES);
             if self.io.read_buf(&mut response).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(())
+        Ok(messages.saturating_sub(count(&response, ACK_KEY)))
     }
 }
 

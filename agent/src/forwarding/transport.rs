@@ -16,9 +16,9 @@ use super::encode::{Batch, Encoder};
 use super::http;
 use super::stream::{ByteStream, is_orderly_close};
 use crate::limits::{
-    FORWARDING_BATCH_BYTES, FORWARDING_DATAGRAM_BURST, FORWARDING_FLUSH, FORWARDING_IDLE,
-    FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT, FORWARDING_REFUSAL_WAIT,
-    FORWARDING_RETRY, FORWARDING_TIMEOUT,
+    FORWARDING_BATCH_BYTES, FORWARDING_CONFIRMATION, FORWARDING_DATAGRAM_BURST, FORWARDING_FLUSH,
+    FORWARDING_IDLE, FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT,
+    FORWARDING_REFUSAL_WAIT, FORWARDING_RETRY, FORWARDING_TIMEOUT,
 };
 
 pub(super) const NO_RESPONSE: &str = "it does not respond";
@@ -33,7 +33,13 @@ pub(super) enum SendError {
         is_orderly: bool,
     },
     /// The collector has dropped some of the lines for good.
-    Rejected { status: String, body: String },
+    Rejected {
+        lines: usize,
+        /// The rest of a sentence about the collector.
+        reason: String,
+        /// The collector's own words, which may quote a line.
+        detail: String,
+    },
 }
 
 impl From<io::Error> for SendError {
@@ -45,8 +51,9 @@ impl From<io::Error> for SendError {
 impl SendError {
     pub(super) fn into_reason(self) -> String {
         match self {
-            Self::Unavailable(reason) | Self::Refused { reason, .. } => reason,
-            Self::Rejected { status, .. } => status,
+            Self::Unavailable(reason)
+            | Self::Refused { reason, .. }
+            | Self::Rejected { reason, .. } => reason,
         }
     }
 
@@ -87,12 +94,11 @@ pub(super) enum Datagrams {
 
 pub(super) struct Transport {
     settings: Forwarding,
-    connection: Option<(Connection, Usage)>,
+    connection: Option<(Connection, ConnectionHistory)>,
 }
 
-/// The history of a connection.
 #[derive(Clone, Copy)]
-pub(super) struct Usage {
+pub(super) struct ConnectionHistory {
     pub(super) opened_at: Instant,
     pub(super) messages: usize,
 }
@@ -114,9 +120,9 @@ impl Transport {
     }
 
     /// Returns the history of the connection if it is a stream, on which a write does not show that lines have arrived.
-    pub(super) fn stream_usage(&self) -> Option<Usage> {
+    pub(super) fn stream_history(&self) -> Option<ConnectionHistory> {
         match self.connection {
-            Some((Connection::Stream(_), usage)) => Some(usage),
+            Some((Connection::Stream(_), history)) => Some(history),
             _ => None,
         }
     }
@@ -156,52 +162,63 @@ impl Transport {
     }
 
     /// Makes one attempt, after which `batch` has the messages that must be sent again. A failure closes the connection.
-    /// A new stream must stay open for `trial` before it gets the batch.
+    /// A new stream must stay open for `wait_before_write` before it gets the batch.
     pub(super) async fn send(
         &mut self,
         batch: &mut Batch,
         encoder: &Encoder,
         failures: u32,
-        trial: Duration,
+        wait_before_write: Duration,
     ) -> Result<(), SendError> {
         let settings = &self.settings;
         // Nothing else would show that a name has a new address, or that a port leads to a new container.
         let udp_max_age = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
         let longest_age = settings.tuning.connection_age.or(udp_max_age);
-        let is_young =
-            |usage: &Usage| longest_age.is_none_or(|age| usage.opened_at.elapsed() < age);
-        let kept = self.connection.take().filter(|(_, usage)| is_young(usage));
-        let (mut connection, mut usage) = match kept {
+        // A younger connection could not show that a load balancer has no backend.
+        let longest_age = longest_age.map(|age| age.max(FORWARDING_CONFIRMATION));
+        let is_young = |history: &ConnectionHistory| {
+            longest_age.is_none_or(|age| history.opened_at.elapsed() < age)
+        };
+        let kept = self
+            .connection
+            .take()
+            .filter(|(_, history)| is_young(history));
+        let (mut connection, mut history) = match kept {
             Some(kept) => kept,
             None => {
                 let mut connection = self.connect(failures).await?;
                 if let Connection::Stream(stream) = &mut connection {
-                    stream.wait_for_refusal(trial).await?;
+                    stream.wait_for_refusal(wait_before_write).await?;
                 }
                 let opened_at = Instant::now();
                 (
                     connection,
-                    Usage {
+                    ConnectionHistory {
                         opened_at,
                         messages: 0,
                     },
                 )
             }
         };
-        let is_new = usage.messages == 0;
-        usage.messages += batch.messages.len();
+        let is_new = history.messages == 0;
+        history.messages += batch.messages.len();
         // A stream to a slow collector is not given up, because each new connection would repeat the batch's beginning.
         let default_limit = match connection {
             Connection::Stream(_) => Duration::MAX,
             _ => FORWARDING_TIMEOUT,
         };
+        let mut missing = 0;
         let sending = async {
             match &mut connection {
                 Connection::Datagrams(socket) => socket
                     .send(batch, is_new)
                     .await
                     .map_err(SendError::after_write),
-                Connection::Http(client) => client.post(encoder.loki_request(batch)).await,
+                Connection::Http(client) => {
+                    client
+                        .post(encoder.loki_request(batch), batch.messages.len())
+                        .await
+                }
                 Connection::Stream(stream) => {
                     // The lines cannot be the reason if the peer had closed the connection before it got any.
                     let classify = match is_new && stream.is_half_closed {
@@ -212,15 +229,23 @@ impl Transport {
                     stream.send(&bytes).await.map_err(classify)?;
                     let Some(ack) = ack else { return Ok(()) };
                     let limit = settings.tuning.ack_timeout.unwrap_or(FORWARDING_TIMEOUT);
-                    let answer = timeout(limit, stream.expect(&ack)).await;
-                    answer.map_err(no_response)?.map_err(classify)
+                    let acks = timeout(limit, stream.read_acks(&ack, batch.messages.len())).await;
+                    missing = acks.map_err(no_ack)?.map_err(classify)?;
+                    Ok(())
                 }
             }
         };
         let limit = settings.tuning.timeout.unwrap_or(default_limit);
         timeout(limit, sending).await.map_err(no_response)??;
-        self.connection = Some((connection, usage));
-        Ok(())
+        self.connection = Some((connection, history));
+        match missing {
+            0 => Ok(()),
+            lines => Err(SendError::Rejected {
+                lines,
+                reason: "did not acknowledge lines".to_owned(),
+                detail: String::new(),
+            }),
+        }
     }
 
     /// Returns when the collector has closed a stream. Cancel safe.
@@ -232,7 +257,7 @@ impl Transport {
     }
 
     /// Fails, and drops the connection, if [`Transport::closed`] has returned.
-    pub(super) fn check(&mut self) -> Result<(), SendError> {
+    pub(super) fn take_close_error(&mut self) -> Result<(), SendError> {
         if let Some((Connection::Stream(stream), _)) = &mut self.connection
             && let Some(error) = stream.error.take()
         {
@@ -242,11 +267,13 @@ impl Transport {
         Ok(())
     }
 
-    /// Returns whether nothing accepts connections at the address. A load balancer still does when its backend is gone.
+    /// Returns whether the collector's port is closed. A load balancer's stays open when its backend is gone.
     pub(super) async fn has_stopped(&self) -> bool {
         // A server that stops may close its connections before its port.
         sleep(FORWARDING_REFUSAL_WAIT).await;
-        self.connect(0).await.is_err()
+        let attempt = timeout(FORWARDING_CONFIRMATION, connect(&self.settings, 0)).await;
+        let closed = [io::ErrorKind::ConnectionRefused, io::ErrorKind::NotFound];
+        matches!(attempt, Ok(Err(error)) if closed.contains(&error.kind()))
     }
 
     async fn connect(&self, failures: u32) -> Result<Connection, SendError> {
@@ -259,6 +286,14 @@ impl Transport {
             // Servers log an error if TLS ends without a notice.
             let _ = timeout(FORWARDING_FLUSH, stream.io.shutdown()).await;
         }
+    }
+}
+
+/// Fluentd drops a message that is too large without any answer.
+fn no_ack(_: tokio::time::error::Elapsed) -> SendError {
+    SendError::Refused {
+        reason: "it does not acknowledge the lines".to_owned(),
+        is_orderly: false,
     }
 }
 
@@ -293,55 +328,4 @@ impl Datagrams {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::AsyncReadExt;
-    use tokio::net::TcpListener;
-
-    use super::super::encode::tests::{batch_of, encoder_for};
-    use super::*;
-
-    fn transport(driver: &str, options: &[(&str, &str)]) -> (Transport, Encoder) {
-        let (encoder, settings) = encoder_for(driver, options);
-        (Transport::new(settings), encoder)
-    }
-
-    #[tokio::test]
-    async fn a_write_to_a_collector_that_has_gone_does_not_count_as_sent() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = format!("tcp://{}", listener.local_addr().unwrap());
-        let (mut transport, mut encoder) = transport("syslog", &[("syslog-address", &address)]);
-        let mut batch = batch_of(&mut encoder, b"one");
-        assert!(
-            transport
-                .send(&mut batch, &encoder, 0, Duration::ZERO)
-                .await
-                .is_ok()
-        );
-        let (mut accepted, _) = listener.accept().await.unwrap();
-        assert!(accepted.read(&mut [0; 256]).await.unwrap() > 0);
-        drop(accepted);
-        assert!(
-            transport
-                .send(&mut batch, &encoder, 0, Duration::ZERO)
-                .await
-                .is_err()
-        );
-    }
-
-    #[tokio::test]
-    async fn a_datagram_to_a_closed_port_stays_in_the_batch() {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let address = format!("udp://{}", socket.local_addr().unwrap());
-        // A socket that is connected elsewhere refuses the datagram, and keeps other tests from taking the port.
-        socket.connect(socket.local_addr().unwrap()).await.unwrap();
-        let (mut transport, mut encoder) = transport("gelf", &[("gelf-address", &address)]);
-        let mut batch = batch_of(&mut encoder, b"one");
-        assert!(
-            transport
-                .send(&mut batch, &encoder, 0, Duration::ZERO)
-                .await
-                .is_err()
-        );
-        assert_eq!(batch.messages.len(), 1);
-    }
-}
+mod tests;

@@ -26,7 +26,7 @@ use crate::limits::{
 use crate::snapshot::{Content, Submodule};
 
 /// GitHub refuses to add one deploy key to two repositories.
-const SHARED_KEY_HINT: &str = "the source's key needs access to both repositories; if a deploy key cannot have that, use the key of a machine user, or an https URL with a token for the source";
+const SHARED_KEY_HINT: &str = "if the source's deploy key cannot read both repositories, use a machine user's key, or an https URL with a token";
 
 /// A submodule as its parent declares it.
 #[derive(Default)]
@@ -164,7 +164,16 @@ impl Fetcher {
         if location.lacks_login {
             reason = format!("{reason}; {UNKNOWN_TO_SOURCE}");
         }
-        if location.ssh_url.is_some() || location.credentials.key.is_some() {
+        let uses_key = location.ssh_url.is_some() || location.credentials.key.is_some();
+        let refusals = [
+            "not found",
+            "denied",
+            "not authorized",
+            "rejects",
+            "does not appear",
+            "permission",
+        ];
+        if uses_key && refusals.iter().any(|text| error.message.contains(text)) {
             reason = format!("{reason}; {SHARED_KEY_HINT}");
         }
         // A server that does not answer must not slow down every check.

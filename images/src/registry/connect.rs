@@ -119,7 +119,10 @@ impl<'a> Registry<'a> {
             && let Some(tls_error) = self.connection_error(&self.base).await
         {
             if let Some(plain_error) = self.connection_error(&fallback).await {
-                let reason = format!("{tls_error} with HTTPS, and {plain_error} with HTTP");
+                let reason = match tls_error == plain_error {
+                    true => tls_error,
+                    false => format!("{tls_error} with HTTPS, and {plain_error} with HTTP"),
+                };
                 return Err(Failure::permanent(reason));
             }
             self.base = fallback;

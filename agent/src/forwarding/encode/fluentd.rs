@@ -10,9 +10,11 @@ use super::{Encoder, stream_name};
 /// The extension type whose eight bytes are seconds and nanoseconds.
 const EVENT_TIME: i8 = 0;
 
+/// The length of the last field of a message: 16 bytes in Base64.
+const CHUNK_ID_BYTES: usize = 24;
+
 impl Encoder {
     pub(super) fn fluentd(&mut self, line: &LogLine, has_subseconds: bool) -> Vec<u8> {
-        self.next_message_id();
         let mut message = ByteBuf::new();
         let Ok(_) = encode::write_array_len(&mut message, 4);
         let Ok(()) = encode::write_str(&mut message, &self.tag);
@@ -29,20 +31,24 @@ impl Encoder {
         let mut record = BTreeMap::from([("log", &*text), ("source", stream_name(line.stream))]);
         record.extend(self.fields.iter().map(|(name, value)| (&**name, &**value)));
         add_map(&mut message, record);
-        add_map(&mut message, BTreeMap::new());
+        // A server may drop one message without closing the connection, so each gets its own acknowledgment.
+        let chunk = self
+            .wants_ack()
+            .then(|| api::hex::base64(&u128::from(self.next_message_id()).to_be_bytes()));
+        add_map(
+            &mut message,
+            chunk
+                .iter()
+                .map(|chunk| ("chunk", chunk.as_str()))
+                .collect(),
+        );
         message.into_vec()
     }
+}
 
-    /// Replaces the empty options of the last message with a request for an acknowledgment, and returns the expected
-    /// answer. A server handles the messages of a connection in order, so that answer covers all of them.
-    pub(super) fn request_fluentd_ack(&self, messages: &mut Vec<u8>) -> Vec<u8> {
-        let chunk = api::hex::base64(&u128::from(self.message_id).to_be_bytes());
-        let mut options = ByteBuf::new();
-        add_map(&mut options, BTreeMap::from([("chunk", &*chunk)]));
-        messages.pop();
-        messages.extend(options.as_slice());
-        chunk.into_bytes()
-    }
+/// Returns the text with which a server acknowledges a message that asks for that.
+pub(super) fn ack_of(message: &[u8]) -> &[u8] {
+    &message[message.len() - CHUNK_ID_BYTES..]
 }
 
 fn add_map(message: &mut ByteBuf, map: BTreeMap<&str, &str>) {

@@ -57,6 +57,8 @@ impl Batch {
 /// A datagram, a framed message, or an entry of a Loki stream.
 pub(super) struct Message {
     stream: Stream,
+    /// The time of its line.
+    pub(super) at_ms: u64,
     pub(super) bytes: Vec<u8>,
 }
 
@@ -118,19 +120,21 @@ impl Encoder {
             Protocol::Fluentd { has_subseconds, .. } => vec![self.fluentd(line, has_subseconds)],
             Protocol::Loki(_) => vec![loki::entry(line)],
         };
-        let stream = line.stream;
-        batch.extend(messages.into_iter().map(|bytes| Message { stream, bytes }));
+        let LogLine { stream, at_ms, .. } = *line;
+        batch.extend(messages.into_iter().map(|bytes| Message {
+            stream,
+            at_ms,
+            bytes,
+        }));
     }
 
-    /// Returns the bytes of a batch for a connection, and the text with which the collector acknowledges them, if it does.
+    /// Returns the bytes of a batch for a connection, and the text with which the collector acknowledges its last message, if it does.
     pub(super) fn stream_bytes(&self, batch: &Batch) -> (Vec<u8>, Option<Vec<u8>>) {
         let mut bytes = Vec::with_capacity(batch.bytes);
         for message in &batch.messages {
             bytes.extend_from_slice(&message.bytes);
         }
-        let ack = self
-            .wants_ack()
-            .then(|| self.request_fluentd_ack(&mut bytes));
+        let ack = self.wants_ack().then(|| fluentd::ack_of(&bytes).to_vec());
         (bytes, ack)
     }
 

@@ -147,6 +147,7 @@ fn a_split_leaves_the_message_with_the_middle_byte_alone() {
         let mut batch = Batch::default();
         batch.extend(sizes.iter().map(|&size| Message {
             stream: Stream::Stdout,
+            at_ms: 0,
             bytes: vec![0; size],
         }));
         let lengths = batch.split().map(|part| part.messages.len());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use gotmpl::{MissingKey, Template, TemplateError, Value};
-use regex::Regex;
+use regex::{Captures, Regex};
 
 /// The length of a short container or image ID.
 const SHORT_ID: usize = 12;
@@ -12,18 +12,26 @@ const SHORT_ID: usize = 12;
 /// The most bytes in a template, and the most characters in each text that it handles. The engine refuses longer tags.
 const LONGEST_TEXT: usize = 32 << 10;
 
-/// The most bytes in the format of `printf`, in which each verb can add 64 KiB.
-const LONGEST_FORMAT: usize = 256;
+/// The most actions, pipes and parentheses in a template. This bounds the time, the memory and the stack that it takes.
+const MOST_STEPS: usize = 64;
 
 /// Finds loops and nested templates, which could run for any time.
-static REPETITION: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\{\{-?\s*(range|template|block)\b").expect("it is valid"));
+static REPETITION: LazyLock<Regex> = LazyLock::new(|| regex(r"\{\{-?\s*(range|template|block)\b"));
+
+static ACTION: LazyLock<Regex> = LazyLock::new(|| regex(r"(?s)\{\{.*?\}\}"));
 
 /// Finds the use of a map's entry as a field, which must give an empty text if the entry is missing.
 static ENTRY: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?:\.(ContainerLabels)|\(\.(ExtraAttributes)\s+nil\))\.([^\s"|)}]+)"#)
-        .expect("it is valid")
+    regex(r#"\$?(?:\.(ContainerLabels)|\(\.(ExtraAttributes)\s+nil\))\.([^\s"|)}]+)"#)
 });
+
+/// Matches the formats that `printf` accepts. The library panics for some others.
+static FORMAT: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"^([^%]|%%|%-?[0-9]{0,3}(\.[0-9]{1,3})?[sdqv])*$"));
+
+fn regex(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the pattern is valid")
+}
 
 /// The facts about a container that templates can refer to.
 #[derive(Clone, Debug, Default)]
@@ -45,10 +53,15 @@ impl TemplateValues {
     /// Replaces each `{{...}}` in a text. Returns `None` if one of them is not supported.
     #[must_use]
     pub fn expand(&self, template: &str) -> Option<String> {
-        if template.len() > LONGEST_TEXT || REPETITION.is_match(template) {
+        let steps = template.matches("{{").count() + template.matches(['|', '(']).count();
+        if template.len() > LONGEST_TEXT || steps > MOST_STEPS || REPETITION.is_match(template) {
             return None;
         }
-        let template = ENTRY.replace_all(template, r#"(index .$1$2 "$3")"#);
+        let template = ACTION.replace_all(template, |action: &Captures<'_>| {
+            ENTRY
+                .replace_all(&action[0], r#"(index $$.$1$2 "$3")"#)
+                .into_owned()
+        });
         let template = functions().parse(&template).ok()?;
         template.execute_to_string(&self.fields()).ok()
     }
@@ -100,6 +113,19 @@ fn functions() -> Template {
             }
             _ => Err(invalid()),
         })
+        .func("slice", move |args| {
+            let (text, start, end) = match args {
+                [Value::String(text), Value::Int(start @ 0..)] => (text, *start, i64::MAX),
+                [
+                    Value::String(text),
+                    Value::Int(start @ 0..),
+                    Value::Int(end @ 0..),
+                ] => (text, *start, *end),
+                _ => return Err(invalid()),
+            };
+            let part = text.chars().take(end as usize).skip(start as usize);
+            Ok(String::from_iter(part).into())
+        })
         .func("index", move |args| match args {
             [Value::Map(map), Value::String(key)] => Ok(map.get(key).cloned().unwrap_or("".into())),
             _ => Err(invalid()),
@@ -115,16 +141,15 @@ fn functions() -> Template {
 /// Calls one of Go's functions that make a text longer. A short pipeline of them could otherwise exhaust the memory.
 fn call_limited(name: &str, args: &[Value]) -> Option<Value> {
     let mut bytes = 0;
-    for (index, argument) in args.iter().enumerate() {
-        bytes += argument.to_string().len();
-        let limit = if (name, index) == ("printf", 0) {
-            LONGEST_FORMAT
-        } else {
-            LONGEST_TEXT
+    for argument in args {
+        bytes += match argument {
+            Value::String(text) => text.len(),
+            Value::Int(_) | Value::Bool(_) => 1,
+            _ => return None,
         };
-        if bytes > limit {
-            return None;
-        }
+    }
+    if bytes > LONGEST_TEXT || name == "printf" && !FORMAT.is_match(&args.first()?.to_string()) {
+        return None;
     }
     let list = String::from_iter((0..args.len()).map(|index| format!(" (index . {index})")));
     let text = gotmpl::execute(&format!("{{{{{name}{list}}}}}"), &args.to_vec().into()).ok()?;

@@ -135,9 +135,40 @@ fn templates_expand_as_in_docker() {
         (r#"{{printf "%s-%.4s" .Name .ID}}"#, Some("Web-0123")),
         ("{{range 9999999}}a{{end}}", None),
         (r#"{{define "a"}}b{{end}}{{template "a"}}"#, None),
-        (r#"{{printf "%20000s" .ID | printf "%[1]s%[1]s"}}"#, None),
-        (&format!("{{{{`\\`{}}}}}", " | js".repeat(64)), None),
+        ("{{slice .FullID 2 4}}{{$.ContainerLabels.a}}", Some("23")),
+        ("a.ContainerLabels.b", Some("a.ContainerLabels.b")),
+        (r#"{{printf "%.65535g" 0.001}}"#, None),
+        (r#"{{printf "%[1]s%[1]s" .ID}}"#, None),
+        (
+            &format!("{{{{if 0}}}}{}{{{{end}}}}", "{{else if 0}}".repeat(2500)),
+            None,
+        ),
+        (&format!("{{{{`\\`{}}}}}", " | js".repeat(60)), None),
     ] {
         assert_eq!(values.expand(template).as_deref(), expected, "{template}");
     }
+}
+
+#[test]
+fn no_template_makes_the_library_panic() {
+    let words = r#"{{ }} {{- -}} ( ) | . $ $a := = , .ID .Name .ContainerLabels nil 0 1 -1 1e999 0x 1i 'é' '' '\\u "é" "%.9s" "%9d" "\\x" ` /* */ é
+        if else with end define break printf print js html urlquery slice index len call eq lt and or not truncate upper 9223372036854775807"#;
+    let words = Vec::from_iter(words.split_whitespace());
+    let values = TemplateValues {
+        name: "é€".to_owned(),
+        ..TemplateValues::default()
+    };
+    let mut seed = 1_u64;
+    let mut below = |limit: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) as usize % limit
+    };
+    let mut accepted = 0;
+    for _ in 0..20_000 {
+        let separator = [" ", " ", ""][below(3)];
+        let action =
+            Vec::from_iter((0..=below(5)).map(|_| words[below(words.len())])).join(separator);
+        accepted += usize::from(values.expand(&format!("{{{{{action}}}}}")).is_some());
+    }
+    assert!(accepted > 500, "{accepted}");
 }
