@@ -163,10 +163,10 @@ fn a_collector_in_the_stack_gets_the_final_lines_of_a_quiet_service() {
         "services:
   logs:
     build: box
-    command: [nc, -ll, -p, '514', -e, sh, -c, 'cat >>/out/received']
+    command: [nc, -ll, -p, '1514', -e, sh, -c, 'cat >>/out/received']
     init: true
     volumes: ['./out:/out']
-    ports: ['127.0.0.1:1514:514']
+    network_mode: host
   quiet:
     build: box
     command: [sh, -c, 'trap \"echo goodbye; exit\" TERM; touch /ready; sleep 999 & wait']

@@ -54,7 +54,7 @@ async fn a_message_without_its_acknowledgment_is_counted() {
     acks.remove(1);
     let serving = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.readable().await.unwrap();
+        stream.read_u8().await.unwrap();
         stream.write_all(&acks.concat()).await.unwrap();
         stream
     };
