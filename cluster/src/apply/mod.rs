@@ -35,6 +35,7 @@ mod replica;
 mod report;
 mod resource;
 mod restore;
+mod restore_checks;
 mod restricted;
 mod rights;
 mod rights_upgrade;

@@ -1,0 +1,85 @@
+//! Decides whether a backup may be restored into a service, and whether the service keeps running meanwhile.
+
+use crate::apply::{conflict, conflict_with_hint};
+use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Snapshot};
+use crate::{ClusterVersion, Refusal, ServiceKey, State};
+
+impl State {
+    /// Returns whether a service runs on empty storage to load a dump. Clients must not reach it then.
+    pub(crate) fn is_loading_dump(&self, service: &ServiceKey) -> bool {
+        if self.jobs.is_empty() || self.cluster_version < ClusterVersion::CHECKED_BACKUPS {
+            return false;
+        }
+        let job = self.jobs.get(&JobKey::new(service, RESTORE));
+        job.and_then(|job| job.running.as_ref()).is_some_and(|run| {
+            matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
+                && run.has_switched
+                && run.restore.phase != RestorePhase::Starting
+        })
+    }
+
+    /// Refuses a backup from a repository that the service must not read.
+    pub(super) fn check_restore_source(
+        &self,
+        service: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<(), Refusal> {
+        let Some(repository) = snapshot.repository() else {
+            return Ok(());
+        };
+        // Only admins can restore into a preview.
+        let is_preview = self.is_preview(&service.stack)
+            && self.cluster_version >= ClusterVersion::PREVIEW_TOOLS;
+        match self
+            .restricted_directory(&service.stack)
+            .filter(|_| !is_preview)
+        {
+            _ if repository.service().is_none() => Err(conflict(format!(
+                "`{}` is not a repository of backups",
+                repository.path.escape_debug()
+            ))),
+            Some(directory) if !repository.path.starts_with(&directory) => Err(conflict_with_hint(
+                format!(
+                    "stack `{}` belongs to a restricted source, which cannot read the backups of `{repository}`",
+                    service.stack
+                ),
+                &format!(
+                    "copy the files that it may have with `orc backup extract {repository} PATH`"
+                ),
+            )),
+            _ => self.check_separate_data(service, snapshot, &repository),
+        }
+    }
+
+    /// Refuses to copy the backup of another stack over data that this stack still uses, as production does if staging
+    /// mounts the same directory.
+    fn check_separate_data(
+        &self,
+        service: &ServiceKey,
+        snapshot: &Snapshot,
+        repository: &RepositoryName,
+    ) -> Result<(), Refusal> {
+        let original = repository
+            .service()
+            .map(|key| key.stack)
+            .filter(|stack| *stack != service.stack);
+        let destinations = self.destinations(service, snapshot).unwrap_or_default();
+        let places = Vec::from_iter(destinations.into_iter().map(|(_, place)| place));
+        let users = self.users_of_data(service, &places);
+        match users
+            .iter()
+            .find(|user| Some(&user.stack) == original.as_ref())
+        {
+            Some(user) => Err(conflict_with_hint(
+                format!(
+                    "the restore would also replace the data of `{user}`, which has the same mount"
+                ),
+                &format!(
+                    "give stack `{}` its own volume or directory, or take `{}` down first",
+                    service.stack, user.stack
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+}
