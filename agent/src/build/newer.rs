@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use api::node::NewerFilesRequest;
+use api::node::{NewerFilesReply, NewerFilesRequest};
 use dockerfile::{IgnoreFile, Pattern};
 use images::copy::Tree;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl Build {
 
 impl Builder {
     /// Counts the sources that changed after the last build. This is only advice, so it may stop early. Blocking.
-    pub(crate) fn count_newer_files(&self, request: &NewerFilesRequest) -> u64 {
+    fn count_newer_files(&self, request: &NewerFilesRequest) -> u64 {
         let until = Instant::now() + Duration::from_millis(request.patience_ms);
         let context = Path::new(&request.context);
         let (Some(record), Ok(tree)) = (self.current_record(&request.name), Tree::open(context))
@@ -82,10 +82,17 @@ impl Builder {
         newer.len() as u64
     }
 
-    /// Returns the paths and patterns that the last build of an image has read from its context.
-    pub(crate) fn sources(&self, name: &str) -> Vec<String> {
-        let record = self.current_record(name);
-        Vec::from_iter(record.into_iter().flat_map(|record| record.patterns))
+    /// Returns the number of newer files, and what a client needs to count the ones on its own machine.
+    pub(crate) fn newer_files(&self, request: &NewerFilesRequest) -> NewerFilesReply {
+        let Some(record) = self.current_record(&request.name) else {
+            return NewerFilesReply::default();
+        };
+        let since_epoch = record.started.duration_since(SystemTime::UNIX_EPOCH);
+        NewerFilesReply {
+            count: self.count_newer_files(request),
+            sources: Vec::from_iter(record.patterns),
+            started_at_ms: since_epoch.map_or(0, |time| time.as_millis().try_into().unwrap_or(0)),
+        }
     }
 
     /// Returns the record of a name, unless the name now belongs to an image from elsewhere.

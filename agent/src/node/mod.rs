@@ -244,10 +244,8 @@ impl Node for NodeService {
     }
 
     async fn newer_files(&self, request: Request<NewerFilesRequest>) -> Answer<NewerFilesReply> {
-        let count =
-            tokio::task::block_in_place(|| self.builder.count_newer_files(request.get_ref()));
-        let sources = self.builder.sources(&request.get_ref().name);
-        Ok(Response::new(NewerFilesReply { count, sources }))
+        let reply = tokio::task::block_in_place(|| self.builder.newer_files(request.get_ref()));
+        Ok(Response::new(reply))
     }
 
     async fn open_context(

@@ -749,6 +749,9 @@ pub struct NewerFilesReply {
     /// the paths and patterns that the last build has read from its context
     #[prost(string, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// when that build began; 0 if it is unknown
+    #[prost(uint64, tag = "3")]
+    pub started_at_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenContextRequest {

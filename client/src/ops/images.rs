@@ -125,10 +125,10 @@ impl NeededImages<'_> {
                 .0?;
             warn_of_live_data(client, self.loaded, &built, output).await?;
         }
-        match client.site.clone().remote() {
-            Some(remote) => self.pull_private(client, remote, project, output).await,
-            None => self.mention_newer_files(client, kept, output).await,
+        if let Some(remote) = client.site.clone().remote() {
+            self.pull_private(client, remote, project, output).await?;
         }
+        self.mention_newer_files(client, kept, output).await
     }
 
     /// Pulls the missing images that need a login of this host, which the engine would lack.
@@ -243,7 +243,11 @@ impl NeededImages<'_> {
                 dockerfile: dockerfile.display().to_string(),
                 patience_ms: patience.try_into().unwrap_or_default(),
             };
-            let (files, them) = match client.count_newer_files(request).await? {
+            let count = match client.site.remote() {
+                Some(_) => crate::remote::newer::count(client, request).await,
+                None => client.count_newer_files(request).await?,
+            };
+            let (files, them) = match count {
                 0 => continue,
                 1 => ("1 file is".to_owned(), "it"),
                 count => (format!("{count} files are"), "them"),

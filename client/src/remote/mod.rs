@@ -6,6 +6,7 @@ mod address;
 pub mod contexts;
 pub(crate) mod files;
 pub(crate) mod mounts;
+pub(crate) mod newer;
 mod ssh;
 pub(crate) mod upload;
 
