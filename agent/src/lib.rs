@@ -114,6 +114,8 @@ pub struct AgentConfig {
     /// The executable for shims and the image `orc/demo`. `None` means the one of this process.
     pub program: Option<PathBuf>,
     pub abilities: host_ops::abilities::Abilities,
+    /// Returns the command that makes a server's engine start at boot, or `None` if nothing needs to be done.
+    pub boot_command: fn() -> Option<String>,
     /// Receives the sockets at which containers expect Docker's API.
     pub api_sockets: tokio::sync::mpsc::UnboundedSender<TaskSocket>,
 }
@@ -213,7 +215,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     };
     let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
     let node = NodeService::new(&tools, builder, native.forwarders, &config.data_dir);
-    let keeper = keeper::Keeper::new(node.clone(), tools, config.member.is_some());
+    let keeper = keeper::Keeper::new(node.clone(), tools, &config);
     let mut tasks = vec![host_ops::task::spawn(keeper.clone().run(stopped.clone()))];
     let (known_sender, known) = watch::channel(false);
     let session = session::Session {

@@ -38,6 +38,9 @@ pub struct Store {
     /// The last out-of-memory kill of some containers, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub oom_kills: Vec<OomKill>,
+    /// On a server whose engine would not start at boot, the command that changes that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot_command: Option<String>,
 }
 
 /// A process that the kernel has killed for lack of memory.

@@ -53,6 +53,7 @@ fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>)
     host_ops::file::remove_unfinished(&dirs.data);
     migrate::run(dirs, &id)?;
     let _unit = ShutdownUnit::start(dirs);
+    crate::install::boot::prepare(dirs);
     let namespaces = Namespaces::enter(dirs)?;
     if namespaces.has_stranded_containers {
         tracing::warn!(

@@ -36,16 +36,19 @@ struct Shared {
     store: watch::Sender<Store>,
     /// Whether an image may have become unused.
     may_clean: AtomicBool,
+    boot_command: fn() -> Option<String>,
 }
 
 impl Keeper {
-    pub(crate) fn new(node: NodeService, tools: Arc<Tools>, is_node: bool) -> Self {
+    pub(crate) fn new(node: NodeService, tools: Arc<Tools>, config: &crate::AgentConfig) -> Self {
+        let is_node = config.member.is_some();
         let file = is_node.then(|| node.data_dir.join("images/kept.json"));
         let stored = file.iter().flat_map(std::fs::read);
         (stored.filter_map(|json| serde_json::from_slice(&json).ok()))
             .for_each(|kept| node.images.keep(kept));
         let store = Store {
             is_full: node.space().is_full(false),
+            boot_command: (config.boot_command)(),
             ..Store::default()
         };
         Self(Arc::new(Shared {
@@ -56,6 +59,7 @@ impl Keeper {
             failures: Default::default(),
             store: watch::Sender::new(store),
             may_clean: AtomicBool::default(),
+            boot_command: config.boot_command,
         }))
     }
 
@@ -70,6 +74,8 @@ impl Keeper {
     /// Notes that tasks may have ended.
     pub(crate) fn note_assignments(&self) {
         self.0.may_clean.store(true, Ordering::Relaxed);
+        // A deployment may have shown that this machine is a server.
+        self.0.check_boot();
     }
 
     /// Returns the report for the leader, which follows the disk.
@@ -204,6 +210,7 @@ impl Shared {
                 std::mem::replace(&mut store.is_full, is_full) != is_full
             });
             if Instant::now() >= next_data_check {
+                self.check_boot();
                 self.check_data_disks().await;
                 next_data_check = Instant::now() + crate::limits::DATA_DISK_CHECK;
             }
@@ -238,6 +245,13 @@ impl Shared {
                 return std::future::pending().await;
             }
         }
+    }
+
+    fn check_boot(&self) {
+        let command = (self.boot_command)();
+        self.store.send_if_modified(|store| {
+            std::mem::replace(&mut store.boot_command, command.clone()) != command
+        });
     }
 
     async fn check_data_disks(&self) {

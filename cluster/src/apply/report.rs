@@ -287,6 +287,9 @@ impl Store {
         self.full_data_disks = disks.take(limits::REPORTED_VOLUMES).collect();
         self.network_fault
             .take_if(|_| version < crate::ClusterVersion::HOSTS);
+        self.boot_command
+            .take_if(|_| version < crate::ClusterVersion::HOSTS);
+        self.boot_command.iter_mut().for_each(cut);
         if version < crate::ClusterVersion::MEMORY_REPORTS {
             (self.largest, self.reserved_memory_bytes, self.oom_kills) = Default::default();
         }

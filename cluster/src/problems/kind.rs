@@ -25,6 +25,7 @@ pub enum Kind {
     OutOfMemory,
     NodeCertificateExpiring,
     NodeOutdated,
+    NoStartAtBoot,
     PortUnavailable,
     ImageMissing,
     RollbackFailed,
@@ -85,6 +86,7 @@ impl Kind {
             | Self::DataDiskLow
             | Self::OutOfMemory
             | Self::NodeOutdated
+            | Self::NoStartAtBoot
             | Self::ImageMissing
             | Self::ServiceStarting
             | Self::ServicePaused
@@ -146,7 +148,7 @@ impl Kind {
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
-            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
+            Self::NodeOutdated | Self::NoStartAtBoot | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
             // A collector is often unavailable for a while, and the lines wait for it.
             Self::LogsNotForwarded => return None,
             // The events about the service or the commit report the effects of these.

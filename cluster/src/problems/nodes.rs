@@ -261,6 +261,25 @@ impl Survey {
         }
     }
 
+    /// Checks that the containers of each server would return after a reboot.
+    pub(super) fn check_boot(&mut self, state: &crate::State) {
+        for node in state.nodes.values().filter(|node| state.is_up(node.id)) {
+            let store = state.stores.get(&node.id);
+            let is_in_use =
+                || state.cluster.is_some() || state.tasks.values().any(crate::Task::is_alive);
+            if let Some(command) = store.and_then(|store| store.boot_command.as_ref())
+                && is_in_use()
+            {
+                let name = node.name();
+                let message = format!("the stacks on {name} would not return after a reboot");
+                self.add(
+                    node_problem(Kind::NoStartAtBoot, node, self.now, message)
+                        .hint(format!("on {name}, run `{command}`")),
+                );
+            }
+        }
+    }
+
     /// Checks the disk space of all nodes.
     pub fn check_disks(&mut self, state: &crate::State) {
         let full = state

@@ -41,6 +41,7 @@ impl Survey {
             self.add(problem.clone());
         }
         self.check_networks(state);
+        self.check_boot(state);
         self.check_disks(state);
         self.check_data_disks(state);
         self.check_oom_kills(state);

@@ -3,6 +3,7 @@
 //! By default, service managers kill all processes of a service. Containers must outlive the engine, so the service
 //! files restrict this to the engine's own process.
 
+pub mod boot;
 mod environment;
 pub(crate) mod shutdown_unit;
 
@@ -70,11 +71,8 @@ pub fn install_if_possible(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
 
 /// Returns the command that lets an ordinary user's service run without a login, unless that is set up.
 pub fn missing_linger() -> Option<String> {
-    let user = std::env::var("USER")
-        .ok()
-        .filter(|_| !rustix::process::geteuid().is_root())?;
-    (!Path::new("/var/lib/systemd/linger").join(&user).exists())
-        .then(|| format!("loginctl enable-linger {user}"))
+    let (file, command) = boot::linger()?;
+    (!file.exists()).then_some(command)
 }
 
 /// Returns whether the engine starts after a reboot.
@@ -87,6 +85,7 @@ pub fn is_installed(dirs: &Dirs) -> bool {
 /// # Errors
 /// The service cannot be stopped, or its file cannot be removed.
 pub fn uninstall(dirs: &Dirs) -> Outcome<bool> {
+    boot::forget_server(dirs);
     Init::of_host().ok_or_else(|| without_service_manager(dirs))?;
     let Some(service) = Service::installed(dirs) else {
         return Ok(false);

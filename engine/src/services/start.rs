@@ -295,6 +295,7 @@ fn agent_config(
         docker_daemon: Some(crate::logins::DOCKER_DAEMON.into()),
         program: None,
         abilities: host_ops::abilities::Abilities::detect(),
+        boot_command: crate::install::boot::missing_step,
         api_sockets,
     };
     Ok((config, receiver))

@@ -37,6 +37,7 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str
     if std::env::var_os("SUDO_USER").is_some() {
         writeln!(io::stdout(), "{}", choice::Usage::of(&dirs).line()).doing(doing)?;
     }
+    engine::install::boot::mark_server(&dirs);
     let greeting = super::runtime()?.block_on(greet(&dirs))?;
     let engine = open(&dirs, is_read_only, user).doing(doing)?;
     let unbuffered = |stream: &dyn AsFd| {
