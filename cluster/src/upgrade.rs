@@ -103,6 +103,8 @@ impl ClusterVersion {
     /// Scaling keeps the replicas that exist, `--no-recreate` adds replicas of the new version, and a removed container
     /// frees its name.
     pub(crate) const EXISTING_REPLICAS: Self = Self(0, 5);
+    /// A service with data for each replica is updated one replica at a time, and can be backed up with a dump.
+    pub(crate) const REPLICA_DATA: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 
@@ -198,6 +200,10 @@ impl crate::ServiceSpec {
             .is_some_and(|rule| !rule.is_verified || !rule.verify_command.is_empty());
         highest([
             (has_test_options, ClusterVersion::DATA_CHECKS),
+            (
+                self.backup().is_some() && self.has_data_per_replica(),
+                ClusterVersion::REPLICA_DATA,
+            ),
             (
                 self.declared_workload().is_some(),
                 ClusterVersion::HEALTH_FACTS,

@@ -45,7 +45,13 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
             if can_move {
                 movable.push(*task);
             }
+            let remaining = tasks
+                .iter()
+                .filter(|other| other.node != task.node && state.is_up(other.node))
+                .count();
+            let is_replicated = pins.is_empty() && spec.has_data_per_replica() && remaining > 0;
             let effect = match pin {
+                Some(_) if is_replicated => remaining_replicas(&tasks, task.node, remaining),
                 Some(pin) => pin.cause.effect(state, &key, now),
                 None if nodes.len() > 1 => continue,
                 None if !can_move => "fits on no other node".to_owned(),
@@ -81,6 +87,17 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
         add_loss(node, key, "has no other copy of its image");
     }
     outlook
+}
+
+/// Describes the loss of a node for a service whose replicas have their own data.
+fn remaining_replicas(tasks: &[&Task], node: NodeId, remaining: usize) -> String {
+    let all = tasks.len();
+    match tasks.iter().filter(|task| task.node == node).count() {
+        1 => format!("keeps {remaining} of {all} replicas"),
+        shared => format!(
+            "keeps only {remaining} of {all} replicas, because {shared} have their data on that node"
+        ),
+    }
 }
 
 fn problem_texts(state: &State, images: &Images<'_>, now: Timestamp) -> Vec<String> {
@@ -179,7 +196,8 @@ fn ways(
         Cause::Home(place) => Some(place.clone()),
         _ => None,
     }));
-    let has_rule = service.spec.backup().is_some();
+    // The dump of a replicated service cannot replace the volume of one replica.
+    let has_rule = service.spec.backup().is_some() && !service.spec.has_data_per_replica();
     let lost = pins
         .first()
         .filter(|_| has_rule || !places.is_empty())?

@@ -73,6 +73,14 @@ impl ServiceSpec {
         self.is_shared(mount) && !self.written_source(mount).is_some_and(has_template)
     }
 
+    /// Returns whether a template gives each replica its own volume or directory, as in a replicated database.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_data_per_replica(&self) -> bool {
+        let mut mounts = self.compose.volumes.iter();
+        mounts.any(|mount| self.sharing(mount) == Some(Sharing::Replica))
+    }
+
     fn allows_many_writers(&self) -> bool {
         let labels = match self.standalone() {
             // Docker Compose does not pass `deploy.labels` on to containers.
@@ -232,6 +240,13 @@ impl ServiceSpec {
 }
 
 impl State {
+    /// Returns whether the rules for services with data for each replica apply to a spec.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_replica_data(&self, spec: &ServiceSpec) -> bool {
+        self.cluster_version >= crate::ClusterVersion::REPLICA_DATA && spec.has_data_per_replica()
+    }
+
     /// Returns whether the successor of a replica gets the files of its database. Besides a database mount, it inherits
     /// anonymous volumes and writable copies of project files.
     #[doc(hidden)]

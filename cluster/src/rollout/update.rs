@@ -91,6 +91,14 @@ impl Service {
     }
 }
 
+impl crate::State {
+    /// Returns whether a service's replicas are replaced in groups, and not all at once.
+    pub(crate) fn has_rolling_updates(&self, service: &Service) -> bool {
+        service.spec.update_config().is_some()
+            || service.size() > 1 && self.has_replica_data(&service.spec)
+    }
+}
+
 impl Update {
     /// Returns whether tasks remain to be replaced or monitored.
     #[must_use]
@@ -101,11 +109,18 @@ impl Update {
         )
     }
 
-    /// Creates the update from `old` to `new`, if `new` has an `update_config`. If it interrupts another update, the
+    /// Creates the update from `old` to `new`, if `new` gets rolling updates. If it interrupts another update, the
     /// spec from before that one remains the rollback target.
     #[must_use]
-    pub(crate) fn begin(old: &Service, new: &ServiceSpec, at: Timestamp) -> Option<Update> {
-        new.update_config()?;
+    pub(crate) fn begin(
+        state: &crate::State,
+        old: &Service,
+        new: &Service,
+        at: Timestamp,
+    ) -> Option<Update> {
+        if !state.has_rolling_updates(new) {
+            return None;
+        }
         let unfinished = old
             .update
             .as_ref()

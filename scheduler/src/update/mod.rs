@@ -2,7 +2,7 @@
 //!
 //! `update_config` and `rollback_config` mean the same as in Swarm: groups of `parallelism` slots are replaced,
 //! and each new task is monitored for `monitor` after it became ready. Too many failures end the update.
-//! Without `update_config`, all tasks are replaced at once, as in Docker Compose.
+//! Without `update_config`, all tasks are replaced at once, as in Docker Compose, unless each has its own data.
 
 mod policy;
 mod progress;
@@ -22,6 +22,7 @@ use policy::{Policy, has_fixed_address};
 /// Why a task waits while a third one holds its slot.
 pub(crate) const SLOT_IN_USE: &str = "waiting for another container of this replica to stop";
 const QUEUED: &str = "queued for replacement";
+const REPLICA_DOWN: &str = "waiting for another replica to be ready, because each has its own data";
 const PAUSED: &str = "the update is paused";
 
 /// The next step in replacing an outdated task.
@@ -159,11 +160,22 @@ impl RolloutPass<'_> {
         let mut missing: usize = 0;
         // Tasks that can stop because their successors are prepared.
         let mut replaceable = Vec::new();
+        let spare = self.spare_replicas();
+        let is_leading = |slot: u32| self.first_slot_leads && slot == cluster::FIRST_SLOT;
         for (number, slot) in &self.slots {
             for surplus in slot.outdated.iter().skip(1) {
                 replacements.insert(surplus.id, Replacement::Stop);
             }
             match (slot.current, slot.outdated.first()) {
+                (current, Some(old))
+                    if spare == Some(0)
+                        && old.is_ready()
+                        && !(is_leading(*number) && self.has_waiting_task())
+                        && !current.is_some_and(Task::is_ready)
+                        && !self.is_paused() =>
+                {
+                    replacements.insert(old.id, Replacement::Wait(REPLICA_DOWN));
+                }
                 (Some(current), Some(old)) => {
                     let next = self.replacement_by(current, old);
                     if next == Replacement::Stop && current.is_successor() && has_started(old) {
@@ -184,21 +196,48 @@ impl RolloutPass<'_> {
             }
         }
         in_progress += missing;
-        let is_leading = |slot: u32| self.first_slot_leads && slot == cluster::FIRST_SLOT;
-        replaceable.retain(|(_, slot, _)| !is_leading(*slot));
+        // Broken replicas with their own data do not wait for each other, because one alone may never become ready.
+        let is_urgent = |is_ready: bool, slot| is_leading(slot) || spare.is_some() && !is_ready;
+        replaceable.retain(|(is_ready, slot, _)| !is_urgent(*is_ready, *slot));
         replaceable.sort_unstable();
         let stopping = self.policy.parallelism.saturating_sub(missing);
-        for (.., id) in replaceable.iter().skip(stopping) {
+        for (.., id) in replaceable
+            .iter()
+            .skip(stopping.min(spare.unwrap_or(stopping)))
+        {
             replacements.insert(*id, Replacement::Wait(QUEUED));
         }
-        let capacity = self.policy.parallelism.saturating_sub(in_progress);
-        let (leading, others): (Vec<_>, Vec<_>) = candidates
+        let (urgent, others): (Vec<_>, Vec<_>) = candidates
             .into_iter()
-            .partition(|(_, slot, _)| is_leading(*slot));
-        let capacity = capacity.saturating_sub(leading.len());
-        replacements.extend(self.start_replacing(leading, 1));
+            .partition(|(is_ready, slot, _)| is_urgent(*is_ready, *slot));
+        let capacity = self
+            .policy
+            .parallelism
+            .saturating_sub(in_progress + urgent.len());
+        replacements.extend(self.start_replacing(urgent, usize::MAX));
         replacements.extend(self.start_replacing(others, capacity));
         replacements
+    }
+
+    /// Returns how many more ready replicas may stop, if they have their own data. Such replicas often need a majority, so
+    /// those that are down for any reason count against `parallelism`.
+    fn spare_replicas(&self) -> Option<usize> {
+        if self.service.update.is_none() || !self.state.has_replica_data(&self.service.spec) {
+            return None;
+        }
+        let is_ready = |slot: &Slot<'_>| {
+            let mut tasks = slot.current.iter().chain(&slot.outdated);
+            tasks.any(|task| task.is_ready() && self.state.is_up(task.node))
+        };
+        let is_down = |number: &u32| !self.slots.get(number).is_some_and(is_ready);
+        let down = self.service.wanted_slots().filter(is_down).count();
+        Some(self.policy.parallelism.saturating_sub(down))
+    }
+
+    /// Returns whether the new task of a slot other than the first has yet to start.
+    fn has_waiting_task(&self) -> bool {
+        let mut others = self.slots.range(cluster::FIRST_SLOT + 1..);
+        others.any(|(_, slot)| slot.current.is_some_and(|task| !has_started(task)))
     }
 
     /// Starts to replace as many tasks as there is capacity for. The candidates are given with their

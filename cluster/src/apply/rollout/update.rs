@@ -35,7 +35,7 @@ impl Step<'_> {
             return None;
         }
         if replaced {
-            let mut update = Update::begin(old, &new.spec, self.at)?;
+            let mut update = Update::begin(self.state, old, new, self.at)?;
             // With `--force-recreate`, a request does not say whether its build has changed the image.
             let may_have_moved = new.newer_image || new.spec.compose.build.is_some();
             if may_have_moved && new.force_update != old.force_update {
@@ -45,10 +45,10 @@ impl Step<'_> {
         }
         let update = old.update.clone()?;
         match update.state {
-            UpdateState::Running => new.spec.update_config().is_some().then_some(update),
+            UpdateState::Running => self.state.has_rolling_updates(new).then_some(update),
             UpdateState::RollingBack(_) => Some(update),
             // Applying the spec again resumes a paused update.
-            UpdateState::Paused(_) => Update::begin(old, &new.spec, self.at),
+            UpdateState::Paused(_) => Update::begin(self.state, old, new, self.at),
             UpdateState::RolledBack(_) => None,
         }
     }

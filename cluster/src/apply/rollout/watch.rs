@@ -259,7 +259,7 @@ impl Step<'_> {
             });
             let is_paused = |update: &Update| matches!(update.state, UpdateState::Paused(_));
             if service.update.as_ref().is_some_and(is_paused) {
-                service.update = Update::begin(&service, &service.spec, self.at);
+                service.update = Update::begin(self.state, &service, &service, self.at);
                 self.store_service(&key, service);
             }
         }

@@ -1,5 +1,6 @@
 //! Updates of a service `web`, compared as text.
 
+mod replica_data;
 mod rollout;
 mod successor;
 

@@ -1,0 +1,106 @@
+//! Updates of a service whose replicas have their own data.
+
+use cluster::{ApplyStack, ClusterVersion};
+use serde_json::{Value, json};
+
+use super::advance_clock;
+use crate::testing::{Bench, lose, stack};
+
+const PER_REPLICA: &str = "data-{{.Task.Slot}}";
+
+fn web(image: &str, volume: &str, mut deploy: Value) -> ApplyStack {
+    deploy["replicas"] = json!(3);
+    let mount = json!({"type": "volume", "source": "data", "target": "/files"});
+    let web = json!({"image": image, "volumes": [mount], "deploy": deploy});
+    stack(json!({"name": "hello", "services": {"web": web}, "volumes": {"data": {"name": volume}}}))
+}
+
+fn running(nodes: u64, volume: &str, version: ClusterVersion) -> Bench {
+    let mut bench = Bench::with_nodes(nodes);
+    bench.state.cluster_version = version;
+    bench.up(web("old", volume, json!({}))).unwrap();
+    bench.converge();
+    bench
+}
+
+fn prepared(bench: &mut Bench) -> usize {
+    bench.decide().0.matches("prepare web-").count()
+}
+
+#[test]
+fn one_replica_at_a_time_is_the_default_only_with_data_per_replica() {
+    for (volume, version, expected) in [
+        (PER_REPLICA, ClusterVersion::CURRENT, 1),
+        (PER_REPLICA, ClusterVersion(0, 4), 3),
+        ("data", ClusterVersion::CURRENT, 3),
+    ] {
+        let mut bench = running(3, volume, version);
+        bench.up(web("new", volume, json!({}))).unwrap();
+        assert_eq!(prepared(&mut bench), expected, "{volume} {version}");
+        for _ in 0..4 {
+            bench.converge();
+            advance_clock(&mut bench, 10_000);
+        }
+        let is_new = |task: &cluster::Task| task.spec.compose.image.as_deref() == Some("new");
+        assert!(bench.state.tasks.values().all(is_new));
+    }
+}
+
+#[test]
+fn a_replica_on_a_lost_node_counts_against_parallelism() {
+    for (deploy, expected) in [
+        (json!({}), 0),
+        (json!({"update_config": {"parallelism": 2}}), 1),
+    ] {
+        let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+        lose(&mut bench, 3);
+        bench.converge();
+        bench.up(web("new", PER_REPLICA, deploy)).unwrap();
+        bench.decide();
+        super::perform_work(&mut bench);
+        let stopped = bench.decide().0;
+        let count =
+            ["remove web-1", "remove web-2"].map(|line| usize::from(stopped.contains(line)));
+        assert_eq!(count.iter().sum::<usize>(), expected, "{stopped}");
+        assert!(bench.waits().contains("waiting for another replica"));
+    }
+}
+
+#[test]
+fn a_replica_that_is_not_ready_is_replaced_while_the_others_wait() {
+    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    bench.up(web("new", PER_REPLICA, json!({}))).unwrap();
+    assert_eq!(prepared(&mut bench), 1);
+    super::crash(&mut bench, 3, "old");
+    let decision = bench.decide().0;
+    assert!(
+        decision.contains("web-3") && !decision.contains("web-1"),
+        "{decision}"
+    );
+}
+
+#[test]
+fn broken_replicas_do_not_wait_for_each_other() {
+    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    (1..=3).for_each(|slot| super::crash(&mut bench, slot, "old"));
+    bench.up(web("new", PER_REPLICA, json!({}))).unwrap();
+    assert_eq!(prepared(&mut bench), 3);
+}
+
+#[test]
+fn the_forecast_counts_the_replicas_that_remain() {
+    for (nodes, expected) in [
+        (3, "`hello/web` keeps 2 of 3 replicas"),
+        (
+            2,
+            "`hello/web` keeps only 1 of 3 replicas, because 2 have their data on that node",
+        ),
+        (1, "`hello/web` waits for its volume"),
+    ] {
+        let bench = running(nodes, PER_REPLICA, ClusterVersion::CURRENT);
+        assert_eq!(
+            crate::outlook(&bench.state, bench.now).losses["a"][0],
+            expected
+        );
+    }
+}
