@@ -56,7 +56,10 @@ impl Work {
                 empty: is_dumped
                     .then(|| (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777)),
             });
-            if let Some(id) = self.id_of(source, metadata)? {
+            if let Some(id) = self
+                .id_of(source, metadata)?
+                .filter(|_| !order.is_replicated)
+            {
                 labels.set_data_id(target, &id);
             }
             if !is_dumped {

@@ -14,6 +14,7 @@
 mod command;
 mod data;
 mod freeze;
+mod kept_dump;
 mod output;
 mod restore;
 mod save;
@@ -136,6 +137,8 @@ fn name_of(step: &Step) -> Option<String> {
         Step::Switch(service) => format!("switch {service}"),
         Step::Revert { service } => format!("revert {service}"),
         Step::Load(service, ..) => format!("load {service}"),
+        Step::KeepDump { volume, .. } => format!("keep {volume}"),
+        Step::LoadKeptDump { volume, .. } => format!("reload {volume}"),
     })
 }
 
@@ -174,6 +177,16 @@ impl Work {
             Step::Save(save) => return self.save(&save).await,
             Step::Fetch(fetch) => self.fetch(*fetch).await?,
             Step::Switch(service) => return self.switch(&service).await,
+            Step::KeepDump {
+                task,
+                command,
+                volume,
+            } => self.keep_dump(task, command, &volume).await?,
+            Step::LoadKeptDump {
+                task,
+                command,
+                volume,
+            } => self.load_kept_dump(task, command, &volume).await?,
             Step::Load(service, task, command, repository, snapshot) => {
                 self.begin_once(&service)?;
                 self.load(task, command, (repository, &snapshot)).await?;

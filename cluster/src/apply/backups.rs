@@ -240,7 +240,19 @@ impl Step<'_> {
         let dumps = backups
             .iter()
             .filter(|(_, own)| only_dumps && own.is_dump());
-        request.services = dumps.map(|(name, _)| name.clone()).collect();
+        let dumps = dumps.map(|(name, _)| name);
+        // A replicated database may need other services to start, such as etcd.
+        let replicated = dumps
+            .clone()
+            .filter(|name| self.state.is_replicated(&ServiceKey::new(stack, name)));
+        let needed = match replicated.clone().next() {
+            Some(_) => self.state.needed_in_copy(stack, replicated),
+            None => BTreeSet::new(),
+        };
+        let started = dumps
+            .chain(needed)
+            .filter(|name| request.spec.services.contains_key(*name));
+        request.services = started.cloned().collect();
         self.apply_stack(request, crate::access::Deployer::Engine)
     }
 

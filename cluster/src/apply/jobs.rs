@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{Action, Cause, Job, JobKey, MARK, Run, Verdict, Work};
+use crate::jobs::{Action, Cause, Job, JobKey, MARK, RestoreProgress, Run, Verdict, Work};
 use crate::{Event, OneOff, Refusal, RunState, Service, ServiceKey, ServiceSpec, TaskId, limits};
 
 impl Step<'_> {
@@ -134,8 +134,10 @@ impl Step<'_> {
             let message = "a restore needs a backup".to_owned();
             return Err(conflict_with_hint(message, "use `orc backup restore`"));
         }
+        let mut restore = RestoreProgress::default();
         if let Cause::Restore(snapshot, _) = &cause {
             self.state.check_restore_source(&key.service, snapshot)?;
+            restore.is_in_place = self.state.restores_in_place(&key.service, snapshot)?;
         }
         let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);
         let job = self.job(key)?;
@@ -163,7 +165,7 @@ impl Step<'_> {
             end: None,
             detail: String::new(),
             is_cancelled: false,
-            restore: Default::default(),
+            restore,
             options: Default::default(),
         };
         if let Some(detail) = obstacle {
@@ -293,6 +295,9 @@ impl Step<'_> {
         match has_no_dump {
             // The services were started already, and a user may have stopped them since.
             _ if run.restore.phase == crate::jobs::RestorePhase::Starting => {}
+            // The database may have a part of the dump, so its clients stay stopped.
+            true if run.restore.is_in_place => {}
+            _ if run.restore.is_in_place && self.state.has_partial_dump(&key.service) => {}
             // Its clients would take the empty database for the real one, and so would the next backup.
             true => self.set_service_run(&key.service, RunState::Stopped(Default::default())),
             false => run

@@ -16,6 +16,7 @@ struct Restore {
     snapshot: Snapshot,
     node: NodeId,
     places: Vec<Location>,
+    is_in_place: bool,
 }
 
 fn volumes_in(places: &[Location]) -> impl Iterator<Item = &VolumeName> {
@@ -30,6 +31,16 @@ impl Step<'_> {
         let Cause::Restore(snapshot, node) = self.running(key, number)?.cause.clone() else {
             return Err(conflict(format!("job `{key}` is not a restore")));
         };
+        let run = self.running(key, number)?;
+        if run.restore.is_in_place {
+            let node = run.place.map_or(node, |(_, node)| node);
+            return Ok(Restore {
+                snapshot: *snapshot,
+                node,
+                places: Vec::new(),
+                is_in_place: true,
+            });
+        }
         let destinations = self
             .state
             .destinations(&key.service, &snapshot)
@@ -37,6 +48,7 @@ impl Step<'_> {
         Ok(Restore {
             snapshot: *snapshot,
             node,
+            is_in_place: false,
             places: destinations.into_iter().map(|(_, place)| place).collect(),
         })
     }
@@ -59,6 +71,9 @@ impl Step<'_> {
             self.state
                 .newer_than_backup(&key.service, &restore.snapshot),
         );
+        if restore.is_in_place {
+            held.remove(&key.service);
+        }
         // A finished migration must not run again, and a one-off ends by itself.
         held.retain(|key| {
             let runs = |own: &Service| {
@@ -94,11 +109,14 @@ impl Step<'_> {
         let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
         let run = self.running(key, number)?;
         if can_revert && !run.has_switched {
-            run.restore.previous_node = previous_node;
+            run.restore.previous_node = previous_node.filter(|_| !restore.is_in_place);
             run.restore.kept_volumes = kept.to_vec();
         }
         run.has_switched = true;
         self.add_volumes_on(restore.node, kept);
+        if restore.is_in_place {
+            return Ok(());
+        }
         self.move_data(&key.service, &restore.places, restore.node);
         for name in volumes_in(&restore.places) {
             self.expect_new_data(name, restore.node);
@@ -149,8 +167,10 @@ impl Step<'_> {
             stopped.remove(&key.service);
             self.running(key, number)?.stopped.extend(stopped);
             // It may have exited with code 0, and must run again on the previous data.
-            self.set_service_run(&key.service, RunState::Stopped(StopOptions::default()));
-            self.announce_endpoints(&key.service);
+            if !restore.is_in_place {
+                self.set_service_run(&key.service, RunState::Stopped(StopOptions::default()));
+                self.announce_endpoints(&key.service);
+            }
         }
         Ok(())
     }
@@ -172,7 +192,8 @@ impl Step<'_> {
         let previous_node = run.restore.previous_node.unwrap_or(restore.node);
         let had_no_copy = run.restore.kept_volumes.is_empty();
         let progress = run.restore.clone();
-        for emptied in std::mem::take(&mut run.restore.kept_volumes) {
+        let kept = std::mem::take(&mut run.restore.kept_volumes);
+        for emptied in kept.into_iter().filter(|_| !restore.is_in_place) {
             // This fails only if a user has removed it, or has begun to use it.
             let _ = self.remove_volume(&emptied);
         }

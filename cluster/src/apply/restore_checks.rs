@@ -2,7 +2,7 @@
 
 use crate::apply::{conflict, conflict_with_hint};
 use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Snapshot};
-use crate::{ClusterVersion, Refusal, ServiceKey, State};
+use crate::{ClusterVersion, Refusal, RunState, ServiceKey, State};
 
 impl State {
     /// Returns whether a service runs on empty storage to load a dump. Clients must not reach it then.
@@ -14,8 +14,38 @@ impl State {
         job.and_then(|job| job.running.as_ref()).is_some_and(|run| {
             matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
                 && run.has_switched
+                && !run.restore.is_in_place
                 && run.restore.phase != RestorePhase::Starting
         })
+    }
+
+    /// Returns whether a restore loads its dump into the running service. Emptying one replica's volume would only make it
+    /// copy the data of the others.
+    pub(super) fn restores_in_place(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<bool, Refusal> {
+        let name = &key.service;
+        match self
+            .service(key)
+            .filter(|service| self.has_replica_data(&service.spec))
+        {
+            None => Ok(false),
+            Some(_) if !snapshot.is_dump() => Err(conflict_with_hint(
+                format!(
+                    "each replica of `{name}` has its own data, so only a dump can be restored"
+                ),
+                "choose another backup from `orc backup ls`, or copy the files out with `orc backup extract`",
+            )),
+            Some(service) if service.run != RunState::Started => Err(conflict_with_hint(
+                format!(
+                    "`{name}` must be running to load a dump, because each replica has its own data"
+                ),
+                &format!("run `orc -p {} start {name}`", key.stack),
+            )),
+            Some(_) => Ok(true),
+        }
     }
 
     /// Refuses a backup from a repository that the service must not read.

@@ -127,6 +127,18 @@ impl Step<'_> {
         let existing = existing.ok_or_else(|| Refusal::NotFound {
             object: format!("stack `{stack}`"),
         })?;
+        let is_replicated =
+            |name: &&String| self.state.is_replicated(&ServiceKey::new(stack, name));
+        if let Some(name) = plan.backups.keys().find(is_replicated) {
+            return Err(conflict_with_hint(
+                format!(
+                    "a rollback with data stops the stack, but `{name}` must be running to load its dump"
+                ),
+                &format!(
+                    "run `orc rollback` alone, and then `orc backup restore {name}` with a backup from `orc backup ls`"
+                ),
+            ));
+        }
         let rights = (self.state).admit_in_log(Deployer::Admin, &plan.request.spec)?;
         // The data must go where the containers of the old revision will look for it.
         self.keep_places(&mut plan.request);

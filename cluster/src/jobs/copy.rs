@@ -67,6 +67,14 @@ impl State {
         mounts
     }
 
+    /// Returns whether each replica of a service has its own data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_replicated(&self, key: &ServiceKey) -> bool {
+        self.service(key)
+            .is_some_and(|service| self.has_replica_data(&service.spec))
+    }
+
     /// Returns the real place of each restored mount, and its place in the copy. Other services may share it.
     fn moved_places(
         &self,
@@ -125,7 +133,10 @@ impl State {
                 ..Default::default()
             },
         };
-        let moved = self.moved_places(stack, backups);
+        // The replicas of the other tested services start on empty volumes of their own.
+        let mut restored = backups.clone();
+        restored.retain(|name, _| !self.is_replicated(&ServiceKey::new(stack, name)));
+        let moved = self.moved_places(stack, &restored);
         let services = self
             .stacks
             .get(stack)
@@ -141,7 +152,10 @@ impl State {
                 continue;
             }
             let mut spec = cut_off(&service.spec, &network.name, is_current_cluster);
-            let own = backups
+            if self.has_replica_data(&service.spec) {
+                keep_replicas(&mut spec, service.size());
+            }
+            let own = restored
                 .get(name)
                 .map(|own| self.mounts_in_copy(&ServiceKey::new(stack, name), own));
             move_mounts(
@@ -248,6 +262,17 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> Ser
             _ => true,
         });
     spec
+}
+
+/// Keeps the number of replicas, which may need a majority to start, and replaces their own directories with empty volumes.
+fn keep_replicas(spec: &mut ServiceSpec, count: u32) {
+    spec.compose.deploy.get_or_insert_default().replicas = Some(count.max(1));
+    for mount in &mut spec.compose.volumes {
+        let is_per_replica = mount.source.as_deref().is_some_and(crate::has_template);
+        if mount.kind == MountKind::Bind && !mount.read_only && is_per_replica {
+            (mount.kind, mount.source, mount.bind) = (MountKind::Volume, None, None);
+        }
+    }
 }
 
 /// Gives a service its `own` restored mounts, and those that it shares. Its other volumes are empty, and its other paths

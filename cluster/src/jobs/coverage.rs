@@ -32,7 +32,7 @@ impl ServiceSpec {
     }
 
     /// Returns the paths in the container of the declared mounts that the service writes data to.
-    fn written_targets(&self) -> Vec<&str> {
+    pub(super) fn written_targets(&self) -> Vec<&str> {
         let skipped = self.targets_without_data();
         let holds_data = |mount: &&Mount| {
             !mount.read_only

@@ -149,13 +149,22 @@ impl ServiceSpec {
             None => false,
         };
         let mut written = self.compose.volumes.iter().filter(|mount| !mount.read_only);
-        match written
-            .find(is_templated)
-            .filter(|_| self.backup().is_some())
+        let (Some(mount), Some(rule)) = (written.find(is_templated), self.backup()) else {
+            return Ok(());
+        };
+        if !self.has_data_per_replica()
+            || !matches!(rule.consistency, compose_spec::Consistency::Dump { .. })
         {
-            Some(mount) => Err(format!(
-                "`x-backup` saves one set of data, but a template gives each replica its own `{}`",
+            return Err(format!(
+                "`x-backup` saves one set of files, but a template gives each replica its own `{}`; for a replicated database, use `consistency: {{dump, load}}`",
                 mount.target
+            ));
+        }
+        let targets = self.written_targets();
+        let covered = self.dump_scope().select(&targets);
+        match targets.iter().find(|target| !covered.contains(target)) {
+            Some(target) => Err(format!(
+                "each replica has its own data, so `x-backup` restores only the dump; if that contains the data in `{target}`, add the path to `covers`"
             )),
             None => Ok(()),
         }

@@ -1,6 +1,6 @@
 //! Decides whether a run can begin now.
 
-use super::{BACKUP, Cause, Job, JobKey, RESTORE, Work};
+use super::{BACKUP, Cause, Job, JobKey, RESTORE, RestorePhase, Run, Verdict, Work};
 use crate::{ClusterVersion, RunState, ServiceKey};
 
 impl crate::State {
@@ -46,6 +46,9 @@ impl crate::State {
                 {
                     "its data is being restored"
                 }
+                Work::Backup(_) if matches!(cause, Cause::Due(_)) && self.has_partial_dump(&key.service) => {
+                    "a failed restore may have left incomplete data; restore again, or run `orc backup run`"
+                }
                 Work::Backup(_) | Work::Restore(_)
                     if matches!(cause, Cause::Command | Cause::Restore(..))
                         && self
@@ -65,6 +68,22 @@ impl crate::State {
             }
             .to_owned(),
         )
+    }
+
+    /// Returns whether a restore has failed halfway in a service that keeps running, and no restore or backup has succeeded
+    /// since.
+    pub(crate) fn has_partial_dump(&self, service: &ServiceKey) -> bool {
+        let job = |name| self.jobs.get(&JobKey::new(service, name));
+        let successes =
+            [RESTORE, BACKUP].map(|name| Some(job(name)?.last_success.as_ref()?.began_at));
+        let is_partial = |run: &Run| {
+            run.restore.is_in_place
+                && run.may_have_switched()
+                && run.restore.phase != RestorePhase::Starting
+                && run.verdict() != Some(Verdict::Succeeded)
+                && successes.iter().all(|at| *at < Some(run.began_at))
+        };
+        job(RESTORE).is_some_and(|job| job.history.iter().any(is_partial))
     }
 
     /// Returns whether the container of an earlier run is still stopping, as it does after a timeout.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{Destination, JobKey, RepositoryName, Snapshot};
-use crate::{ServiceKey, TaskId, Timestamp};
+use crate::{ServiceKey, TaskId, Timestamp, VolumeName};
 
 /// The address and the keys of a target, or of one repository in it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +92,18 @@ pub enum Step {
     CheckRoom { repository: Repository, bytes: u64 },
     /// Passes the dump in a backup to a command in a service's container.
     Load(String, TaskId, Vec<String>, Repository, String),
+    /// Saves the dump of a running service in a new volume, before a backup is loaded into it.
+    KeepDump {
+        task: TaskId,
+        command: Vec<String>,
+        volume: VolumeName,
+    },
+    /// Passes that dump to a command.
+    LoadKeptDump {
+        task: TaskId,
+        command: Vec<String>,
+        volume: VolumeName,
+    },
 }
 
 /// The details of a backup.
@@ -131,6 +143,9 @@ pub struct Save {
     /// The times of the next backups; `None` from a leader before 0.5.
     #[serde(default)]
     pub schedule: Option<compose_spec::Schedule>,
+    /// Whether any replica could have made the backup, so that the IDs of its volumes say nothing about the data.
+    #[serde(default)]
+    pub is_replicated: bool,
 }
 
 /// The details of a restore.

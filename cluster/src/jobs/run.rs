@@ -66,6 +66,10 @@ pub struct RestoreProgress {
     /// The service's `undone_revisions` for the previous data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub previously_undone: BTreeSet<u64>,
+    /// Whether the dump is loaded into the running service, because each replica has its own data. The kept volume then
+    /// has a dump of the previous data.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_in_place: bool,
 }
 
 /// The phases of a restore, in their order.

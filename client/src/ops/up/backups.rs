@@ -80,6 +80,15 @@ fn new_storage(
 ) -> Option<String> {
     let volumes = resources.volumes.iter().map(|view| &view.volume);
     let mut with_data = volumes.filter(|volume| volume.node.is_some() && !volume.removing);
+    // A replica that has lost its volume copies the data of the others.
+    let mut used = resources
+        .volumes
+        .iter()
+        .filter(|view| view.users.contains(key));
+    if spec.has_data_per_replica() {
+        return (!used.any(|view| view.volume.node.is_some()))
+            .then(|| "new, empty volumes".to_owned());
+    }
     let written = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
     let locations = Vec::from_iter(written.filter_map(|mount| spec.location_of(mount)));
     if locations.is_empty() {

@@ -64,6 +64,7 @@ impl Runner<'_> {
                 checks_size: state.cluster_version >= ClusterVersion::DATA_CHECKS
                     && !runner.run.options.accepts_size,
                 schedule: Some(rule.schedule),
+                is_replicated: state.is_replicated(service),
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
@@ -73,6 +74,10 @@ impl Runner<'_> {
     /// Waits for other operations on the data, but fails immediately if the data or its node is gone.
     fn await_data(&mut self) -> Flow<()> {
         let (state, service) = (self.state, &self.job.service);
+        // Any ready replica can produce the dump.
+        if state.is_replicated(service) {
+            return self.await_volumes();
+        }
         if let Some(home) = state.node_with_data(service) {
             check_node(state, home).map_err(|lost| lost.reason)?;
         }

@@ -5,6 +5,7 @@ mod command;
 mod dump;
 mod effect;
 mod image;
+mod in_place;
 mod migrations;
 mod restore;
 mod revert;

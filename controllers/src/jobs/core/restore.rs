@@ -26,6 +26,9 @@ impl Runner<'_> {
         }
         let service = &self.job.service;
         let load_command = load_command(service, rule, snapshot)?;
+        if self.run.restore.is_in_place {
+            return self.restore_in_place(rule, snapshot);
+        }
         if !self.run.has_switched {
             self.replace_data(snapshot, *node)?;
             return Err(Halt::Pending);

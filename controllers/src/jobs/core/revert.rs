@@ -24,6 +24,9 @@ impl Runner<'_> {
             }
             _ => {}
         }
+        if self.run.restore.is_in_place {
+            return self.recover_in_place(error);
+        }
         let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS
             && self.run.has_switched
             && self.has_previous_data(*node);

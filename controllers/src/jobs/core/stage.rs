@@ -23,6 +23,7 @@ pub enum Stage {
         service: String,
     },
     AwaitOneOffs,
+    KeepDump,
     Hold,
     Switch {
         service: String,

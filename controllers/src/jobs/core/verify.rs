@@ -39,7 +39,15 @@ impl Runner<'_> {
         self.check_not_empty(&backups)?;
         let spare_node = self.spare_node(&backups)?;
         for (name, snapshot) in &backups {
-            self.restore_into_copy(&ServiceKey::new(stack, name), snapshot, spare_node)?;
+            let service = ServiceKey::new(stack, name);
+            if !self.state.is_replicated(&service) {
+                self.restore_into_copy(&service, snapshot, spare_node)?;
+            } else if !snapshot.is_dump() {
+                return Err(format!(
+                    "the newest backup of `{name}` is not a dump; run `orc backup run`"
+                )
+                .into());
+            }
         }
         if !dumps.is_empty() {
             self.start_copy(&backups, true)?;

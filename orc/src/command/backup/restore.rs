@@ -76,8 +76,15 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             ));
         }
     }
+    let service_view = stack_view
+        .as_ref()
+        .and_then(|view| view.services.get(&key.service));
+    let stopped = match service_view.is_some_and(|view| view.spec.has_data_per_replica()) {
+        true => "the services that depend on ",
+        false => "",
+    };
     global.confirm_on_terminal(&format!(
-        "Stop `{}` and replace its data with backup {} from {}?",
+        "Stop {stopped}`{}` and replace its data with backup {} from {}?",
         args.service,
         snapshot.short_id(),
         ago(snapshot.at)
