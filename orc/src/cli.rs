@@ -10,8 +10,8 @@ use crate::command::{
     access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
     df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
     image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
-    node, notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret, stats,
-    status, top, trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
+    node, notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret,
+    server, stats, status, top, trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -19,7 +19,7 @@ use crate::help;
 use crate::lazy::Lazy;
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 19] = [
+const ASK_FIRST: [&str; 20] = [
     "backup restore",
     "backup rm",
     "backup target rm",
@@ -35,6 +35,7 @@ const ASK_FIRST: [&str; 19] = [
     "rm",
     "rollback",
     "secret rm",
+    "server setup",
     "volume forget",
     "volume import",
     "volume prune",
@@ -259,6 +260,9 @@ pub(crate) enum Command {
     Trust(trust::Command),
     /// Manage external secrets and configs
     Secret(secret::Args),
+    /// Set up and upgrade servers over SSH
+    #[command(subcommand)]
+    Server(server::Command),
     /// Create, inspect and recover a cluster
     #[command(subcommand)]
     Cluster(cluster::Command),

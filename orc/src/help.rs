@@ -48,6 +48,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Cluster",
         &[
+            "server",
             "cluster",
             "context",
             "join",

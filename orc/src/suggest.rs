@@ -9,7 +9,7 @@ use crate::cli;
 /// Commands that other tools have, each with orc's command, or with a whole hint if that contains backticks.
 #[rustfmt::skip]
 const GUESSES: &[(&[&str], &str)] = &[
-    (&["init", "new", "setup"], "a stack needs only a `compose.yaml` and `orc up -d`; to create a cluster, run `orc cluster init`"),
+    (&["init", "new", "setup"], "a stack needs only a `compose.yaml` and `orc up -d`; to prepare servers, run `orc server setup`, or `orc cluster init` on one of them"),
     (&["deploy", "apply", "stack deploy"], "`orc up -d` deploys a Compose file, and `orc git add URL` deploys from a repository"),
     (&["install", "enable"], "`orc up -d` deploys a stack, and `orc engine install` starts stacks at boot"),
     (&["destroy", "remove", "delete", "uninstall", "stack rm"], "`orc down SERVICE` removes a service, and `orc down` the whole stack"),

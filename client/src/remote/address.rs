@@ -17,8 +17,11 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // `USER@HOST` is how `ssh` itself names a server.
+        let short = Some(text).filter(|text| text.contains('@') && !text.contains("://"));
         let rest = text
             .strip_prefix("ssh://")
+            .or(short)
             .ok_or("expected `ssh://USER@HOST`, or `ssh://USER@HOST,HOST` for several managers")?;
         let (hosts, data) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let user = hosts
@@ -59,10 +62,44 @@ impl FromStr for Address {
             return Err("the data directory may have only letters, digits and `/._-`".to_owned());
         }
         Ok(Self {
-            text: text.to_owned(),
+            text: format!("ssh://{rest}"),
             hosts,
             data: data.map(str::to_owned),
         })
+    }
+}
+
+impl Address {
+    /// Returns a separate address for each host.
+    #[doc(hidden)] // Only for `orc server`.
+    #[must_use]
+    pub fn split(&self) -> Vec<Self> {
+        let single = |host: &String| Self {
+            text: format!("ssh://{host}{}", self.data.as_deref().unwrap_or_default()),
+            hosts: vec![host.clone()],
+            data: self.data.clone(),
+        };
+        self.hosts.iter().map(single).collect()
+    }
+
+    /// Returns the first host as `HOST[:PORT]`, and the data directory.
+    #[doc(hidden)] // Only for `orc server`.
+    #[must_use]
+    pub fn parts(&self) -> (&str, Option<&str>) {
+        (
+            self.hosts[0].rsplit('@').next().unwrap_or_default(),
+            self.data.as_deref(),
+        )
+    }
+
+    /// Returns the `ssh` command that logs in to the first host. The caller adds the remote command.
+    #[doc(hidden)] // Only for `orc server`.
+    #[must_use]
+    pub fn ssh_command(&self, connect_seconds: u32) -> std::process::Command {
+        let mut command = std::process::Command::new("ssh");
+        command.arg(format!("-oConnectTimeout={connect_seconds}"));
+        command.args(super::ssh::arguments(&self.hosts[0]));
+        command
     }
 }
 
@@ -101,7 +138,9 @@ mod tests {
                 "ssh://a@example.org@n1/srv/orc",
                 Some("a@example.org@n1 /srv/orc"),
             ),
+            ("root@n1,n2", Some("root@n1 root@n2")),
             ("tcp://n1:2375", None),
+            ("tcp://root@n1:2375", None),
             ("ssh://", None),
             ("ssh://n1,", None),
             ("ssh://-oProxyCommand=x", None),

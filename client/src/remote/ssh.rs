@@ -63,9 +63,9 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
     }
     Err(match code {
         Some(126) => failure.hint("install the package `openssh-client`"),
-        Some(127) => {
-            failure.hint("install orc there, in a directory of the `PATH` such as /usr/local/bin")
-        }
+        Some(127) => failure.hint(format!(
+            "install orc there with `orc server setup NAME ssh://{host}`"
+        )),
         Some(2) => failure.hint("upgrade orc there"),
         _ if text.contains("sudo:") => failure.hint(
             "allow `orc engine connect` for this user in the host's `sudoers`, without a password",
@@ -76,29 +76,33 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
 
 fn command(address: &Address, host: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args([
-        "-c",
-        SCRIPT,
-        "sh",
+    command.args(["-c", SCRIPT, "sh"]);
+    if address.hosts.len() > 1 {
+        command.arg(format!("-oConnectTimeout={SSH_CONNECT_SECONDS}"));
+    }
+    command
+        .args(arguments(host))
+        .args(["orc", "engine", "connect"])
+        .args(address.data.iter().flat_map(|data| ["--data-dir", data]));
+    command
+}
+
+/// Returns the arguments of `ssh` that come before the remote command.
+pub(super) fn arguments(host: &str) -> Vec<&str> {
+    let mut arguments = vec![
         "-T",
         "-oServerAliveInterval=10",
         "-oClearAllForwardings=yes",
         "-oRemoteCommand=none",
-    ]);
-    if address.hosts.len() > 1 {
-        command.arg(format!("-oConnectTimeout={SSH_CONNECT_SECONDS}"));
-    }
+    ];
     let (user, host) = host
         .rsplit_once('@')
         .map_or((None, host), |(user, host)| (Some(user), host));
     let (name, port) = split_port(host);
-    command
-        .args(user.iter().flat_map(|user| ["-l", user]))
-        .args(port.iter().flat_map(|port| ["-p", port]));
-    command
-        .args(["--", name, "orc", "engine", "connect"])
-        .args(address.data.iter().flat_map(|data| ["--data-dir", data]));
-    command
+    arguments.extend(user.iter().flat_map(|user| ["-l", user]));
+    arguments.extend(port.iter().flat_map(|port| ["-p", port]));
+    arguments.extend(["--", name]);
+    arguments
 }
 
 /// Reads up to the end of the greeting, and not further.

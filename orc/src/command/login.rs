@@ -104,7 +104,7 @@ fn request(registry: Option<&String>, user: String, password: String) -> LoginRe
 }
 
 /// Asks a question in the terminal. Unless `visible` is set, the answer does not appear.
-fn ask(question: &str, visible: bool) -> Outcome<String> {
+pub(super) fn ask(question: &str, visible: bool) -> Outcome<String> {
     raw::status(question);
     if visible {
         return read_line();

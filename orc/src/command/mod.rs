@@ -56,6 +56,7 @@ pub(crate) mod route;
 pub(crate) mod run;
 pub(crate) mod scale;
 pub(crate) mod secret;
+pub(crate) mod server;
 pub(crate) mod stats;
 pub(crate) mod status;
 pub(crate) mod top;
@@ -110,7 +111,9 @@ pub(crate) fn run_with(
         run_async(git::select_preview(&mut cli.global))?;
     }
     let global = &cli.global;
+    // `orc server` names its own hosts.
     if effect.changes_engine()
+        && !matches!(cli.command, Command::Server(_))
         && let Some((context, _)) = global.remote()?
         && let Some(host) = global.site()?.host()
     {
@@ -121,6 +124,13 @@ pub(crate) fn run_with(
     }
     if CREATE_CONTAINERS.contains(&name.as_str()) && !global.dry_run {
         run_async(doctor::require_usable_host(global, output))?;
+        if let Some(dirs) = global
+            .site()?
+            .dirs()
+            .filter(|_| std::env::var_os("SSH_CONNECTION").is_some())
+        {
+            ::engine::install::boot::mark_server(dirs);
+        }
     }
     let run = || dispatch(cli.command, global, output);
     match global.overrides && !global.dry_run {
@@ -207,6 +217,7 @@ pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Ou
         Command::Access(command) => run_async(access::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
+        Command::Server(command) => run_async(server::run(&command, global, output)),
         Command::Secret(args) => run_async(secret::run(&args, global, output)),
     }
 }

@@ -1,0 +1,76 @@
+//! Chooses the binary for each host.
+
+use std::path::{Path, PathBuf};
+
+use client::failure::{Context, Failure, Outcome};
+
+use super::VERSION;
+use super::host::Host;
+use crate::limits::SERVER_BINARY_BYTES;
+
+pub(super) struct Binary {
+    pub(super) bytes: Vec<u8>,
+    pub(super) checksum: String,
+    /// As `uname -m` prints it.
+    architecture: &'static str,
+}
+
+pub(super) struct Binaries(Vec<Binary>);
+
+impl Binaries {
+    /// Reads the files, or else this program if it can run on a server.
+    pub(super) fn read(files: &[PathBuf]) -> Outcome<Self> {
+        if files.is_empty() {
+            let own = std::env::current_exe()
+                .ok()
+                .and_then(|path| read(&path).ok());
+            return Ok(Self(Vec::from_iter(own)));
+        }
+        files
+            .iter()
+            .map(|path| read(path))
+            .collect::<Outcome<_>>()
+            .map(Self)
+    }
+
+    pub(super) fn for_host(&self, host: &Host) -> Outcome<&Binary> {
+        let architecture = host.fact("architecture");
+        let found = self
+            .0
+            .iter()
+            .find(|binary| binary.architecture == architecture);
+        found.ok_or_else(|| {
+            Failure::new(format!("{} needs a static Linux binary for {architecture}", host.name())).hint(format!(
+                "unpack the archive of orc {VERSION} for that architecture, and pass its `bin/orc` with `--binary`"
+            ))
+        })
+    }
+}
+
+fn read(path: &Path) -> Outcome<Binary> {
+    let doing = || format!("cannot use `{}`", path.display());
+    let bytes = host_ops::file::read_regular(path, SERVER_BINARY_BYTES).doing(doing)?;
+    let architecture = architecture_of(&bytes).filter(|_| host_ops::elf::loader(&bytes).is_none());
+    let architecture = architecture.ok_or_else(|| {
+        Failure::new(format!(
+            "{}: it is not a static Linux binary for x86_64 or aarch64",
+            doing()
+        ))
+        .hint("use `bin/orc` from a release archive")
+    })?;
+    let checksum = client::api::hex::sha256(&bytes);
+    Ok(Binary {
+        bytes,
+        checksum,
+        architecture,
+    })
+}
+
+/// Reads the field `e_machine` of a 64-bit, little-endian ELF file.
+fn architecture_of(bytes: &[u8]) -> Option<&'static str> {
+    match bytes.strip_prefix(b"\x7fELF\x02\x01")?.get(12..14)? {
+        [62, 0] => Some("x86_64"),
+        [183, 0] => Some("aarch64"),
+        _ => None,
+    }
+}

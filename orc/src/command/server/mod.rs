@@ -1,0 +1,79 @@
+//! `orc server`: installs and upgrades orc on other hosts, through the user's `ssh` and the hosts' `sudo`.
+//!
+//! Both commands inspect all hosts, then copy and try the binary on all of them, and only then change one. They keep no
+//! state: each step looks at the host to see whether it is done, so an interrupted command can be repeated.
+
+mod binary;
+mod host;
+mod nodes;
+mod progress;
+mod setup;
+mod staging;
+mod upgrade;
+
+use std::path::PathBuf;
+
+use client::failure::Outcome;
+use client::remote::Address;
+
+use crate::global::Global;
+use crate::output::Output;
+
+/// The release that the commands install. A client cannot work with a newer engine.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The subcommands of `orc server`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Install orc on one or more hosts over SSH, and save them as a context
+    ///
+    /// Several hosts form an encrypted cluster, whose first three nodes are managers. Repeat the
+    /// command to continue after an interruption, or with more hosts to add them.
+    #[command(after_help = "\
+Examples:
+  orc server setup prod ssh://deploy@n1          Set up one server
+  orc server setup prod ssh://deploy@n1,n2,n3    Set up a cluster")]
+    Setup(SetupArgs),
+    /// Upgrade the hosts of a context to this version of orc, one at a time
+    ///
+    /// Containers keep running. Repeat the command to continue after an interruption.
+    Upgrade(UpgradeArgs),
+}
+
+/// Flags of `orc server setup`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SetupArgs {
+    /// Name of the context to save
+    name: String,
+    /// SSH address of the hosts, such as `ssh://deploy@n1,n2,n3`
+    address: Address,
+    /// Subnet in which the nodes reach each other [default: auto-detected]
+    #[arg(long, value_name = "CIDR")]
+    advertise_subnet: Option<ipnet::IpNet>,
+    #[command(flatten)]
+    binaries: BinaryFlags,
+}
+
+/// Flags of `orc server upgrade`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct UpgradeArgs {
+    /// Context, or SSH address, that lists every node
+    #[arg(value_name = "CONTEXT")]
+    target: String,
+    #[command(flatten)]
+    binaries: BinaryFlags,
+}
+
+#[derive(Debug, clap::Args)]
+struct BinaryFlags {
+    /// Static Linux binary to install; repeat for each architecture [default: this binary]
+    #[arg(long = "binary", value_name = "FILE")]
+    files: Vec<PathBuf>,
+}
+
+pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
+    match command {
+        Command::Setup(args) => setup::run(args, global, output).await,
+        Command::Upgrade(args) => upgrade::run(args, global, output).await,
+    }
+}

@@ -1,0 +1,61 @@
+//! Waits for the nodes of a cluster whose managers may be restarting.
+
+use std::time::Instant;
+
+use client::cluster::NodeState;
+use client::cluster::view::ClusterView;
+use client::failure::{Failure, Outcome};
+use client::remote::Address;
+
+use super::host;
+use crate::limits::{SERVER_READY_PAUSE, SERVER_READY_WAIT};
+
+/// Returns why the cluster could not lose a further node without harm, if it could not.
+pub(super) fn trouble(cluster: &ClusterView) -> Option<String> {
+    if let Err(refusal) = cluster.group.check_quorum() {
+        return Some(refusal.to_string());
+    }
+    let mut nodes = cluster.nodes.iter().map(|view| &view.node);
+    let node =
+        nodes.find(|node| node.state != NodeState::Ready || !cluster.group.is_ready(node.id));
+    let without_leader = cluster
+        .group
+        .reachable_leader()
+        .is_none()
+        .then(|| "it has no leader".to_owned());
+    node.map(|node| format!("node {} is not ready", node.name()))
+        .or(without_leader)
+}
+
+/// Returns the cluster as soon as `obstacle` finds nothing in it. Fails with the last obstacle after a while.
+pub(super) async fn wait(
+    address: &Address,
+    obstacle: impl Fn(&ClusterView) -> Option<String>,
+) -> Outcome<ClusterView> {
+    let start = Instant::now();
+    let mut kept = None;
+    loop {
+        let client = match kept.take() {
+            Some(client) => Ok(client),
+            None => host::connect(address).await,
+        };
+        let failure = match client {
+            Err(failure) => failure,
+            Ok(mut client) => match client.cluster().await {
+                // Another host may be a manager that answers.
+                Err(failure) => failure,
+                Ok(cluster) => {
+                    let Some(reason) = obstacle(&cluster) else {
+                        return Ok(cluster);
+                    };
+                    kept = Some(client);
+                    Failure::new(reason)
+                }
+            },
+        };
+        if start.elapsed() > SERVER_READY_WAIT {
+            return Err(failure);
+        }
+        tokio::time::sleep(SERVER_READY_PAUSE).await;
+    }
+}
