@@ -3,7 +3,7 @@
 use super::blocks::Section;
 use crate::jobs::{S3, key_in};
 use crate::routes::{Pebble, set_hosts};
-use crate::support::{Cluster, GitDaemon, Machine};
+use crate::support::{GitDaemon, Machine, Servers};
 
 const PAGE: &str = include_str!("../../../docs/getting-started/tutorial.md");
 const OUTSIDE: &str = "10.0.0.15";
@@ -16,8 +16,10 @@ fn certificate(laptop: &Machine) -> String {
 #[test]
 #[ignore = "downloads Debian packages for images and SeaweedFS"]
 fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost() {
-    let mut cluster = Cluster::machines("tutorial", 5);
-    let laptop = cluster.take_last();
+    let Servers {
+        laptop,
+        mut cluster,
+    } = Servers::new("tutorial", 4);
     cluster.serve_images();
     let s3 = S3::start(&laptop, OUTSIDE);
     let pebble = Pebble::start(&laptop, OUTSIDE, ("10.0.0.11", 80), 86_400);
@@ -43,6 +45,13 @@ fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost()
 
     let mut shell = section.on_all(vec![("server", cluster.on(1)), ("laptop", &laptop)]);
     prepare(&mut shell);
+    shell.fill_in(
+        "ssh://root@guestbook.example.org",
+        "ssh://deploy@n1 --yes <password",
+    );
+    shell.through("server setup").ok();
+    // An engine that `sshd` has started lacks the settings of the test.
+    cluster.on(1).run("engine stop").ok();
     let key = key_in(shell.through("backup target add").ok());
     cluster
         .on(1)

@@ -123,16 +123,7 @@ impl GitDaemon {
 
     /// Starts `tests/git/ssh-server`.
     pub(crate) fn ssh(machine: &Machine, address: &str) -> Self {
-        super::images::assert_may_download();
-        if script(machine, "ssh-server")
-            .envs(skip::proxy_settings())
-            .status()
-            .expect("bash runs")
-            .code()
-            == Some(75)
-        {
-            skip::needs("Debian's packages of OpenSSH");
-        }
+        download_sshd(machine);
         Self::start(machine, "ssh-server", &[address])
     }
 
@@ -185,4 +176,18 @@ fn script(machine: &Machine, name: &str) -> Command {
         .arg(machine.work().join("served"))
         .current_dir(machine.work());
     command
+}
+
+/// Unpacks OpenSSH's server among the build's files, unless this host has it.
+pub(super) fn download_sshd(machine: &Machine) {
+    super::images::assert_may_download();
+    if script(machine, "ssh-server")
+        .envs(skip::proxy_settings())
+        .status()
+        .expect("bash runs")
+        .code()
+        == Some(75)
+    {
+        skip::needs("Debian's packages of OpenSSH");
+    }
 }

@@ -294,3 +294,47 @@ fn a_discovered_stack_keeps_the_name_of_its_directory() {
     assert_eq!(machine.run("ls -q").ok(), "store");
     crate::git::remove_all(&machine, &["store"]);
 }
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn server_upgrade_takes_a_cluster_of_the_last_release_to_this_one_under_load() {
+    let servers = crate::support::Servers::new("server-upgrade", 3);
+    let rule = "deploy ALL=(root) NOPASSWD: /usr/local/bin/orc engine connect";
+    let orc = |number, line: &str| {
+        servers
+            .cluster
+            .on(number)
+            .shell(&format!("env -u ORC_DATA_DIR /usr/local/bin/orc {line}"))
+    };
+    for number in 1..=3 {
+        let program = program_of(VERSION_0_4);
+        let install = format!(
+            "install {} /usr/local/bin/orc && echo '{rule}' >/etc/sudoers.d/orc",
+            program.display()
+        );
+        servers.cluster.on(number).shell(&install).ok();
+    }
+    orc(1, "cluster init --encrypted").ok();
+    let token = orc(1, "cluster token manager --uses 2 -q").ok().to_owned();
+    (2..=3).for_each(|number| _ = orc(number, &format!("join 10.0.0.11 --token {token}")).ok());
+    servers
+        .laptop
+        .run("context add prod ssh://deploy@n1,n2,n3")
+        .ok();
+    let load = crate::servers::deploy_under_load(&servers);
+    servers
+        .run("upgrade prod --dry-run")
+        .exits(0)
+        .says("n3: upgrade orc 0.4");
+    crate::servers::interrupt(&servers, "upgrade prod", "/usr/local/bin/.orc-previous");
+    servers.run("upgrade prod").ok();
+    eventually("the cluster version rises", || {
+        let status = servers
+            .laptop
+            .run("--context prod cluster status --format json");
+        status.json()[0]["Version"] == CURRENT
+    });
+    let failures = load.failures();
+    assert!(failures.is_empty(), "{failures:?}");
+    servers.laptop.run("--context prod down -v -t 1").ok();
+}
