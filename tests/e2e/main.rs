@@ -58,6 +58,7 @@ mod placement;
 #[cfg(target_arch = "x86_64")]
 mod platforms;
 mod ports;
+mod postgres_ha;
 mod pre_start;
 mod programs;
 mod providers;
@@ -74,6 +75,7 @@ mod routers;
 mod routes;
 mod run;
 mod secrets;
+mod servers;
 mod sharing;
 mod ssh_engines;
 mod stacks;

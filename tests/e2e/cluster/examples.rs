@@ -22,11 +22,10 @@ fn all_examples_run_on_three_nodes() {
         .map(|entry| entry.expect("an entry").path())
         .collect();
     examples.sort();
-    // The example with Traefik has its own scenario, which also provides its image.
-    for example in examples
-        .iter()
-        .filter(|path| path.is_dir() && !path.ends_with("traefik"))
-    {
+    // These examples have their own scenarios, which also provide their images.
+    for example in examples.iter().filter(|path| {
+        path.is_dir() && !path.ends_with("traefik") && !path.ends_with("postgres-ha")
+    }) {
         n1.shell(&format!(
             "rm -rf stack && cp -a '{}' stack",
             example.display()

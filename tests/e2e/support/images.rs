@@ -41,6 +41,15 @@ pub(super) fn directory() -> &'static Path {
         .unwrap_or_else(|| skip::needs("Debian's packages, for images of real programs"))
 }
 
+/// Returns an OCI layout with one of the images that are created only by name.
+pub(crate) fn image_layout(name: &str) -> PathBuf {
+    let mut script = Command::new("sh");
+    script.args(["-c", &format!(r#"exec python3 "$0" "$1" {name}"#)]);
+    script.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/images/build"));
+    create(script, &format!("{name}-image"))
+        .unwrap_or_else(|| skip::needs("Debian's packages, for images of real programs"))
+}
+
 /// Runs a script that fills a directory among the build's files. Returns the path that it prints.
 pub(super) fn create(mut script: Command, directory: &str) -> Option<PathBuf> {
     assert_may_download();
