@@ -45,14 +45,10 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
             if can_move {
                 movable.push(*task);
             }
-            let remaining = tasks
-                .iter()
-                .filter(|other| other.node != task.node && state.is_up(other.node))
-                .count();
-            let is_replicated = pins.is_empty() && spec.has_data_per_replica() && remaining > 0;
             let effect = match pin {
-                Some(_) if is_replicated => remaining_replicas(&tasks, task.node, remaining),
-                Some(pin) => pin.cause.effect(state, &key, now),
+                Some(pin) => remaining_replicas(state, &tasks, task.node)
+                    .filter(|_| pins.is_empty() && spec.has_data_per_replica())
+                    .unwrap_or_else(|| pin.cause.effect(state, &key, now)),
                 None if nodes.len() > 1 => continue,
                 None if !can_move => "fits on no other node".to_owned(),
                 None if task.exclusive => format!("waits {} for its lease", state.lease_in_words()),
@@ -89,15 +85,17 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     outlook
 }
 
-/// Describes the loss of a node for a service whose replicas have their own data.
-fn remaining_replicas(tasks: &[&Task], node: NodeId, remaining: usize) -> String {
+/// Describes the loss of a node for a service whose replicas have their own data. Returns `None` if no replica remains.
+fn remaining_replicas(state: &State, tasks: &[&Task], node: NodeId) -> Option<String> {
+    let (lost, others): (Vec<&Task>, Vec<_>) = tasks.iter().partition(|task| task.node == node);
+    let remaining = others.iter().filter(|task| state.is_up(task.node)).count();
     let all = tasks.len();
-    match tasks.iter().filter(|task| task.node == node).count() {
+    (remaining > 0).then(|| match lost.len() {
         1 => format!("keeps {remaining} of {all} replicas"),
         shared => format!(
             "keeps only {remaining} of {all} replicas, because {shared} have their data on that node"
         ),
-    }
+    })
 }
 
 fn problem_texts(state: &State, images: &Images<'_>, now: Timestamp) -> Vec<String> {

@@ -1,5 +1,7 @@
 //! The example `postgres-ha` loses a machine under writes, gets a new one, and is backed up and restored.
 
+#![allow(clippy::print_stdout, reason = "the test runner captures the output")]
+
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 

@@ -161,15 +161,7 @@ impl Transport {
         backoff.delay(failures)
     }
 
-    /// Makes one attempt, after which `batch` has the messages that must be sent again. A failure closes the connection.
-    /// A new stream must stay open for `wait_before_write` before it gets the batch.
-    pub(super) async fn send(
-        &mut self,
-        batch: &mut Batch,
-        encoder: &Encoder,
-        failures: u32,
-        wait_before_write: Duration,
-    ) -> Result<(), SendError> {
+    fn take_young_connection(&mut self) -> Option<(Connection, ConnectionHistory)> {
         let settings = &self.settings;
         // Nothing else would show that a name has a new address, or that a port leads to a new container.
         let udp_max_age = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
@@ -179,10 +171,22 @@ impl Transport {
         let is_young = |history: &ConnectionHistory| {
             longest_age.is_none_or(|age| history.opened_at.elapsed() < age)
         };
-        let kept = self
-            .connection
+        self.connection
             .take()
-            .filter(|(_, history)| is_young(history));
+            .filter(|(_, history)| is_young(history))
+    }
+
+    /// Makes one attempt, after which `batch` has the messages that must be sent again. A failure closes the connection.
+    /// A new stream must stay open for `wait_before_write` before it gets the batch.
+    pub(super) async fn send(
+        &mut self,
+        batch: &mut Batch,
+        encoder: &Encoder,
+        failures: u32,
+        wait_before_write: Duration,
+    ) -> Result<(), SendError> {
+        let kept = self.take_young_connection();
+        let settings = &self.settings;
         let (mut connection, mut history) = match kept {
             Some(kept) => kept,
             None => {

@@ -122,11 +122,7 @@ impl Step<'_> {
         }
     }
 
-    fn begin_rollback(&mut self, stack: &StackName, mut plan: RollbackPlan) -> Result<(), Refusal> {
-        let existing = self.state.stacks.get(stack).filter(|found| !found.removing);
-        let existing = existing.ok_or_else(|| Refusal::NotFound {
-            object: format!("stack `{stack}`"),
-        })?;
+    fn refuse_replicated(&self, stack: &StackName, plan: &RollbackPlan) -> Result<(), Refusal> {
         let is_replicated =
             |name: &&String| self.state.is_replicated(&ServiceKey::new(stack, name));
         if let Some(name) = plan.backups.keys().find(is_replicated) {
@@ -139,6 +135,15 @@ impl Step<'_> {
                 ),
             ));
         }
+        Ok(())
+    }
+
+    fn begin_rollback(&mut self, stack: &StackName, mut plan: RollbackPlan) -> Result<(), Refusal> {
+        let existing = self.state.stacks.get(stack).filter(|found| !found.removing);
+        let existing = existing.ok_or_else(|| Refusal::NotFound {
+            object: format!("stack `{stack}`"),
+        })?;
+        self.refuse_replicated(stack, &plan)?;
         let rights = (self.state).admit_in_log(Deployer::Admin, &plan.request.spec)?;
         // The data must go where the containers of the old revision will look for it.
         self.keep_places(&mut plan.request);

@@ -19,6 +19,14 @@ pub(super) struct Location {
 pub(super) const UNKNOWN_TO_SOURCE: &str =
     "a preview gets its source's access only for submodules that the source's own branch has";
 
+/// Returns the SSH URL for the path of `url` on the server of `ssh_url`.
+fn on_server_of(ssh_url: &str, url: &str) -> String {
+    let server = split_path(ssh_url).0;
+    let root = if server.contains("://") { "/" } else { "" };
+    let path = split_path(url).1.trim_start_matches('/');
+    format!("{server}{root}{path}")
+}
+
 /// Checks the URL that a repository at `base` gives a submodule. For a preview, `known` has the URLs of the submodules of
 /// its source.
 pub(super) fn locate(
@@ -58,10 +66,7 @@ pub(super) fn locate(
         (Remote::Ssh { host, .. }, Remote::Http { host: other, .. })
             if host.eq_ignore_ascii_case(other) =>
         {
-            let server = split_path(&source.url).0;
-            let root = if server.contains("://") { "/" } else { "" };
-            let path = split_path(&url).1.trim_start_matches('/');
-            ssh_url = is_allowed.then(|| format!("{server}{root}{path}"));
+            ssh_url = is_allowed.then(|| on_server_of(&source.url, &url));
             lacks_login = !is_allowed;
         }
         (_, Remote::Http { .. }) => {}

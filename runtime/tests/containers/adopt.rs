@@ -223,7 +223,9 @@ async fn incomplete_containers_are_removed_when_an_engine_opens() {
         .find(|line| line.contains(" - cgroup"))
         .and_then(|line| line.split(' ').nth(4));
     if let Some(point) = point {
-        std::fs::create_dir_all(format!("{point}/orc/{}/lost", machine.config.engine_id)).unwrap();
+        // Another test's engine removes the shared parent whenever it is empty.
+        let lost = format!("{point}/orc/{}/lost", machine.config.engine_id);
+        assert!((0..10).any(|_| std::fs::create_dir_all(&lost).is_ok()));
     }
     let runtime = machine.runtime().await;
     assert!(runtime.list().await.unwrap().is_empty());

@@ -51,7 +51,10 @@ fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost()
     );
     shell.through("server setup").ok();
     // An engine that `sshd` has started lacks the settings of the test.
-    cluster.on(1).run("engine stop").ok();
+    cluster
+        .on(1)
+        .shell("env -i /usr/local/bin/orc engine stop")
+        .ok();
     let key = key_in(shell.through("backup target add").ok());
     cluster
         .on(1)

@@ -1,5 +1,7 @@
 //! Runs each client that connects to the outside against the same faults.
 
+#![allow(clippy::print_stdout, reason = "the test runner captures the output")]
+
 mod front;
 
 use std::cell::Cell;
