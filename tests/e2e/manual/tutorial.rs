@@ -32,6 +32,10 @@ fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost()
         machine.file("keys.env", S3::KEYS).install_restic();
         set_hosts(machine, "10.0.0.11 guestbook.example.org");
     }
+    // Only the first server is set up over SSH.
+    for node in 2..=4 {
+        cluster.on(node).shell("rm \"$ORC_DATA_DIR\"").ok();
+    }
     let mut section = Section::whole(PAGE);
     let prepare = |shell: &mut super::blocks::Shell<'_>| {
         shell.profile = "export CURL_CA_BUNDLE=~/root.crt EMAIL=me@example.org GIT_AUTHOR_NAME=Me GIT_COMMITTER_NAME=Me".to_owned();
