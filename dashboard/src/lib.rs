@@ -190,9 +190,7 @@ impl Dashboard {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .await
             .doing(doing)?;
-        let mut token = [0; 16];
-        rustix::rand::getrandom(&mut token, rustix::rand::GetRandomFlags::empty())
-            .doing(|| "cannot create a token".to_owned())?;
+        let token = host_ops::random::bytes::<16>().doing(|| "cannot create a token".to_owned())?;
         let root = format!("/{}", api::hex::encode(&token));
         let own = || {
             rustix::system::uname()

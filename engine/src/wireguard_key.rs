@@ -4,7 +4,6 @@ use std::path::Path;
 
 use agent::wireguard::PrivateKey;
 use client::failure::{Context, Outcome};
-use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Returns the key of a node, and creates it if needed. A machine that has left its cluster forgets it.
 pub(crate) fn load(data: &Path, is_node: bool) -> Outcome<Option<PrivateKey>> {
@@ -20,8 +19,8 @@ pub(crate) fn load(data: &Path, is_node: bool) -> Outcome<Option<PrivateKey>> {
     {
         return Ok(Some(PrivateKey(key)));
     }
-    let (mut key, doing) = ([0; 32], || format!("cannot create `{}`", path.display()));
-    getrandom(&mut key, GetRandomFlags::empty()).doing(doing)?;
+    let doing = || format!("cannot create `{}`", path.display());
+    let key = host_ops::random::bytes().doing(doing)?;
     host_ops::file::replace(&path, &key).doing(doing)?;
     Ok(Some(PrivateKey(key)))
 }

@@ -16,8 +16,7 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Replaces a file by one with this mode. Waits for the disk only if `durable` is set.
 pub fn replace_with(path: &Path, content: &[u8], mode: u32, durable: bool) -> io::Result<()> {
-    let mut random = [0; 4];
-    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
+    let random = crate::random::bytes()?;
     let temporary = path.with_extension(format!("{:08x}{UNFINISHED}", u32::from_ne_bytes(random)));
     let mut options = File::options();
     options.write(true).create_new(true).mode(mode);

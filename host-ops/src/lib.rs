@@ -15,5 +15,6 @@ pub mod memory;
 pub mod mounts;
 pub mod names;
 pub mod peer;
+pub mod random;
 pub mod task;
 pub mod user_namespace;

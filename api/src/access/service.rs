@@ -32,10 +32,7 @@ fn user_of<T>(request: &Request<T>) -> Result<Caller, Status> {
 }
 
 fn new_token() -> Result<String, Status> {
-    let mut bytes = [0; 32];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
-        .map_err(std::io::Error::from)?;
-    Ok(crate::hex::encode(&bytes))
+    Ok(crate::hex::encode(&host_ops::random::bytes::<32>()?))
 }
 
 #[tonic::async_trait]

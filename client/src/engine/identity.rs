@@ -38,9 +38,7 @@ pub fn engine_id(data: &Path) -> Outcome<String> {
 }
 
 fn random_id() -> io::Result<String> {
-    let mut bytes = [0; 4];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(api::hex::encode(&bytes))
+    Ok(api::hex::encode(&host_ops::random::bytes::<4>()?))
 }
 
 /// Fails if an engine with this version is of a later release than this program.

@@ -10,9 +10,7 @@ pub(crate) fn hash(text: &str) -> String {
 
 /// Returns 64 random hexadecimal digits.
 pub(crate) fn random() -> std::io::Result<String> {
-    let mut bytes = [0; 32];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(api::hex::encode(&bytes))
+    Ok(api::hex::encode(&host_ops::random::bytes::<32>()?))
 }
 
 pub(crate) fn container(task: TaskId) -> String {

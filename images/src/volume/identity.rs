@@ -7,16 +7,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
 
-use rustix::rand::{GetRandomFlags, getrandom};
-
 use super::{METADATA, Volume, Volumes};
 use crate::{Error, Result};
 
 /// Returns an id for data that is created now.
 pub(super) fn new_id() -> Result<String> {
-    let mut random = [0; 8];
-    getrandom(&mut random, GetRandomFlags::empty())
-        .map_err(Error::io("cannot create the id of a volume"))?;
+    let random =
+        host_ops::random::bytes().map_err(Error::io("cannot create the id of a volume"))?;
     let number = u64::from_le_bytes(random);
     Ok(format!("{:x}-{number:016x}", crate::now_ms()))
 }

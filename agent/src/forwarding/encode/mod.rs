@@ -75,9 +75,8 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(job: &Job, settings: &Forwarding) -> Self {
-        let mut random = [0; 8];
         // This cannot fail on the kernels that orc supports.
-        let _ = rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty());
+        let random: [u8; 8] = host_ops::random::bytes().unwrap_or_default();
         let mut tag = job.tag.clone();
         let mut time_zone = TimeZone::UTC;
         if matches!(settings.protocol, Protocol::Syslog { .. }) {

@@ -292,9 +292,7 @@ async fn build_images(
 
 /// Returns a suffix that makes the name of a container unique.
 pub(super) fn random_suffix() -> Outcome<String> {
-    let mut bytes = [0; 6];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
-        .doing(|| "cannot generate a name".to_owned())?;
+    let bytes = host_ops::random::bytes::<6>().doing(|| "cannot generate a name".to_owned())?;
     Ok(client::api::hex::encode(&bytes))
 }
 
