@@ -11,6 +11,7 @@ pub mod file;
 pub mod git;
 pub mod id_range;
 pub mod interface;
+pub mod line_pattern;
 pub mod memory;
 pub mod mounts;
 pub mod names;

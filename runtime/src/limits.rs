@@ -34,9 +34,6 @@ pub const LOG_FILES: u32 = 3;
 pub const LOG_LINE_BYTES: usize = 16 << 10;
 /// Bytes up to which a search joins those records again.
 pub const WHOLE_LINE_BYTES: usize = 256 << 10;
-/// Maximum size of the pattern of a search, as text and compiled.
-pub const PATTERN_BYTES: usize = 1 << 10;
-pub const PATTERN_MEMORY_BYTES: usize = 4 << 20;
 /// Maximum time from the start of a shim until it reports whether the container's program runs.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that removing a cgroup waits for killed processes.

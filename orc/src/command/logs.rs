@@ -4,7 +4,7 @@ mod context;
 mod range;
 
 use client::cluster::view::StackView;
-use runtime::LogSearch;
+use host_ops::line_pattern::LinePattern;
 
 use self::context::{ContextFilter, Counter, GroupPrinter};
 pub(crate) use self::range::Range;
@@ -171,7 +171,7 @@ async fn start<'a, Opened: Future<Output = Outcome<Lines>>>(
         let printer = LogPrinter::new(style, lines.names());
         return Ok((lines, Box::new(printer)));
     };
-    let search = LogSearch::new(pattern)
+    let search = LinePattern::new(pattern)
         .map_err(|reason| Failure::new(format!("the pattern is not valid: {reason}")))?;
     // `--tail` counts matches, so the filter must know how many there are before it sees the first.
     let tail = query.tail.filter(|tail| *tail > 0);

@@ -1,26 +1,18 @@
-//! Finds the lines of a log that match a pattern. It sees a line as a terminal shows it: whole, and without escape codes.
+//! Finds the lines of a log that match a pattern. It joins the records of a long line first.
 
 use std::collections::VecDeque;
 
+use host_ops::line_pattern::{ESCAPE, LinePattern};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
-use regex_automata::util::prefilter::Prefilter;
-use regex_automata::util::syntax;
-use regex_automata::{MatchKind, meta};
-use regex_syntax::hir::literal::{ExtractKind, Extractor};
 
 use super::parse;
-use crate::limits::{PATTERN_BYTES, PATTERN_MEMORY_BYTES, WHOLE_LINE_BYTES};
+use crate::limits::WHOLE_LINE_BYTES;
 use crate::status::LogLine;
-
-const ESCAPE: u8 = 0x1b;
 
 /// A search in one log. Clone it for each further log, before it has seen a record.
 #[derive(Clone, Debug)]
 pub struct LogSearch {
-    /// Shared, because each copy of a regular expression has caches of its own.
-    regex: std::sync::Arc<meta::Regex>,
-    /// Finds texts of which each match contains one, if the pattern has such texts.
-    literals: Option<Prefilter>,
+    pattern: LinePattern,
     /// The beginning of a long line, by stream.
     begun: [Vec<u8>; 2],
 }
@@ -31,30 +23,8 @@ impl LogSearch {
     /// # Errors
     /// Returns why the pattern is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        if pattern.len() > PATTERN_BYTES {
-            return Err(format!("it is longer than {PATTERN_BYTES} bytes"));
-        }
-        let at = |span: &regex_syntax::ast::Span| format!("at character {}", span.start.column);
-        let tree = syntax::parse_with(pattern, &syntax::Config::new().utf8(false));
-        let tree = tree.map_err(|error| match error {
-            regex_syntax::Error::Parse(own) => format!("{} {}", own.kind(), at(own.span())),
-            regex_syntax::Error::Translate(own) => format!("{} {}", own.kind(), at(own.span())),
-            other => other.to_string(),
-        })?;
-        let config = meta::Config::new()
-            .utf8_empty(false)
-            .nfa_size_limit(Some(PATTERN_MEMORY_BYTES));
-        let regex = meta::Builder::new().configure(config).build_from_hir(&tree);
-        let suffixes = || {
-            let mut texts = Extractor::new().kind(ExtractKind::Suffix).extract(&tree);
-            texts.optimize_for_suffix_by_preference();
-            Prefilter::new(MatchKind::LeftmostFirst, texts.literals()?)
-        };
         Ok(Self {
-            regex: regex.map_err(|_| "it repeats too much")?.into(),
-            literals: Prefilter::from_hir_prefix(MatchKind::LeftmostFirst, &tree)
-                .filter(Prefilter::is_fast)
-                .or_else(suffixes),
+            pattern: LinePattern::new(pattern)?,
             begun: Default::default(),
         })
     }
@@ -69,25 +39,13 @@ impl LogSearch {
             }
             record.bytes = std::mem::take(begun);
         }
-        self.is_match(&record.bytes).then_some(record)
-    }
-
-    /// Returns whether a whole line, without its line feed, matches the pattern.
-    #[must_use]
-    pub fn is_match(&self, line: &[u8]) -> bool {
-        let text = line.strip_suffix(b"\r").unwrap_or(line);
-        match memchr(ESCAPE, text) {
-            None => self.regex.is_match(text),
-            Some(_) => self
-                .regex
-                .is_match(&anstream::adapter::strip_bytes(text).into_vec()),
-        }
+        self.pattern.is_match(&record.bytes).then_some(record)
     }
 
     /// Takes records, each with its line feed. Where it can, it parses only those that contain one of the literals.
     pub(super) fn scan(&mut self, records: &[u8], found: &mut VecDeque<LogLine>) {
         // An escape code or the end of a record could be in the middle of a literal.
-        let literals = self.literals.clone().filter(|_| {
+        let literals = self.pattern.literals.clone().filter(|_| {
             self.begun.iter().all(Vec::is_empty)
                 && memchr(ESCAPE, records).is_none()
                 && memmem::find(records, b" P ").is_none()

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use client::logs::Printer;
-use runtime::LogSearch;
+use host_ops::line_pattern::LinePattern;
 
 /// The number of lines to show around each match.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(super) trait GroupPrinter: Printer {
 /// Passes on the matching lines of each container, and their context.
 pub(super) struct ContextFilter<P> {
     printer: P,
-    search: LogSearch,
+    search: LinePattern,
     context: Context,
     containers: BTreeMap<String, Container>,
     has_printed: bool,
@@ -52,7 +52,7 @@ struct Container {
 }
 
 impl<P> ContextFilter<P> {
-    pub(super) fn new(printer: P, search: LogSearch, context: Context) -> Self {
+    pub(super) fn new(printer: P, search: LinePattern, context: Context) -> Self {
         Self {
             printer,
             search,
@@ -133,7 +133,7 @@ mod tests {
             ("a1! a2 a3 a4! a5", 1, 1, Some(1), "a3 a4! a5"),
             ("a1 a2", 1, 1, None, ""),
         ] {
-            let search = LogSearch::new("!$").unwrap();
+            let search = LinePattern::new("!$").unwrap();
             let mut filter =
                 ContextFilter::new(Recorder(Vec::new()), search, Context { before, after });
             if let Some(tail) = tail {
