@@ -15,6 +15,8 @@
 extern crate skip;
 
 mod archive;
+mod blobs;
+mod blocking;
 mod build;
 mod clock;
 mod commit;
@@ -51,6 +53,7 @@ use unpack::unpack_over;
 
 use std::path::PathBuf;
 
+pub use blocking::blocking;
 pub use build::{ImageFiles, NewConfig};
 pub use clock::now_ms;
 pub use commit::CommitOptions;
@@ -61,7 +64,7 @@ pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use libraries::libraries;
 pub use login::{Login, log_in, log_out};
-pub use pull::{blocking, check_access};
+pub use pull::check_access;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::artifact::{MAIN_FILE, ProjectFiles, add_document, pull_project, push_project};

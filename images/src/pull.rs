@@ -8,15 +8,13 @@ use host_ops::task::spawn_blocking;
 use tokio::sync::oneshot;
 
 use super::config::{self, Parsed};
-use super::registry::Registry;
 use super::registry::mirror::{Source, Sources};
+use super::registry::{Progress, Registry};
 use super::store::{Arriving, Blob, Layer, chain_ids, is_demo};
 use super::{
     Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Reference, Result,
     Variant, demo, limits,
 };
-
-pub(crate) type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
 
 /// Checks that a registry or one of its mirrors gives the image to these credentials. Downloads at most its manifest.
 /// Presents no client certificate, because that would make a private image look public.
@@ -299,16 +297,4 @@ pub(super) fn check_layers(parsed: &Parsed, count: usize) -> Result<Vec<Digest>>
         )),
         _ => Ok(chain_ids(&parsed.diff_ids)),
     }
-}
-
-/// Runs work of the store on a thread where it does not delay other tasks.
-///
-/// # Errors
-/// The error of the work, or its panic.
-pub async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    spawn_blocking(work)
-        .await
-        .map_err(Error::io("a task of the image store failed"))?
 }

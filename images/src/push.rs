@@ -5,12 +5,13 @@ use std::io;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::archive::{INDEX_TYPE, MANIFEST_TYPE, index, manifest, platform_entry};
+use crate::archive::{INDEX_TYPE, index, manifest, platform_entry};
 use crate::compress::Compressor;
 use crate::copy::Tree;
 use crate::digest::copy_hashed;
-use crate::pull::Progress;
-use crate::registry::{Access, Registry};
+use crate::registry::Progress;
+use crate::registry::manifest::MANIFEST_TYPE;
+use crate::registry::{Access, Registry, push_error, tagged};
 use crate::store::{Blob, Layer, is_demo};
 use crate::{
     Credentials, Digest, Error, ImageStore, PullProgress, Reference, Result, Variant, limits,
@@ -195,26 +196,4 @@ pub(crate) enum Compressed {
         blob: Blob,
         diff_id: Digest,
     },
-}
-
-/// Reads a name to push to.
-pub(crate) fn tagged(name: &str) -> Result<Reference> {
-    let reference: Reference = name.parse()?;
-    match reference.digest() {
-        None => Ok(reference),
-        Some(_) => Err(Error::Reference {
-            reference: name.to_owned(),
-            reason: "an image is pushed by its tag, without a digest",
-        }),
-    }
-}
-
-pub(crate) fn push_error(reference: &Reference, error: Error) -> Error {
-    match error {
-        Error::Registry { reason, .. } => Error::Push {
-            reference: reference.familiar(),
-            reason,
-        },
-        other => other,
-    }
 }

@@ -8,7 +8,7 @@ mod load;
 mod save;
 mod spool;
 
-pub(crate) use save::{INDEX_TYPE, MANIFEST_TYPE, index, manifest, platform_entry};
+pub(crate) use save::{INDEX_TYPE, index, manifest, platform_entry};
 
 use std::collections::BTreeMap;
 

@@ -11,11 +11,11 @@ use super::{
     OCI_NAME, blob_path,
 };
 use crate::push::Compressed;
+use crate::registry::manifest::MANIFEST_TYPE;
 use crate::registry::platform;
 use crate::store::Blob;
 use crate::{Digest, Error, ImageStore, Reference, Result, Variant, config, limits};
 
-pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";

@@ -9,9 +9,9 @@ use std::io::Write;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::manifest::MANIFEST_TYPE;
 use super::{Access, Failure, Registry, failed, http};
-use crate::archive::MANIFEST_TYPE;
-use crate::store::Blob;
+use crate::blobs::Blob;
 use crate::{Credentials, Digest, Error, Reference, Result, limits};
 
 /// The name of the Compose file among [`ProjectFiles`].
@@ -144,7 +144,7 @@ pub async fn push_project(
     has_artifact_type: Option<bool>,
     credentials: &Credentials,
 ) -> Result<Digest> {
-    let reference = crate::push::tagged(name)?;
+    let reference = super::tagged(name)?;
     let push = async {
         let bytes = files.values().map(|content| content.len() as u64).sum();
         check_size(files.len(), bytes).map_err(|reason| failed(&reference, &reason))?;
@@ -184,7 +184,7 @@ pub async fn push_project(
         }
     };
     push.await
-        .map_err(|error| crate::push::push_error(&reference, error))
+        .map_err(|error| super::push_error(&reference, error))
 }
 
 impl Registry<'_> {

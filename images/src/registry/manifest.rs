@@ -3,8 +3,10 @@
 use serde::Deserialize;
 
 use super::platform::{self, Platform};
-use crate::store::Blob;
+use crate::blobs::Blob;
 use crate::{Digest, Error, Result, limits};
+
+pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The media types to request from registries.
 pub(super) const ACCEPT: [&str; 4] = [

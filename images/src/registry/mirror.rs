@@ -9,7 +9,7 @@ use reqwest::Url;
 
 use super::daemon;
 use super::insecure::InsecureRegistries;
-use crate::pull::Progress;
+use crate::registry::Progress;
 use crate::{Credentials, Error, PullProgress, Reference, Result, chain, limits};
 
 /// A place to pull an image from.

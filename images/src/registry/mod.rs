@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use reqwest::{Method, Response, StatusCode, Url, header};
 
-use super::store::{Blob, PartialBlob};
+use super::blobs::{Blob, PartialBlob};
 use super::{Digest, Error, PullProgress, Reference, Result, limits};
 pub(super) use connect::Access;
 pub(super) use http::{Auth, Body, Http, check};
@@ -32,6 +32,9 @@ use insecure::InsecureRegistries;
 use manifest::{ImageManifest, Manifest};
 pub use retry::LOGIN_ADVICE;
 pub(super) use retry::{Attempts, Failure};
+pub(super) use upload::{push_error, tagged};
+
+pub(super) type Progress<'a> = &'a (dyn Fn(PullProgress) + Send + Sync);
 
 /// An image's manifest, and the digest of the document that the reference names.
 pub(super) struct Resolved {

@@ -20,8 +20,8 @@ use tokio::sync::mpsc;
 use super::Registry;
 use super::http::{self, Auth, Request};
 use super::retry::{Attempts, Failure};
-use crate::store::Blob;
-use crate::{Digest, PullProgress, Result, limits};
+use crate::blobs::Blob;
+use crate::{Digest, Error, PullProgress, Reference, Result, limits};
 
 /// Size of the parts in which a file is read.
 const PART: usize = 128 << 10;
@@ -276,5 +276,27 @@ impl Body for FileBody {
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::with_exact(self.left)
+    }
+}
+
+/// Reads a name to push to.
+pub(crate) fn tagged(name: &str) -> Result<Reference> {
+    let reference: Reference = name.parse()?;
+    match reference.digest() {
+        None => Ok(reference),
+        Some(_) => Err(Error::Reference {
+            reference: name.to_owned(),
+            reason: "an image is pushed by its tag, without a digest",
+        }),
+    }
+}
+
+pub(crate) fn push_error(reference: &Reference, error: Error) -> Error {
+    match error {
+        Error::Registry { reason, .. } => Error::Push {
+            reference: reference.familiar(),
+            reason,
+        },
+        other => other,
     }
 }

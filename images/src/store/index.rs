@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::blobs::Blob;
 use crate::clock::now_ms;
 use crate::{Digest, Error, Result, Variant, limits};
 
@@ -45,13 +46,6 @@ pub(crate) struct Layer {
     pub(crate) bytes: u64,
     /// The compressed layer. `None` for the built-in image, which is created locally.
     pub(crate) blob: Option<Blob>,
-}
-
-/// Digest and size of a blob.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Blob {
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

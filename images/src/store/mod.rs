@@ -11,8 +11,6 @@
 //!   lock                locked by the process that has the store open
 //! ```
 
-mod arriving;
-mod blobs;
 mod gc;
 mod index;
 mod ingest;
@@ -34,13 +32,12 @@ use std::sync::{Arc, Mutex};
 use super::config::{self, Parsed};
 use super::{DEMO_REFERENCE, Digest, Error, Image, ImageSummary, Reference, Result, limits};
 
-pub(super) use arriving::Arriving;
-use blobs::Blobs;
-pub(super) use blobs::PartialBlob;
+use crate::blobs::Blobs;
+pub(super) use crate::blobs::{Arriving, Blob};
 use gc::Activity;
 pub use gc::Removed;
 use index::Index;
-pub(super) use index::{Blob, Layer, Name, NewImage, Record};
+pub(super) use index::{Layer, Name, NewImage, Record};
 use journal::Journal;
 pub use keep::Entry;
 use layers::Layers;

@@ -18,7 +18,7 @@ pub(crate) struct Arriving {
 
 impl Arriving {
     /// Returns a function that tells how many bytes have arrived.
-    pub(super) fn arrived(&self) -> impl Fn() -> u64 + Sync + use<> {
+    pub(crate) fn arrived(&self) -> impl Fn() -> u64 + Sync + use<> {
         let bytes = self.bytes.clone();
         move || *bytes.borrow()
     }

@@ -1,15 +1,24 @@
 //! Content-addressed files, which are checked once and then found by their digest.
 
+mod arriving;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::Arriving;
-use super::index::replace;
+pub(crate) use self::arriving::Arriving;
 use crate::digest::Hasher;
 use crate::{Digest, Error, Result};
+
+/// Digest and size of a blob.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Blob {
+    pub(crate) digest: Digest,
+    pub(crate) size: u64,
+}
 
 /// Complete blobs in `blobs/sha256/<hex>`, and incomplete downloads in `blobs/partial/<hex>`.
 #[derive(Debug)]
@@ -19,7 +28,7 @@ pub(crate) struct Blobs {
 }
 
 impl Blobs {
-    pub(super) fn open(dir: &Path) -> Result<Blobs> {
+    pub(crate) fn open(dir: &Path) -> Result<Blobs> {
         let blobs = Blobs {
             complete: dir.join("sha256"),
             partial: dir.join("partial"),
@@ -69,7 +78,8 @@ impl Blobs {
     pub(crate) fn write(&self, content: &[u8]) -> Result<Digest> {
         let digest = Digest::of(content);
         if !self.is_stored(&digest, content) {
-            replace(&self.path(&digest), content)?;
+            let path = self.path(&digest);
+            host_ops::file::replace(&path, content).map_err(Error::file("cannot write", &path))?;
         }
         Ok(digest)
     }
@@ -122,7 +132,7 @@ impl Blobs {
     }
 
     /// Removes the blobs that a power failure has left incomplete. Only those of committed images were synced.
-    pub(super) fn remove_damaged(&self, is_committed: impl Fn(&Digest) -> bool) -> Result<()> {
+    pub(crate) fn remove_damaged(&self, is_committed: impl Fn(&Digest) -> bool) -> Result<()> {
         let entries =
             fs::read_dir(&self.complete).map_err(Error::file("cannot list", &self.complete))?;
         let digests = entries.flatten().filter_map(|entry| {
@@ -143,7 +153,7 @@ impl Blobs {
     }
 
     /// Removes all incomplete downloads, and all blobs for which `keep` returns false.
-    pub(super) fn sweep(&self, keep: impl Fn(&Digest) -> bool) -> Result<()> {
+    pub(crate) fn sweep(&self, keep: impl Fn(&Digest) -> bool) -> Result<()> {
         for (dir, is_partial) in [(&self.complete, false), (&self.partial, true)] {
             for entry in fs::read_dir(dir).map_err(Error::file("cannot list", dir))? {
                 let path = entry.map_err(Error::file("cannot list", dir))?.path();
