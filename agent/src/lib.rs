@@ -66,11 +66,8 @@ use settings::{credentials, machine_of, net_config, runtime_config};
 pub use backup::OLDEST_RESTIC;
 pub use disk::Space;
 pub use execute::TaskSocket;
-pub use images::{
-    Credentials, MAIN_FILE, ProjectFiles, add_document, docker_daemon_settings, export_logins,
-    insecure_registries, pull_project, push_project,
-};
-pub use node::{NodeService, log_in};
+pub use images::{DOCKER_CERTS, DOCKER_DAEMON, docker_daemon_settings, insecure_registries};
+pub use node::NodeService;
 pub use proxy::LATENCY_BOUNDS;
 pub use routes::RouteCounters;
 

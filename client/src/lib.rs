@@ -34,6 +34,8 @@ pub mod files;
 mod fuzz;
 pub mod history;
 mod host;
+#[doc(hidden)] // Only for orc's own crates.
+pub mod host_check;
 pub mod http;
 mod image_names;
 mod image_requests;

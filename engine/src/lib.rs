@@ -15,18 +15,14 @@ mod image_access;
 pub mod install;
 mod limits;
 mod log;
-pub mod logins;
 mod membership;
 mod metrics;
 mod migrate;
 pub mod namespaces;
 mod node_file;
-pub mod published;
 pub mod serve;
 mod services;
 pub mod shutdown;
 mod uplink;
 mod wireguard_key;
 mod worker;
-
-pub use docker_api::describe_containers;

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::Digest;
+use super::{Digest, LOGIN_ADVICE, Reference};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -115,6 +115,20 @@ impl Error {
             Self::Registry { is_missing, .. } => *is_missing,
             _ => false,
         }
+    }
+
+    /// Returns the message and a hint, if a registry has refused the credentials of a push or a login.
+    #[must_use]
+    pub fn login_hint(&self) -> Option<(String, String)> {
+        let hint = match self {
+            Self::Push { reference, .. } => {
+                let name = reference.parse::<Reference>().ok()?;
+                format!("run `orc login {}`", name.registry())
+            }
+            Self::Login { .. } => "check the username and password".to_owned(),
+            _ => return None,
+        };
+        Some((chain(self).strip_suffix(LOGIN_ADVICE)?.to_owned(), hint))
     }
 
     /// Returns whether the disk of this host is the cause, and not the source of an image.

@@ -63,7 +63,7 @@ pub use digest::Digest;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
 pub use libraries::libraries;
-pub use login::{Login, log_in, log_out};
+pub use login::{Login, change_login};
 pub use pull::check_access;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
@@ -76,6 +76,10 @@ pub use registry::signature::Signed;
 pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
 pub use variant::Variant;
 
+/// The certificates of registries.
+pub const DOCKER_CERTS: &str = "/etc/docker/certs.d";
+/// The mirrors of Docker Hub, and the insecure registries.
+pub const DOCKER_DAEMON: &str = "/etc/docker/daemon.json";
 /// Reference of the built-in image, which is created from the program's own executable.
 pub const DEMO_REFERENCE: &str = "orc/demo";
 

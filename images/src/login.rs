@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::reference::DEFAULT_REGISTRY;
 use crate::registry::Registry;
 use crate::registry::credentials::ConfigFile;
 use crate::{Credentials, Error, Reference, Result};
@@ -14,12 +15,33 @@ pub struct Login {
     pub password: String,
 }
 
+/// Logs in, or logs out if the user is empty. The registry is named as `docker login` accepts it. Returns whether anything
+/// has changed, and the file that contains the password, if any.
+///
+/// # Errors
+/// The registry rejects the credentials, or Docker's configuration cannot be changed.
+pub async fn change_login(mut login: Login, settings: &Credentials) -> Result<(bool, String)> {
+    login.registry = match login.registry.as_str() {
+        "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
+        name => name
+            .trim_start_matches("https://")
+            .trim_start_matches("http://")
+            .trim_end_matches('/')
+            .to_owned(),
+    };
+    if login.user.is_empty() {
+        return Ok((log_out(&login.registry, settings).await?, String::new()));
+    }
+    let file = log_in(login, settings).await?;
+    Ok((true, file.unwrap_or_default().display().to_string()))
+}
+
 /// Checks credentials with the registry, and stores them. Returns the file that contains the password, or `None` if a
 /// credential helper keeps it.
 ///
 /// # Errors
 /// [`Error::Login`] if the registry rejects the credentials, or they cannot be stored.
-pub async fn log_in(login: Login, settings: &Credentials) -> Result<Option<PathBuf>> {
+pub(crate) async fn log_in(login: Login, settings: &Credentials) -> Result<Option<PathBuf>> {
     let reference = any_image(&login.registry)?;
     let (user, password) = (login.user.clone(), login.password.clone());
     let checked = Registry::check_login(&reference, user, password, settings).await;
@@ -37,7 +59,7 @@ pub async fn log_in(login: Login, settings: &Credentials) -> Result<Option<PathB
 ///
 /// # Errors
 /// [`Error::Login`] if Docker's configuration cannot be changed.
-pub async fn log_out(registry: &str, settings: &Credentials) -> Result<bool> {
+pub(crate) async fn log_out(registry: &str, settings: &Credentials) -> Result<bool> {
     any_image(registry)?;
     let removed = open(registry, settings)?.remove().await;
     removed.map_err(|reason| failed(registry, reason))

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use super::{Digest, Error, limits};
 
-const DEFAULT_REGISTRY: &str = "docker.io";
+pub(crate) const DEFAULT_REGISTRY: &str = "docker.io";
 const DEFAULT_TAG: &str = "latest";
 
 /// A normalized reference: registry, repository, and a tag, a digest or both.

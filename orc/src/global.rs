@@ -133,7 +133,7 @@ impl Global {
             return Ok(site);
         }
         let site = match self.remote()? {
-            Some((_, address)) => Site::over_ssh(&address, engine::logins::find)?,
+            Some((_, address)) => Site::over_ssh(&address, crate::registry::find_logins)?,
             None => Site::local(Dirs::new(self.data_dir.as_deref())?),
         };
         Ok(self.site.get_or_init(|| site))

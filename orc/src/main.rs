@@ -20,12 +20,14 @@ mod conventions;
 mod effect;
 mod global;
 mod help;
+mod host_check;
 mod lazy;
 mod limits;
 #[cfg(test)]
 mod manual;
 mod output;
 mod project;
+mod registry;
 mod remote_file;
 mod suggest;
 mod terminal;

@@ -318,16 +318,8 @@ fn without_cache(mut image: ImageSummary, has_asked: bool) -> Option<ImageSummar
 
 pub(super) fn status(error: &Error) -> Status {
     let message = chain(error);
-    let hint = match error {
-        Error::Push { reference, .. } => reference
-            .parse::<Reference>()
-            .ok()
-            .map(|name| format!("run `orc login {}`", name.registry())),
-        Error::Login { .. } => Some("check the username and password".to_owned()),
-        _ => None,
-    };
-    if let (Some(hint), Some(refusal)) = (hint, message.strip_suffix(images::LOGIN_ADVICE)) {
-        return api::refusal::status(tonic::Code::FailedPrecondition, refusal, Some(&hint));
+    if let Some((refusal, hint)) = error.login_hint() {
+        return api::refusal::status(tonic::Code::FailedPrecondition, &refusal, Some(&hint));
     }
     match error {
         Error::NotFound { .. } | Error::NotPresent { .. } => Status::not_found(message),

@@ -28,7 +28,6 @@ use futures_util::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
 use command::status;
-pub use registry::log_in;
 pub use service::NodeService;
 
 type Answer<T> = Result<Response<T>, Status>;

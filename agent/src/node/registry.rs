@@ -15,7 +15,6 @@ use crate::pull::on_own_thread;
 use crate::pull_tracker::Layers;
 
 /// Docker Hub, which `docker login` uses if no registry is given.
-const DEFAULT_REGISTRY: &str = "docker.io";
 
 /// Uploads an image and reports the progress.
 pub(super) fn push(
@@ -64,33 +63,17 @@ pub(super) fn push(
 ///
 /// # Errors
 /// The registry refuses them, or the file cannot be changed.
-pub async fn log_in(credentials: Credentials, request: LoginRequest) -> Result<LoginReply, Status> {
+pub(super) async fn log_in(
+    credentials: Credentials,
+    request: LoginRequest,
+) -> Result<LoginReply, Status> {
     let settings = with_config(credentials, request.docker_config, request.environment);
-    let registry = match request.registry.as_str() {
-        "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
-        // `docker login` accepts URLs, too.
-        name => name
-            .trim_start_matches("https://")
-            .trim_start_matches("http://")
-            .trim_end_matches('/')
-            .to_owned(),
+    let login = Login {
+        registry: request.registry,
+        user: request.user,
+        password: request.password,
     };
-    let done = on_own_thread(async move || {
-        if request.user.is_empty() {
-            let changed = images::log_out(&registry, &settings).await?;
-            let file = String::new();
-            return Ok(LoginReply { changed, file });
-        }
-        let login = Login {
-            registry,
-            user: request.user,
-            password: request.password,
-        };
-        let file = images::log_in(login, &settings).await?;
-        Ok(LoginReply {
-            changed: true,
-            file: file.map_or_else(String::new, |file| file.display().to_string()),
-        })
-    });
-    done.await.map_err(|error| status(&error))
+    let done = on_own_thread(async move || images::change_login(login, &settings).await);
+    let (changed, file) = done.await.map_err(|error| status(&error))?;
+    Ok(LoginReply { changed, file })
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Check;
-use crate::logins::DOCKER_DAEMON;
+use agent::DOCKER_DAEMON;
 
 const NAME: &str = "daemon.json";
 

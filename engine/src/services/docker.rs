@@ -19,9 +19,7 @@ impl Services {
     pub(super) fn serve_docker_api(&mut self, dirs: &Dirs, host: UnixListener) -> Server {
         let agent = self.agent.node_service();
         let server = Server::new(Config {
-            insecure_registries: || {
-                agent::insecure_registries(crate::logins::DOCKER_DAEMON.as_ref())
-            },
+            insecure_registries: || agent::insecure_registries(agent::DOCKER_DAEMON.as_ref()),
             client: Client::over(
                 in_process(
                     self.guarded_router(Entrance::Owner(DOCKER_CLIENT)),

@@ -1,7 +1,7 @@
 //! `orc config --check`: lists what a file needs and what `up` would reject. Docker compose has no such flag.
 
+use client::host_check::{Check, Scope};
 use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
-use engine::doctor::{self, Check, Scope};
 use serde_json::json;
 
 use super::config::Format;
@@ -70,7 +70,8 @@ pub(crate) fn run(
     let others = Vec::from_iter(findings.iter().filter(|found| !is_row(found)).cloned());
     let verdict =
         project::refuse_errors(&findings).and_then(|()| check_request(site, &loaded, &files));
-    let blockers = super::runtime()?.block_on(doctor::blockers(site, Scope::Required))?;
+    let blockers =
+        super::runtime()?.block_on(crate::host_check::blockers(site, Scope::Required))?;
     output.data(&match format {
         Format::Json => as_json(&loaded, &rows, &errors, &blockers)?,
         Format::Yaml => as_table(&loaded, &rows, verdict.is_ok() && blockers.is_empty()),

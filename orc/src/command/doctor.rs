@@ -2,7 +2,7 @@
 
 use anstyle::AnsiColor;
 use client::failure::{Failure, Outcome};
-use engine::doctor::{self, Check, Scope, Status};
+use client::host_check::{Check, Scope, Status};
 use serde_json::json;
 
 use crate::global::Global;
@@ -25,7 +25,7 @@ pub(crate) struct Args {
 /// Prints all checks. Fails if containers cannot run.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     // Scripts get JSON even if the engine is out of reach.
-    let checks = async { doctor::check(global.site()?).await };
+    let checks = async { crate::host_check::check(global.site()?).await };
     let checks = checks.await.unwrap_or_else(|failure| {
         let fix = "run `orc doctor` on the engine's host, as the user who owns the engine";
         vec![Check::from_failure("engine", failure, fix)]
@@ -66,7 +66,7 @@ fn print(check: &Check, output: &Output) {
 /// Fails if the host cannot run containers, so that a command stops before it has created anything.
 pub(super) async fn require_usable_host(global: &Global, output: &Output) -> Outcome {
     refuse(
-        &doctor::blockers(global.site()?, Scope::Quick).await?,
+        &crate::host_check::blockers(global.site()?, Scope::Quick).await?,
         output,
     )
 }

@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     for (tasks, client) in nodes.with_tasks(&tasks) {
         let ids = Vec::from_iter(tasks.iter().map(|view| view.task.id));
         if let Some(first) = tasks.first() {
-            let objects = engine::describe_containers(client, first.task.node, &ids).await?;
+            let objects = docker_api::describe_containers(client, first.task.node, &ids).await?;
             described.extend(ids.into_iter().zip(objects));
         }
     }

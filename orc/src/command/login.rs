@@ -88,7 +88,7 @@ pub(crate) async fn log_out(args: &LogoutArgs, global: &Global, output: &Output)
 /// Logins stay on this machine, even if the engine is on another.
 async fn send(request: LoginRequest, global: &Global) -> Outcome<LoginReply> {
     match global.remote()? {
-        Some(_) => engine::logins::log_in(request).await,
+        Some(_) => crate::registry::log_in(request).await,
         None => global.connect().await?.log_in(request).await,
     }
 }

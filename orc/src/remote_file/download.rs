@@ -133,7 +133,7 @@ async fn fetch(address: &Address, home: &Path, versions: &Path) -> Outcome<Strin
     fs::create_dir_all(&files).doing(doing)?;
     let version = match address.published_name() {
         Some(name) => {
-            let (digest, contents) = engine::published::pull(&name).await?;
+            let (digest, contents) = crate::registry::pull_project(&name).await?;
             for (name, content) in contents {
                 fs::write(files.join(name), content).doing(doing)?;
             }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use client::failure::{Context, Failure, Outcome};
 use client::files::relative;
 use compose_spec::{LoadRequest, Loaded, MemoryFiles, Project, clean_path};
-use engine::published::{MAIN_FILE, ProjectFiles, add_document};
+use images::{MAIN_FILE, ProjectFiles, add_document};
 use serde_json::json;
 
 use crate::limits::PUBLISHED_FILE_BYTES;

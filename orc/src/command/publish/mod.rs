@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         contents.pin_images(project::project(&loaded)?);
     }
     let has_artifact_type = args.oci_version.as_ref().map(|version| version == "1.1");
-    let digest = engine::published::push(name, &contents.files(), has_artifact_type).await?;
+    let digest = crate::registry::push_project(name, &contents.files(), has_artifact_type).await?;
     output.line(&format!("{name}: {digest}"));
     output.note(&format!("run it with `orc -f oci://{name} up`"));
     Ok(())

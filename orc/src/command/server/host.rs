@@ -238,7 +238,7 @@ impl Host {
 }
 
 pub(super) async fn connect(address: &Address) -> Outcome<Client> {
-    Site::over_ssh(address, engine::logins::find)?
+    Site::over_ssh(address, crate::registry::find_logins)?
         .connect()
         .await
 }
