@@ -49,9 +49,10 @@ const IMPURE_WORDS: [&str; 13] = [
     "SystemTime",
 ];
 /// The modules that may use `unsafe`.
-const UNSAFE: [&str; 27] = [
+const UNSAFE: [&str; 28] = [
     "backup/src/program.rs",
-    "host-ops/src/file.rs",
+    "host-ops/src/file/linux.rs",
+    "host-ops/src/socket.rs",
     "host-ops/src/id_range.rs",
     "host-ops/src/memory.rs",
     "host-ops/src/names.rs",

@@ -29,6 +29,8 @@ pub mod readers;
 pub mod refusal;
 pub mod relay;
 mod router;
+#[cfg(target_os = "linux")]
+mod steady_clock;
 pub mod tls;
 pub mod token;
 pub mod tunnel;
@@ -37,11 +39,12 @@ mod usage;
 pub mod views;
 pub mod x509;
 
-#[doc(hidden)] // Only for orc's own crates.
-pub use clock::SteadyClock;
 pub use clock::{now, now_ms};
 pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
+#[doc(hidden)] // Only for orc's own crates.
+#[cfg(target_os = "linux")]
+pub use steady_clock::SteadyClock;
 pub use units::size_text;
 
 /// Answers `Dispatch.CheckSignature`. The engine provides it, because it needs both the state and a registry.

@@ -61,4 +61,5 @@ pub(crate) const ACCESS_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The longest such time.
 pub(crate) const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The smallest change of the system clock that an engine follows, in milliseconds.
+#[cfg(target_os = "linux")]
 pub(crate) const CLOCK_STEP_MS: u64 = 2_000;

@@ -19,6 +19,7 @@ use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
 use crate::recovery::with_silent_managers;
+use crate::refusal::Reply;
 use api::now_ms;
 pub use nodes::{find_node, node_state, port_problems, problems, short_address};
 

@@ -9,7 +9,7 @@ use crate::limits::UNREAD_POLL;
 pub(crate) async fn wait_until_read(socket: BorrowedFd<'_>, limit: Duration) {
     let deadline = Instant::now() + limit;
     // The socket is writable all the time, so readiness does not show that its queue has become empty.
-    while host_ops::peer::has_queued_output(socket) && Instant::now() < deadline {
+    while host_ops::socket::has_queued_output(socket) && Instant::now() < deadline {
         tokio::time::sleep(UNREAD_POLL).await;
     }
 }

@@ -1,11 +1,20 @@
 //! Reads files with a limit, and replaces them atomically. Concurrent replacements all succeed, and readers see one of the contents.
 
+#[cfg_attr(all(target_os = "linux", not(client_only)), path = "file/linux.rs")]
+#[cfg_attr(
+    not(all(target_os = "linux", not(client_only))),
+    path = "file/portable.rs"
+)]
+mod system;
+
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use rustix::fs::OFlags;
+
+pub use system::{is_being_written, sync_file_system};
 
 const UNFINISHED: &str = ".unfinished";
 
@@ -37,11 +46,6 @@ pub fn replace_with(path: &Path, content: &[u8], mode: u32, durable: bool) -> io
 /// Syncs the directory that contains a path, which makes a rename durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
-}
-
-/// Syncs the whole file system of a path, which is faster than syncing many new files one by one.
-pub fn sync_file_system(path: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(path)?)?)
 }
 
 /// Removes the temporary files that a killed process has left in a directory. They can contain keys.
@@ -95,12 +99,8 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 pub fn disk_usage(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let directory = directory.canonicalize().unwrap_or_default();
-    let mounts = crate::mounts::list().into_iter().flatten();
-    let mount_points = Vec::from_iter(
-        mounts
-            .map(|mount| mount.mount_point)
-            .filter(|path| path.starts_with(&directory)),
-    );
+    let mount_points =
+        Vec::from_iter(system::mount_points().filter(|path| path.starts_with(&directory)));
     let (mut bytes, mut directories) = (0, vec![directory]);
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -127,26 +127,4 @@ pub fn is_other_socket(path: &Path, own: &Path) -> bool {
     path.metadata()
         .is_ok_and(|file| file.file_type().is_socket())
         && path.canonicalize().is_ok_and(|real| !is_own(&real))
-}
-
-/// Returns whether any process has this file open for writing. The kernel tells only the file's owner, and root.
-#[allow(unsafe_code)] // Leases have no safe wrapper.
-pub fn is_being_written(file: &std::fs::File) -> bool {
-    /// Replaces SIGIO, which a writer would cause in this moment, and which ends a process.
-    const F_SETSIG: libc::c_int = 10;
-    let fd = std::os::fd::AsRawFd::as_raw_fd(file);
-    // SAFETY: these commands take numbers, and the descriptor is open.
-    let control = |command, value: libc::c_int| unsafe { libc::fcntl(fd, command, value) };
-    control(F_SETSIG, libc::SIGURG);
-    // A lease for reading is granted unless there is a writer.
-    if control(libc::F_SETLEASE, libc::F_RDLCK) == 0 {
-        control(libc::F_SETLEASE, libc::F_UNLCK);
-        return false;
-    }
-    let is_refused = std::io::Error::last_os_error().kind() == std::io::ErrorKind::WouldBlock;
-    // NFS and SMB give the same answer if the server has not delegated the file.
-    let is_remote = |kind| [0x6969, 0xff53_4d42, 0xfe53_4d42].contains(&kind);
-    is_refused
-        && !rustix::fs::fstatfs(file)
-            .is_ok_and(|found| u64::try_from(found.f_type).is_ok_and(is_remote))
 }

@@ -20,6 +20,7 @@ use rustix::io::Errno;
 use tar::Builder;
 
 use crate::error::{Error, Result};
+pub use crate::is_content_path;
 use crate::{inside, unpack_over};
 pub use fingerprint::{FileDigests, Fingerprint, PlainFile};
 use pack::{Packer, stat};
@@ -222,11 +223,4 @@ impl Tree {
             OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW,
         )
     }
-}
-
-/// Returns whether a path such as `directory/.` refers to the content of a directory, not to the directory itself.
-#[must_use]
-pub fn is_content_path(path: &Path) -> bool {
-    let bytes = path.as_os_str().as_bytes();
-    bytes.ends_with(b"/.") || matches!(bytes, b"." | b"/" | b"")
 }

@@ -9,62 +9,91 @@
 //! reference ──► registry | archive | demo ──► blobs/sha256/<digest> ──► unpack ──► layers/<chain id>
 //!                                                       └───────────► index.json (names, images), written last
 //! ```
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 #[cfg(test)]
 #[macro_use]
 extern crate skip;
 
-mod archive;
 mod blobs;
 mod blocking;
-mod build;
 mod clock;
-mod commit;
-mod compress;
 mod config;
-pub mod copy;
-mod demo;
 mod digest;
 mod download;
 mod error;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
-pub mod inside;
-mod libraries;
 pub mod limits;
 mod login;
-mod lower;
-mod owners;
-mod pull;
-mod push;
 mod reference;
 mod registry;
-pub mod snapshot;
-mod store;
 #[cfg(test)]
 mod tests;
-mod unpack;
 mod variant;
+
+// The store and everything that touches the files of images. Other systems get only the registry client.
+#[cfg(target_os = "linux")]
+mod archive;
+#[cfg(target_os = "linux")]
+mod build;
+#[cfg(target_os = "linux")]
+mod commit;
+#[cfg(target_os = "linux")]
+mod compress;
+#[cfg(target_os = "linux")]
+pub mod copy;
+#[cfg(target_os = "linux")]
+mod demo;
+#[cfg(target_os = "linux")]
+pub mod inside;
+#[cfg(target_os = "linux")]
+mod libraries;
+#[cfg(target_os = "linux")]
+mod lower;
+#[cfg(target_os = "linux")]
+mod owners;
+#[cfg(target_os = "linux")]
+mod pull;
+#[cfg(target_os = "linux")]
+mod push;
+#[cfg(target_os = "linux")]
+pub mod snapshot;
+#[cfg(target_os = "linux")]
+mod store;
+#[cfg(target_os = "linux")]
+mod unpack;
+#[cfg(target_os = "linux")]
 pub mod volume;
+#[cfg(target_os = "linux")]
 mod xattr;
 
+#[cfg(target_os = "linux")]
+pub use build::{ImageFiles, NewConfig};
+#[cfg(target_os = "linux")]
+pub use commit::CommitOptions;
+#[cfg(target_os = "linux")]
+pub use compress::{gzip_message, zlib_message};
+#[cfg(target_os = "linux")]
+pub use libraries::libraries;
+#[cfg(target_os = "linux")]
+pub use pull::check_access;
+#[cfg(target_os = "linux")]
+pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
+#[cfg(target_os = "linux")]
 use unpack::unpack_over;
 
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 pub use blocking::blocking;
-pub use build::{ImageFiles, NewConfig};
 pub use clock::now_ms;
-pub use commit::CommitOptions;
-pub use compress::{gzip_message, zlib_message};
 pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
-pub use libraries::libraries;
 pub use login::{Login, change_login};
-pub use pull::check_access;
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::artifact::{MAIN_FILE, ProjectFiles, add_document, pull_project, push_project};
@@ -73,7 +102,6 @@ pub use registry::daemon::docker_daemon_settings;
 pub use registry::insecure::insecure_registries;
 pub use registry::platform::ARCHITECTURE;
 pub use registry::signature::Signed;
-pub use store::{CacheLimit, Entry, ImageStore, Removed, Trimmed, is_demo};
 pub use variant::Variant;
 
 /// The certificates of registries.
@@ -180,4 +208,11 @@ pub enum PullProgress {
     Retrying { reason: String, delay_ms: u64 },
     /// A mirror or an entry of `insecure-registries` is skipped.
     Warning { text: String },
+}
+
+/// Returns whether a path such as `directory/.` refers to the content of a directory, not to the directory itself.
+#[must_use]
+pub fn is_content_path(path: &Path) -> bool {
+    let bytes = path.as_os_str().as_bytes();
+    bytes.ends_with(b"/.") || matches!(bytes, b"." | b"/" | b"")
 }

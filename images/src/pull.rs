@@ -7,6 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use host_ops::task::spawn_blocking;
 use tokio::sync::oneshot;
 
+use super::blocking;
 use super::config::{self, Parsed};
 use super::registry::mirror::{Source, Sources};
 use super::registry::{Progress, Registry};

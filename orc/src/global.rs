@@ -134,9 +134,19 @@ impl Global {
         }
         let site = match self.remote()? {
             Some((_, address)) => Site::over_ssh(&address, crate::registry::find_logins)?,
-            None => Site::local(Dirs::new(self.data_dir.as_deref())?),
+            None => Site::local(crate::local::dirs(self.data_dir.as_deref())?),
         };
         Ok(self.site.get_or_init(|| site))
+    }
+
+    /// Returns whether the command is for an engine on this machine.
+    pub(crate) fn has_local_engine(&self) -> Outcome<bool> {
+        Ok(self.remote()?.is_none() && crate::local::HAS_ENGINE)
+    }
+
+    /// Returns whether the command has an engine at all. A client without a context has none.
+    pub(crate) fn has_engine(&self) -> Outcome<bool> {
+        Ok(self.remote()?.is_some() || crate::local::HAS_ENGINE)
     }
 
     /// Connects to the engine, and starts it if needed.
@@ -207,7 +217,7 @@ impl Global {
                 "`orc {command}` works only on the engine's own host, and the engine is `{address}`"
             ))
             .hint("log in there, or choose this machine with `--context default`")),
-            None => Dirs::new(self.data_dir.as_deref()),
+            None => crate::local::dirs(self.data_dir.as_deref()),
         }
     }
 }

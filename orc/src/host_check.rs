@@ -4,7 +4,8 @@
 use client::Site;
 use client::failure::{Context, Failure, Outcome};
 use client::host_check::{Check, Scope};
-use engine::doctor::{check_here, looks_healthy};
+
+use crate::local::{check_here, looks_healthy};
 
 /// Runs all checks on the host of a site.
 pub(crate) async fn check(site: &Site) -> Outcome<Vec<Check>> {

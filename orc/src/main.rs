@@ -7,6 +7,7 @@
 //! and the programs of the built-in image: its tools (`demo`), the proxy for routes (`demo proxy`), and the shared
 //! dashboard (`demo dashboard`).
 //! `main` decides which one to be before it starts a thread.
+#![cfg_attr(not(all(target_os = "linux", not(client_only))), allow(dead_code))]
 
 #[cfg(test)]
 extern crate skip;
@@ -23,6 +24,11 @@ mod help;
 mod host_check;
 mod lazy;
 mod limits;
+#[cfg_attr(
+    not(all(target_os = "linux", not(client_only))),
+    path = "client_only/mod.rs"
+)]
+mod local;
 #[cfg(test)]
 mod manual;
 mod output;
@@ -33,37 +39,13 @@ mod suggest;
 mod terminal;
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os();
     let program = args.next().unwrap_or_default();
     let rest: Vec<OsString> = args.collect();
-    if program.as_bytes().ends_with(b"demo") {
-        return match Vec::from_iter(rest.iter().filter_map(|word| word.to_str()))[..] {
-            ["proxy"] => exit_code(engine::helpers::proxy_main()),
-            ["dashboard", host] => exit_code(command::ui::container_main(host, None)),
-            ["dashboard", host, header] => {
-                exit_code(command::ui::container_main(host, Some(header)))
-            }
-            _ => demo::main(rest),
-        };
-    }
-    host_ops::names::use_own_resolver();
-    let words = || rest.iter().skip(1).cloned().collect();
-    match rest.first().map(OsString::as_os_str).map(OsStr::as_bytes) {
-        Some(b"shim") => exit_code(runtime::shim_main(words())),
-        // A user who types `orc init` gets a hint instead.
-        Some(b"init") if rest.get(1).is_some_and(|word| word == "--") => {
-            exit_code(runtime::init_main(words()))
-        }
-        Some(b"relay") => exit_code(engine::helpers::relay_main(words())),
-        Some(b"wireguard") => exit_code(engine::helpers::wireguard_main(words())),
-        Some(b"kernel-probe") => exit_code(engine::doctor::probe_main(words())),
-        Some(b"demo") => demo::main(words()),
-        _ => command_line(&program, rest),
-    }
+    local::helper_main(&program, &rest).unwrap_or_else(|| command_line(&program, rest))
 }
 
 /// Runs a command that a user typed. Called as `docker-compose` or `orc compose`, orc behaves as docker compose does.

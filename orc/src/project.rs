@@ -87,6 +87,9 @@ async fn require_file_or_name(global: &Global) -> Outcome {
     else {
         return Ok(());
     };
+    if !global.has_engine()? {
+        return Ok(());
+    }
     let stacks = match global.site()?.running().await {
         Ok(Some(mut client)) => client.list(None).await.unwrap_or_default(),
         _ => Vec::new(),

@@ -7,7 +7,8 @@ use cluster::compose_spec::Logging;
 use cluster::compose_spec::log_forwarding::{
     Forwarding, Loki, Protocol, Selection, TemplateValues,
 };
-use runtime::{ContainerConfig, LogSearch};
+use host_ops::line_pattern::LinePattern;
+use runtime::ContainerConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::core::Origin;
@@ -115,13 +116,13 @@ fn expand(values: &TemplateValues, template: &str) -> Result<String, String> {
 }
 
 fn select(all: &Fields, selection: &Selection, option: &str) -> Result<Fields, String> {
-    let regex = selection.regex.as_deref().map(LogSearch::new).transpose();
+    let regex = selection.regex.as_deref().map(LinePattern::new).transpose();
     let regex = regex.map_err(|reason| {
         format!("`logging.options.{option}` is not a valid regular expression: {reason}")
     })?;
     let mut selected = all.clone();
     selected.retain(|name, _| {
-        let matches = |regex: &LogSearch| regex.is_match(name.as_bytes());
+        let matches = |regex: &LinePattern| regex.is_match(name.as_bytes());
         selection.names.contains(name) || regex.as_ref().is_some_and(matches)
     });
     Ok(selected)

@@ -119,7 +119,7 @@ impl ByteStream {
 
 async fn acknowledged(tcp: &std::net::TcpStream) -> io::Result<()> {
     for polls in 0.. {
-        let is_acknowledged = !host_ops::peer::has_queued_output(tcp);
+        let is_acknowledged = !host_ops::socket::has_queued_output(tcp);
         tcp.take_error()?.map_or(Ok(()), Err)?;
         if is_acknowledged {
             break;

@@ -11,8 +11,7 @@ use api::node::{
 };
 use futures_util::TryFutureExt;
 use images::{
-    Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Reference, Variant,
-    blocking,
+    Credentials, Error, ImageStore, ImageSummary, PullPolicy, PullProgress, Variant, blocking,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

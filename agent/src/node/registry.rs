@@ -14,8 +14,6 @@ use crate::limits::STREAM_PARTS;
 use crate::pull::on_own_thread;
 use crate::pull_tracker::Layers;
 
-/// Docker Hub, which `docker login` uses if no registry is given.
-
 /// Uploads an image and reports the progress.
 pub(super) fn push(
     images: ImageStore,

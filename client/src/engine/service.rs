@@ -113,7 +113,7 @@ impl Service {
         started.map_err(|failure| failure.hint(&hint))?;
         // OpenRC does not wait until a service is ready.
         let deadline = Instant::now() + limits::ENGINE_START;
-        while crate::site::listener(&dirs.socket())?.is_none() {
+        while super::start::listener(&dirs.socket())?.is_none() {
             if Instant::now() > deadline {
                 return Err(
                     Failure::new(format!("the service `{name}` does not respond")).hint(hint),

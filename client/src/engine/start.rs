@@ -7,8 +7,10 @@
 use std::fs::OpenOptions;
 use std::io::Read;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+use host_ops::peer::Peer;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
@@ -18,7 +20,7 @@ use super::service::{self, Service};
 use super::{log, privileges};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
-use crate::site::listener;
+use crate::site::check_socket_owner;
 
 /// The message of an engine that accepts connections.
 pub const READY: &str = "ready\n";
@@ -218,6 +220,31 @@ pub fn pid(dirs: &Dirs) -> Outcome<Option<rustix::process::Pid>> {
     };
     let engine = listener(&dirs.socket())?;
     engine.map(|own| own.pid.ok_or_else(hidden)).transpose()
+}
+
+/// Returns the process that listens on a socket, if there is one.
+pub(super) fn listener(socket: &Path) -> Outcome<Option<Peer>> {
+    use std::io::ErrorKind;
+    check_socket_owner(socket)?;
+    let stream = match std::os::unix::net::UnixStream::connect(socket) {
+        Ok(stream) => stream,
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::ConnectionRefused
+            ) =>
+        {
+            return Ok(None);
+        }
+        Err(error) => {
+            return Err(
+                Failure::new(format!("cannot reach `{}`", socket.display())).because(&error)
+            );
+        }
+    };
+    host_ops::peer::of(&stream)
+        .map(Some)
+        .doing(|| "cannot identify the process that listens on the socket".to_owned())
 }
 
 fn end(dirs: &Dirs, signal: Signal, limit: std::time::Duration) -> Outcome<bool> {

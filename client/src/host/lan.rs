@@ -48,13 +48,13 @@ pub(crate) fn ignored_ports(service: &str) -> String {
 }
 
 /// Reports parent interfaces that this host lacks.
-pub(super) fn parents(project: &Project, findings: &mut Findings) {
+pub(super) fn parents(project: &Project, exists: fn(&str) -> bool, findings: &mut Findings) {
     let parent_of = |network: &Network| lan::parse(network).ok()??.parent;
     for (key, network) in &project.networks {
         let mut services = project.services.values();
         if let Some(parent) = parent_of(network)
             && services.any(|service| service.networks.contains_key(key))
-            && !lan::has_parent(&parent, host_ops::interface::exists)
+            && !lan::has_parent(&parent, exists)
         {
             let message = format!("network `{key}`: this host has no interface `{parent}`");
             let path = ["driver_opts", lan::PARENT];

@@ -259,7 +259,7 @@ mod tests {
             },
             &DiskFiles::default(),
         );
-        let found = super::super::check(loaded.project.as_ref().unwrap()).place(&loaded);
+        let found = super::super::here::check(loaded.project.as_ref().unwrap()).place(&loaded);
         let text = |finding: &compose_spec::Diagnostic| {
             let kind = if finding.is_error() {
                 "error"

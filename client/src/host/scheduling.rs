@@ -7,7 +7,7 @@ use compose_spec::{Project, Service};
 use super::Findings;
 
 /// Warns about the rules that would keep services from starting if this machine were a cluster.
-pub(super) fn check(project: &Project, findings: &mut Findings) {
+pub(super) fn check(project: &Project, capacity: Capacity, findings: &mut Findings) {
     let specs = project.services.iter().map(|(name, service)| {
         let spec = ServiceSpec {
             compose: Service::clone(service),
@@ -31,7 +31,7 @@ pub(super) fn check(project: &Project, findings: &mut Findings) {
         .iter()
         .map(|(_, spec)| (Demand::of(spec), spec.replicas()));
     let reserving = specs.iter().find(|(_, spec)| reservation(spec).is_some());
-    if let Some((excess, (name, _))) = excess(demands, capacity()).zip(reserving) {
+    if let Some((excess, (name, _))) = excess(demands, capacity).zip(reserving) {
         let message = format!("{excess}, and start anyway");
         let hint = "in a cluster, a replica waits for a node with enough room";
         findings.warning(name, &["deploy", "resources"], message, hint);
@@ -39,14 +39,7 @@ pub(super) fn check(project: &Project, findings: &mut Findings) {
 }
 
 /// The bytes of memory and the billionths of CPUs of a machine.
-type Capacity = (u64, u64);
-
-fn capacity() -> Capacity {
-    let system = rustix::system::sysinfo();
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let memory = system.totalram.saturating_mul(system.mem_unit.into());
-    (memory, cpus as u64 * 1_000_000_000)
-}
+pub(super) type Capacity = (u64, u64);
 
 /// Says what replicas reserve beyond a machine's capacity. Each demand comes with its number of replicas.
 fn excess(demands: impl Iterator<Item = (Demand, u32)>, (memory, cpu): Capacity) -> Option<String> {

@@ -33,6 +33,8 @@ impl Client {
             fs::File::open(path).doing(|| format!("cannot read `{}`", path.display()))?;
         let send = move |_, parts: &Parts| {
             let mut sink = writer(parts);
+            // On macOS, a file in `/dev/fd` shares the position of its descriptor.
+            io::Seek::rewind(&mut file)?;
             io::copy(&mut file, &mut sink).and_then(|_| sink.flush())
         };
         self.send_context(path, ContextStart::default(), send).await

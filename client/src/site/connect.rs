@@ -5,13 +5,12 @@ use std::path::Path;
 
 use api::control::VersionRequest;
 use api::unix::ConnectError;
-use host_ops::peer::Peer;
 
 use super::Site;
 use crate::Client;
 use crate::engine::identity::check_engine;
 use crate::engine::start;
-use crate::failure::{Context, Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 use crate::refusal::is_disconnected;
 
 impl Site {
@@ -54,7 +53,7 @@ impl Site {
 }
 
 /// Rejects a socket that belongs to neither this user nor root, because its owner decides which process listens there.
-fn check_socket_owner(socket: &Path) -> Outcome {
+pub(crate) fn check_socket_owner(socket: &Path) -> Outcome {
     // A missing socket is not an error here.
     let Ok(found) = std::fs::symlink_metadata(socket) else {
         return Ok(());
@@ -69,29 +68,4 @@ fn check_socket_owner(socket: &Path) -> Outcome {
         found.uid()
     );
     Err(Failure::new(message).hint("it may not belong to the engine, so nothing was sent to it"))
-}
-
-/// Returns the process that listens on a socket, if there is one.
-pub(crate) fn listener(socket: &Path) -> Outcome<Option<Peer>> {
-    use std::io::ErrorKind;
-    check_socket_owner(socket)?;
-    let stream = match std::os::unix::net::UnixStream::connect(socket) {
-        Ok(stream) => stream,
-        Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::ConnectionRefused
-            ) =>
-        {
-            return Ok(None);
-        }
-        Err(error) => {
-            return Err(
-                Failure::new(format!("cannot reach `{}`", socket.display())).because(&error)
-            );
-        }
-    };
-    host_ops::peer::of(&stream)
-        .map(Some)
-        .doing(|| "cannot identify the process that listens on the socket".to_owned())
 }

@@ -14,7 +14,7 @@ use cluster::view::StackView;
 use cluster::{RevisionNote, RevisionOrigin};
 use compose_spec::Target;
 
-pub(crate) use connect::listener;
+pub(crate) use connect::check_socket_owner;
 
 use crate::engine::backend;
 use crate::engine::dirs::{Dirs, NODE_FILE};
@@ -260,8 +260,5 @@ fn local_user_name() -> String {
     if let Some(user) = crate::project::variable("SUDO_USER").filter(|_| id.is_root()) {
         return user;
     }
-    // The engine of an ordinary user is root in its namespace.
-    let outside = host_ops::user_namespace::Ids::of_process().filter(|_| id.is_root());
-    let id = outside.map_or(id.as_raw(), |ids| ids.own.0);
-    host_ops::names::field_of(id, 0).unwrap_or_else(|| format!("user {id}"))
+    crate::host::user_name(id)
 }

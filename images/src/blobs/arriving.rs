@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// A reader that waits for further bytes. It ends when the download does, whether that has succeeded or not.
 pub(crate) struct Arriving {
-    pub(super) digest: crate::Digest,
+    pub(crate) digest: crate::Digest,
     pub(super) file: File,
     pub(super) position: u64,
     pub(super) bytes: watch::Receiver<u64>,

@@ -229,7 +229,10 @@ impl Http {
 }
 
 fn builder(tls: &Tls) -> ClientBuilder {
-    outbound::http_client(tls).tcp_user_timeout(limits::UPLOAD_TIMEOUT)
+    let builder = outbound::http_client(tls);
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(limits::UPLOAD_TIMEOUT);
+    builder
 }
 
 async fn within<T>(

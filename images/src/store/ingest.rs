@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Arriving;
-use super::blobs::Blobs;
-use super::index::{Blob, Layer, Name, NewImage, Record};
+use super::index::{Layer, Name, NewImage, Record};
 use super::layers::Layers;
 use super::locks::{KeyedLocks, locked};
 use super::{Found, ImageStore, find, find_named};
+use crate::blobs::Blob;
+use crate::blobs::Blobs;
 use crate::clock::now_ms;
 use crate::push::Compressed;
 use crate::{Digest, Error, Image, Result, Variant};

@@ -117,7 +117,7 @@ fn logins_are_checked_and_stored_as_docker_does() {
             user: "user".to_owned(),
             password: password.to_owned(),
         };
-        runtime().block_on(crate::log_in(login, &settings))
+        runtime().block_on(crate::login::log_in(login, &settings))
     };
     let error = log_in("wrong").unwrap_err().to_string();
     assert!(
@@ -133,7 +133,7 @@ fn logins_are_checked_and_stored_as_docker_does() {
         read(),
         json!({"auths": {&registry: {"auth": "dXNlcjpwYXNz"}}})
     );
-    let log_out = || runtime().block_on(crate::log_out(&registry, &settings));
+    let log_out = || runtime().block_on(crate::login::log_out(&registry, &settings));
     assert!(log_out().unwrap());
     assert!(!log_out().unwrap());
     pull().unwrap_err();

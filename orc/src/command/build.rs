@@ -18,7 +18,6 @@ use client::ops::build::build_all;
 use client::ops::images::{BuildPolicy, ImageOptions};
 use client::report::Report;
 use compose_spec::{Loaded, Span};
-use rustix::fs::{MemfdFlags, Mode, OFlags};
 
 pub(crate) use self::flags::BuildFlags;
 pub(crate) use self::log::print_log;
@@ -381,13 +380,9 @@ fn current_directory() -> Outcome<PathBuf> {
 
 /// Copies standard input to a file without a name, and returns a path that leads to it.
 fn read_archive() -> Outcome<(File, PathBuf)> {
-    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-    let file = rustix::fs::open(std::env::temp_dir(), flags, Mode::RUSR | Mode::WUSR)
-        // Some file systems have no files without names. Memory always works.
-        .or_else(|_| rustix::fs::memfd_create("context", MemfdFlags::CLOEXEC));
-    let mut file = File::from(file.doing(|| "cannot store the context".to_owned())?);
+    let mut file = tempfile::tempfile().doing(|| "cannot store the context".to_owned())?;
     let copied = std::io::copy(&mut std::io::stdin().lock(), &mut file);
     copied.doing(|| "cannot read the context from standard input".to_owned())?;
-    let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    let path = format!("/dev/fd/{}", file.as_raw_fd());
     Ok((file, path.into()))
 }

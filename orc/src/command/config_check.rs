@@ -35,7 +35,10 @@ impl From<RunsOn> for Target {
 
 /// Returns the site of the command, unless `--target` asks about any engine of a kind.
 pub(crate) fn site(on: Option<RunsOn>, global: &Global) -> Outcome<Site> {
-    on.map_or_else(|| global.site().cloned(), |on| Ok(Site::any(on.into())))
+    match on {
+        None if global.has_engine()? => global.site().cloned(),
+        on => Ok(Site::any(on.unwrap_or(RunsOn::Node).into())),
+    }
 }
 
 /// Prints the list. Fails if `up` would reject the file.

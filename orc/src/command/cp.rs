@@ -6,11 +6,12 @@ use client::api::chunks::{ChunkReader, ChunkWriter};
 use client::api::node::copy_part::Kind;
 use client::api::node::{CopyPart, CopyReplace, CopyRequest, CopyTarget, ImageBytes};
 use client::cluster::view::{StackView, TaskView};
-use runtime::copy::{PackOptions, Replace, Tree, UnpackOptions, is_content_path};
+use images::is_content_path;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::global::Global;
+use crate::local;
 use crate::output::{Output, raw};
 use crate::project::{self, Stack};
 use client::Client;
@@ -140,13 +141,8 @@ async fn copy_out(client: &mut Client, task: &TaskView, path: &str, args: &Args)
     // As with `cp -a`, only root can keep the owners.
     let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
     let owner = (!args.archive || !uid.is_root()).then_some((uid.as_raw(), gid.as_raw()));
-    let options = UnpackOptions {
-        only_content: content,
-        owner,
-        replace: Replace::SameKind,
-    };
     let unpacking = host_ops::task::spawn_blocking(move || {
-        Tree::open(Path::new("/"))?.unpack(&to, options, ChunkReader::new(receiver))
+        local::unpack(&to, content, owner, ChunkReader::new(receiver))
     });
     let mut sent = Ok(());
     loop {
@@ -191,10 +187,7 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
     let _ = parts.try_send(CopyPart {
         kind: Some(Kind::Target(target)),
     });
-    let packing = PackOptions {
-        follow: args.follow_link,
-        ..PackOptions::default()
-    };
+    let follow = args.follow_link;
     let packed = host_ops::task::spawn_blocking(move || {
         let mut sink = ChunkWriter::new(parts, |data| CopyPart {
             kind: Some(Kind::Data(data)),
@@ -203,8 +196,7 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
             std::io::copy(&mut std::io::stdin().lock(), &mut sink)
                 .doing(|| "cannot read the archive".to_owned())?;
         } else {
-            let tree = Tree::open(Path::new("/")).doing(|| "cannot open `/`".to_owned())?;
-            tree.pack(&source, packing, &mut sink)
+            local::pack(&source, follow, &mut sink)
                 .doing(|| format!("cannot copy `{}`", source.display()))?;
         }
         std::io::Write::flush(&mut sink).doing(|| "cannot send the archive".to_owned())

@@ -11,7 +11,6 @@ use crate::output::Output;
 use client::Client;
 use client::failure::{Context, Failure, Outcome};
 use client::step::Step;
-use engine::install;
 
 /// Flags of `orc join`.
 #[derive(Debug, clap::Args)]
@@ -100,7 +99,7 @@ impl NodeFlags {
             );
             return Ok(());
         };
-        match install::install_if_possible(dirs) {
+        match crate::local::install_if_possible(dirs) {
             Ok(None) => return Ok(()),
             Ok(Some(file)) => output.note(&format!(
                 "installed the engine as a system service: `{}`",

@@ -87,9 +87,9 @@ pub(crate) async fn log_out(args: &LogoutArgs, global: &Global, output: &Output)
 
 /// Logins stay on this machine, even if the engine is on another.
 async fn send(request: LoginRequest, global: &Global) -> Outcome<LoginReply> {
-    match global.remote()? {
-        Some(_) => crate::registry::log_in(request).await,
-        None => global.connect().await?.log_in(request).await,
+    match global.has_local_engine()? {
+        false => crate::registry::log_in(request).await,
+        true => global.connect().await?.log_in(request).await,
     }
 }
 

@@ -12,7 +12,6 @@ pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod config_check;
 mod config_pin;
-mod connect;
 pub(crate) mod context;
 pub(crate) mod cp;
 pub(crate) mod df;
@@ -129,7 +128,7 @@ pub(crate) fn run_with(
             .dirs()
             .filter(|_| std::env::var_os("SSH_CONNECTION").is_some())
         {
-            ::engine::install::boot::mark_server(dirs);
+            crate::local::mark_server(dirs);
         }
     }
     let run = || dispatch(cli.command, global, output);

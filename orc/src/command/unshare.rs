@@ -17,7 +17,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let dirs = global.local_dirs("unshare")?;
     if !rustix::process::geteuid().is_root()
-        && let Some(warning) = engine::namespaces::create()?
+        && let Some(warning) = crate::local::create_namespaces()?
     {
         output.warning(&warning);
     }

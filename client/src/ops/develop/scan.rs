@@ -15,8 +15,11 @@ use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, Recurs
 use tokio::sync::watch;
 
 use super::rules::Rule;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{WATCH_EVENTS, WATCH_SAVE};
+
+/// macOS reports the changes of a whole tree at no cost, but restarts its stream for each further directory.
+const WATCHES_TREES: bool = !cfg!(all(target_os = "linux", not(client_only)));
 
 /// The numbers that show a change of a file. All directories have the same.
 pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
@@ -100,6 +103,10 @@ impl Scanner {
             changed: BTreeSet::new(),
             is_busy: watch::Sender::new(true),
         };
+        for top in scanner.tops.iter().filter(|_| WATCHES_TREES) {
+            let watched = scanner.watcher.watch(top, RecursiveMode::Recursive);
+            watched.doing(|| format!("cannot watch `{}`", top.display()))?;
+        }
         scanner.compare_all()?;
         let existing = std::mem::take(&mut scanner.changed);
         Ok((scanner, existing))
@@ -196,7 +203,7 @@ impl Scanner {
             Some(stamp) => self.known.insert(path.to_owned(), stamp),
             None => self.known.remove(path),
         };
-        if before == Some(None) {
+        if before == Some(None) && !WATCHES_TREES {
             // The kernel has ended the watch, unless the directory was moved.
             let _ = self.watcher.unwatch(path);
         }
@@ -207,7 +214,8 @@ impl Scanner {
 
     /// Watches a directory, and then reads it, because files may have arrived before.
     fn search(&mut self, directory: &Path) -> Outcome {
-        if let Err(error) = self.watcher.watch(directory, RecursiveMode::NonRecursive)
+        if !WATCHES_TREES
+            && let Err(error) = self.watcher.watch(directory, RecursiveMode::NonRecursive)
             && matches!(error.kind, ErrorKind::MaxFilesWatch)
         {
             let message = format!(

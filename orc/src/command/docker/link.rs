@@ -67,8 +67,8 @@ fn own_binary() -> Outcome<PathBuf> {
 }
 
 pub(super) async fn link(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let dirs = crate::local::dirs(global.data_dir.as_deref())?;
     create_links(args, output)?;
-    let dirs = Dirs::new(global.data_dir.as_deref())?;
     let daemon = Daemon::find(&dirs);
     if let Some(daemon) = &daemon {
         list_projects(daemon, &dirs, output).await;
@@ -180,7 +180,7 @@ fn create_links(args: &Args, output: &Output) -> Outcome {
 }
 
 pub(super) async fn unlink(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let dirs = Dirs::new(global.data_dir.as_deref())?;
+    let dirs = crate::local::dirs(global.data_dir.as_deref())?;
     let stacks = stacks(&dirs).await;
     let names = stacks.iter().filter(|stack| !stack.name.is_system());
     let names = Vec::from_iter(names.map(|stack| stack.name.0.as_str()));

@@ -69,7 +69,7 @@ pub(super) async fn run(
     if global
         .site()?
         .dirs()
-        .is_some_and(|dirs| !engine::install::is_installed(dirs))
+        .is_some_and(|dirs| !crate::local::is_installed(dirs))
     {
         output.warning("the engine will not start after a reboot; run `orc engine install`");
     }
