@@ -60,8 +60,9 @@ pub(crate) async fn list(
     let nodes = Nodes::of(&client, tasks.iter().copied()).await;
     let mut by_id = BTreeMap::new();
     for (_, mut client) in nodes.clients() {
+        let processor = client.version().await?.processor;
         let images = client.images(None).await?.into_iter();
-        by_id.extend(images.map(|image| (image.id.clone(), image)));
+        by_id.extend(images.map(|image| (image.id.clone(), (image, processor.clone()))));
     }
     let missing = nodes.failures_of("cannot show the images of", tasks);
     let mut uses = Vec::new();
@@ -71,13 +72,23 @@ pub(crate) async fn list(
                 continue;
             };
             let name = task.task.spec.compose.image.as_deref().unwrap_or_default();
-            let image = by_id.get(&container.image);
+            let found = by_id.get(&container.image);
+            let processor = found
+                .map(|(_, processor)| processor.as_str())
+                .filter(|name| !name.is_empty());
+            let of_node = || format!("linux/{}", processor.unwrap_or(client::architecture()));
             uses.push(Use {
                 container: &task.container_name,
                 id: &container.image,
                 name,
-                platform: task.task.spec.compose.platform.as_deref(),
-                image,
+                platform: task
+                    .task
+                    .spec
+                    .compose
+                    .platform
+                    .clone()
+                    .unwrap_or_else(of_node),
+                image: found.map(|(image, _)| image),
             });
         }
     }
@@ -114,7 +125,7 @@ pub(crate) struct Use<'a> {
     id: &'a str,
     /// The name in the Compose file.
     name: &'a str,
-    platform: Option<&'a str>,
+    platform: String,
     /// `None` if the image was removed.
     image: Option<&'a Image>,
 }
@@ -137,7 +148,7 @@ impl Use<'_> {
             "ContainerName": self.container,
             "Repository": repository,
             "Tag": tag,
-            "Platform": self.platform.map_or(format!("linux/{}", client::architecture()), str::to_owned),
+            "Platform": self.platform,
             "Size": self.size(),
             "Created": self.created_at().map(ps::time),
         })
