@@ -14,7 +14,7 @@ mod idle;
 mod image_access;
 pub mod install;
 mod limits;
-mod log;
+pub mod log;
 mod membership;
 mod metrics;
 mod migrate;

@@ -55,3 +55,7 @@ pub(crate) const SCRAPE_TIME: Duration = Duration::from_secs(20);
 pub(crate) const SOURCES_WAIT: Duration = Duration::from_secs(1);
 /// How long it waits for the list of problems. Prometheus gives up after ten seconds by default.
 pub(crate) const PROBLEMS_WAIT: Duration = Duration::from_secs(7);
+/// The lines that `orc engine logs` takes from the end of the journal over SSH.
+pub(crate) const JOURNAL_LINES: usize = 100_000;
+/// The bytes that it prints at most.
+pub(crate) const LOG_BYTES: usize = 16 << 20;

@@ -54,6 +54,7 @@ fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>)
     migrate::run(dirs, &id)?;
     let _unit = ShutdownUnit::start(dirs);
     crate::install::boot::prepare(dirs);
+    crate::log::find_service(dirs);
     let namespaces = Namespaces::enter(dirs)?;
     if namespaces.has_stranded_containers {
         tracing::warn!(

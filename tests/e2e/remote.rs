@@ -324,6 +324,8 @@ fn mistakes_are_found_on_the_right_machine() {
         .exits(1)
         .says("writes to `./conf`");
     laptop.run("up -d").ok();
+    let log = laptop.run("engine logs");
+    assert!(server.run("engine logs").ok().starts_with(log.ok()) && log.ok().contains("INFO"));
     laptop
         .run("engine stop")
         .exits(1)
@@ -386,6 +388,7 @@ fn a_key_can_be_limited_to_reading() {
         "build",
         "secret create a token",
         "cluster init",
+        "engine logs",
         "image save shop-web",
         "volume export shop_data",
     ] {

@@ -292,6 +292,7 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
             .about(demands::unchanged)
             .checked(Check::Host)
             .probe(),
+        ("membership.v1.Membership", "EngineLog") => query(Admin, "engine logs"),
         ("membership.v1.Membership", "Create") => change(Admin, "cluster init"),
         ("membership.v1.Membership", "Join") => change(Admin, "join"),
         ("membership.v1.Membership", "Leave") => change(Admin, "leave"),

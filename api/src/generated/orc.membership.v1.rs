@@ -154,6 +154,13 @@ pub struct DiagnoseReply {
     #[prost(bytes = "vec", tag = "1")]
     pub checks_json: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EngineLogRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EngineLogReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub text: ::prost::alloc::vec::Vec<u8>,
+}
 /// Generated client implementations.
 pub mod admission_client {
     #![allow(
@@ -682,6 +689,28 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("orc.membership.v1.Membership", "Diagnose"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the end of this engine's own log.
+        pub async fn engine_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EngineLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::EngineLogReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.membership.v1.Membership/EngineLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.membership.v1.Membership", "EngineLog"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -727,6 +756,11 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::DiagnoseRequest>,
         ) -> std::result::Result<tonic::Response<super::DiagnoseReply>, tonic::Status>;
+        /// Returns the end of this engine's own log.
+        async fn engine_log(
+            &self,
+            request: tonic::Request<super::EngineLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::EngineLogReply>, tonic::Status>;
     }
     /// Served by every engine on its own socket. The engine restarts its services after a successful request.
     #[derive(Debug)]
@@ -1054,6 +1088,51 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DiagnoseSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.membership.v1.Membership/EngineLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct EngineLogSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::EngineLogRequest>
+                    for EngineLogSvc<T> {
+                        type Response = super::EngineLogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EngineLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::engine_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EngineLogSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

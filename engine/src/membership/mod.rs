@@ -21,7 +21,8 @@ use std::sync::Arc;
 use api::membership::membership_server::Membership;
 use api::membership::{
     CheckHostReply, CheckHostRequest, CreateRequest, DescribeRequest, DiagnoseReply,
-    DiagnoseRequest, JoinRequest, LeaveReply, LeaveRequest, MembershipReply, NodeOptions,
+    DiagnoseRequest, EngineLogReply, EngineLogRequest, JoinRequest, LeaveReply, LeaveRequest,
+    MembershipReply, NodeOptions,
 };
 use api::refusal;
 use cluster::{NodeDescription, NodeId};
@@ -247,6 +248,16 @@ impl Membership for MembershipService {
         }
         let checks_json = api::convert::to_json(&checks);
         Ok(Response::new(DiagnoseReply { checks_json }))
+    }
+
+    async fn engine_log(
+        &self,
+        _: Request<EngineLogRequest>,
+    ) -> Result<Response<EngineLogReply>, Status> {
+        let read = || crate::log::tail(&client::engine::dirs::Dirs::new(Some(&self.data))?);
+        let text = tokio::task::block_in_place(read)
+            .map_err(|failure| Status::internal(failure.in_one_line()))?;
+        Ok(Response::new(EngineLogReply { text }))
     }
 
     async fn describe(

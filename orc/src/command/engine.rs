@@ -93,6 +93,11 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
     match command {
         Command::Status { format } => super::run_async(status(global.site()?, format, output)),
         Command::Record { choice } => super::run_async(record(choice.as_deref(), global, output)),
+        Command::Logs if global.remote()?.is_some() => super::run_async(async {
+            let text = global.connect().await?.engine_log().await?;
+            output.data(&String::from_utf8_lossy(&text));
+            Ok(())
+        }),
         _ => crate::local::manage_engine(command, global, output),
     }
 }

@@ -1,13 +1,12 @@
 //! The subcommands of `orc engine` that work only on the engine's own host.
 
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::time::Duration;
 
 use client::Site;
 use client::engine::dirs::Dirs;
-use client::engine::service::{self, Init, Service};
-use client::engine::{log, privileges, start};
+use client::engine::service;
+use client::engine::{privileges, start};
 use client::failure::{Context, Failure, Outcome};
 use engine::{install, serve};
 
@@ -68,10 +67,7 @@ pub(crate) fn manage_engine(command: &Command, global: &Global, output: &Output)
         }
         Command::Backend { name } => run_async(docker::backend(name.as_deref(), &dirs()?, output)),
         Command::Metrics { address } => metrics(address.as_deref(), &dirs()?, output),
-        Command::Logs => {
-            print_log(&dirs()?.log(), output)?;
-            print_journal(&dirs()?)
-        }
+        Command::Logs => print_log(&dirs()?, output),
         Command::Status { .. } | Command::Record { .. } => unreachable!("they work on any host"),
         Command::Install => install(&dirs()?, output),
         Command::Uninstall => uninstall(&dirs()?, output),
@@ -168,38 +164,11 @@ async fn refuse_newer_engine(dirs: &Dirs) -> Outcome {
     }
 }
 
-fn print_log(path: &Path, output: &Output) -> Outcome {
-    for part in [log::older(path), path.to_owned()] {
-        match std::fs::read(&part) {
-            Ok(bytes) => output.data(&String::from_utf8_lossy(&bytes)),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => {
-                return Err(
-                    Failure::new(format!("cannot read `{}`", part.display())).because(&error)
-                );
-            }
-        }
+/// Prints the log files, and then becomes `journalctl` if the engine is a service of systemd.
+fn print_log(dirs: &Dirs, output: &Output) -> Outcome {
+    output.data(&String::from_utf8_lossy(&engine::log::files(dirs)?));
+    match engine::log::journal(dirs) {
+        Some(mut command) => Err(command.exec()).doing(|| "cannot run `journalctl`".to_owned()),
+        None => Ok(()),
     }
-    Ok(())
-}
-
-/// Becomes `journalctl` if the engine is a service of systemd.
-fn print_journal(dirs: &Dirs) -> Outcome {
-    let Some(service) = Service::installed(dirs).filter(|service| service.init == Init::Systemd)
-    else {
-        return Ok(());
-    };
-    let (unit, name) = (
-        if service.is_users() {
-            "--user-unit"
-        } else {
-            "--unit"
-        },
-        service.name,
-    );
-    let mut command = std::process::Command::new("journalctl");
-    let error = command
-        .args(["--no-pager", "--output=cat", unit, &name])
-        .exec();
-    Err(Failure::new(format!("cannot run `journalctl {unit} {name}`")).because(&error))
 }
