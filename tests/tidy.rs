@@ -1,6 +1,9 @@
 //! Checks rules of the workspace: dependencies between crates, purity, file sizes, and the places
 //! for `unsafe` and printing. Each finding names its place and rule.
 
+#[path = "tidy/places.rs"]
+mod places;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -553,46 +556,4 @@ fn the_tests_reuse_every_package_that_the_binary_needs() {
         rebuilt.is_empty(),
         "tests add features to {rebuilt:?}; enable them in the workspace's Cargo.toml instead"
     );
-}
-
-/// The places that may read a container's exit code, restart count and health. All others use `cluster::health`.
-const RAW_STATUS: [&str; 18] = [
-    // The one verdict, and that of released cluster versions.
-    "cluster/src/health/",
-    "cluster/src/rollout/released.rs",
-    "cluster/src/task.rs",
-    // They produce the status.
-    "agent/",
-    "runtime/",
-    // They shorten or mask its texts.
-    "cluster/src/apply/report.rs",
-    "cluster/src/secrecy.rs",
-    // They only display it, or translate it to Docker's formats and exit codes.
-    "client/src/container_events.rs",
-    "client/src/docker/",
-    "client/src/ops/up/mod.rs",
-    "client/src/task_text.rs",
-    "cluster/src/rollout/convergence/text.rs",
-    "dashboard/src/pages/container.rs",
-    "dashboard/src/pages/stack.rs",
-    "docker-api/",
-    "engine/src/metrics/",
-    "orc/src/attach",
-    "orc/src/command/wait.rs",
-];
-
-#[test]
-fn only_the_health_module_judges_containers() {
-    let mut findings = Vec::new();
-    for source in sources() {
-        if source.is_test() || RAW_STATUS.iter().any(|path| source.path.starts_with(path)) {
-            continue;
-        }
-        for (number, code) in source.code() {
-            let words = ["exit.code", ".restarts", "Health::Unhealthy"].into_iter();
-            let found = words.filter(|word| contains_word(&code, word));
-            findings.extend(found.map(|word| format!("{}:{number}: `{word}`", source.path)));
-        }
-    }
-    assert_empty("raw statuses", findings);
 }

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, package, test, upgrade]
+        stage: [lint, package, test, client, upgrade]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:

@@ -33,8 +33,49 @@ jobs:
           name: ${{ matrix.runner }}
           path: target/packages
 
+  macos:
+    runs-on: macos-15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95
+      - run: cargo build --locked --profile dist
+      - run: tests/client/smoke target/aarch64-apple-darwin/dist/orc
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos-binary
+          path: target/aarch64-apple-darwin/dist/orc
+
+  # The script for the license notices needs GNU tools.
+  macos-archive:
+    needs: macos
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: macos-binary
+          path: target
+      - run: rustup default 1.95
+      - name: Create the archive
+        run: |
+          name=orc_${GITHUB_REF_NAME#v}_macos_arm64
+          mkdir "target/$name" target/packages
+          install target/orc "target/$name"
+          cp LICENSE "target/$name"
+          packaging/notices aarch64-apple-darwin >"target/$name/THIRD-PARTY-NOTICES"
+          tar -czf "target/packages/$name.tar.gz" -C target "$name"
+          cd target/packages && sha256sum "$name.tar.gz" >"$name.sha256"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/packages
+
   draft:
-    needs: [check, compatibility, build]
+    needs: [check, compatibility, build, macos-archive]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

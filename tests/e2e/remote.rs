@@ -17,7 +17,7 @@ impl Site {
         skip::unless_installed(&["ssh"]);
         let mut cluster = Cluster::machines(name, servers + 1);
         let laptop = cluster.take_last();
-        laptop.add_user();
+        laptop.add_user_with(&crate::support::client());
         let mut config = "Host *\n StrictHostKeyChecking accept-new\n LogLevel error\n IdentitiesOnly yes\n IdentityFile ~/key\n".to_owned();
         laptop.as_user("cd; mkdir .ssh; for key in key reader; do ssh-keygen -qt ed25519 -N '' -f $key; done").ok();
         let [key, reader] = ["key", "reader"]

@@ -87,7 +87,7 @@ fn a_cluster_is_set_up_and_upgraded_under_load_despite_interruptions() {
     };
     let before = containers();
     // This binary takes the address of the SSH client for the value of a setting, so its engine refuses to start.
-    let program = laptop.orc_path();
+    let program = crate::support::program();
     laptop
         .shell(&format!(
             "sed s/ORC_USERNS/SSH_CLIENT/g {program} >broken; (cat {program}; echo) >other"

@@ -55,6 +55,11 @@ pub(crate) fn program() -> &'static str {
     path
 }
 
+/// Returns the path of the program for laptops that only use servers: `ORC_TESTS_CLIENT`, or else [`program`].
+pub(crate) fn client() -> String {
+    std::env::var("ORC_TESTS_CLIENT").unwrap_or_else(|_| program().to_owned())
+}
+
 /// Returns whether a line of the list is the beginning of this scenario's name.
 fn is_listed(list: &str) -> bool {
     let thread = std::thread::current();

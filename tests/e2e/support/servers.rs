@@ -34,6 +34,7 @@ impl Servers {
         skip::unless_installed(&["ssh", "sudo"]);
         let mut cluster = Cluster::machines(name, count + 1);
         let laptop = cluster.take_last();
+        laptop.install(Some(super::client().as_ref()));
         laptop
             .shell("mkdir served && ssh-keygen -q -t ed25519 -N '' -f key")
             .ok();
@@ -68,7 +69,15 @@ impl Servers {
 
     /// Returns the shell command that runs `orc server` on the laptop, with the password on its standard input.
     pub(crate) fn command(&self, line: &str) -> String {
-        format!("exec {} server {line} <password", self.laptop.orc_path())
+        // A client without an engine cannot upload itself.
+        let binary = match super::client() != super::program() && !line.contains("--binary") {
+            true => format!("--binary {}", super::program()),
+            false => String::new(),
+        };
+        format!(
+            "exec {} server {line} {binary} <password",
+            self.laptop.orc_path()
+        )
     }
 
     pub(crate) fn run(&self, line: &str) -> Outcome {

@@ -90,8 +90,13 @@ impl Machine {
 
     /// Adds the user, and a program `orc` in the path that runs the real one as that user.
     pub(crate) fn add_user(&self) {
+        self.add_user_with(super::program());
+    }
+
+    /// Like [`Machine::add_user`], with another build of `orc`.
+    pub(crate) fn add_user_with(&self, program: &str) {
         skip::unless_installed(&["newuidmap", "setpriv"]);
-        let program = Path::new(super::program());
+        let program = Path::new(program);
         let (home, as_user) = (self.path(""), self.path("as-user"));
         let (home, programs) = (
             home.display(),
