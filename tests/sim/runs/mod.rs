@@ -3,6 +3,7 @@
 mod driver;
 mod edits;
 mod node;
+mod replicated;
 
 use cluster::jobs::{
     Action, BACKUP, Cause, JobKey, RESTORE, RollbackPlan, RollbackStep, VERIFY, Verdict,
@@ -66,8 +67,8 @@ fn release_edited(version: u32, edit: impl FnOnce(&mut serde_json::Value)) -> Ch
         "app": {"image": format!("app:{version}"), "stop_grace_period": "1s", "depends_on": {"db": {"condition": "service_started"}}},
     });
     edit(&mut services);
-    let project =
-        json!({"name": "books", "services": services, "volumes": {"rows": {}, "uploads": {}}});
+    let volumes = json!({"rows": {}, "uploads": {}, "replica": {"name": "rows-{{.Task.Slot}}"}});
+    let project = json!({"name": "books", "services": services, "volumes": volumes});
     let project = serde_json::from_value(project).expect("a project");
     let spec = StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project");
     ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec)))
@@ -133,6 +134,15 @@ struct Scenario {
 impl Scenario {
     /// Deploys two revisions on a cluster with three managers and one worker.
     fn new(seed: u64, operation: Operation, sabotage: Option<Sabotage>) -> Result<Self, Violation> {
+        Self::with_releases(seed, operation, sabotage, release)
+    }
+
+    fn with_releases(
+        seed: u64,
+        operation: Operation,
+        sabotage: Option<Sabotage>,
+        release: fn(u32) -> ChangeKind,
+    ) -> Result<Self, Violation> {
         let mut world = World::new(
             seed,
             Setup {

@@ -11,6 +11,7 @@ use crate::world::World;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
+    /// No data, or only a part of a dump.
     Empty,
     Restored,
 }
@@ -27,7 +28,14 @@ pub(super) struct Nodes {
     loaded: BTreeMap<Slot, u64>,
     /// This is on the disk.
     receipts: BTreeSet<Slot>,
-    loads: BTreeMap<String, u32>,
+    /// The number of loads of each run and service.
+    loads: BTreeMap<(String, String), u32>,
+    /// The content of `db` in each kept dump; `None` is the original data.
+    kept_dumps: BTreeMap<(usize, VolumeName), Option<Content>>,
+    /// The number of further `load` commands that fail halfway.
+    pub(super) failing_loads: u32,
+    /// The loads that have failed.
+    failed: BTreeSet<Slot>,
 }
 
 /// The backup of `db` is a dump, and all others are files.
@@ -100,17 +108,50 @@ impl Nodes {
                 .get(&slot(service))
                 .filter(|_| !world.has(Sabotage::ForgottenLoads))
             {
-                Some(loader) if *loader == engine => {}
+                Some(loader) if *loader == engine => return Some(self.result_of(&slot(service))),
                 Some(_) => return restarted(Verdict::Unknown),
                 None => {
                     self.loaded.insert(slot(service), engine);
-                    *self.loads.entry(service.clone()).or_default() += 1;
+                    *self
+                        .loads
+                        .entry((order.run.clone(), service.clone()))
+                        .or_default() += 1;
                     self.write(order, service, Content::Restored);
+                    return Some(self.finish_load(slot(service)));
                 }
             },
+            Step::KeepDump { volume, .. } => {
+                let content = self.contents.get("db").copied();
+                self.kept_dumps
+                    .entry((host, volume.clone()))
+                    .or_insert(content);
+            }
+            Step::LoadKeptDump { volume, .. } => {
+                match self.kept_dumps[&(host, volume.clone())] {
+                    Some(content) => self.contents.insert("db".to_owned(), content),
+                    None => self.contents.remove("db"),
+                };
+                return Some(self.finish_load(slot(&volume.0)));
+            }
             _ => {}
         }
         Some(Ok(Reply::DONE))
+    }
+
+    /// Lets a load fail halfway, if any should.
+    fn finish_load(&mut self, slot: Slot) -> Result<Reply, RunError> {
+        if self.failing_loads > 0 || self.failed.contains(&slot) {
+            self.failing_loads -= u32::from(self.failed.insert(slot.clone()));
+            self.contents.insert("db".to_owned(), Content::Empty);
+        }
+        self.result_of(&slot)
+    }
+
+    fn result_of(&self, slot: &Slot) -> Result<Reply, RunError> {
+        match self.failed.contains(slot) {
+            true => Err("its command exited with code 1".to_owned().into()),
+            false => Ok(Reply::DONE),
+        }
     }
 
     fn write(&mut self, order: &Order, service: &str, content: Content) {
@@ -121,7 +162,7 @@ impl Nodes {
 
     pub(super) fn check_loads(&self) -> Result<(), String> {
         match self.loads.iter().find(|(_, count)| **count > 1) {
-            Some((service, _)) => Err(format!("the dump of `{service}` was loaded twice")),
+            Some(((_, service), _)) => Err(format!("the dump of `{service}` was loaded twice")),
             None => Ok(()),
         }
     }
