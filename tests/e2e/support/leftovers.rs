@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 22] = [
+const KEPT_FILES: [&str; 23] = [
     "agent.redb",
     "blobs",
     "build",
@@ -31,6 +31,7 @@ const KEPT_FILES: [&str; 22] = [
     "path-ids",
     "restic",
     "run",
+    "server",
     "start.lock",
     "version",
     "volumes",
