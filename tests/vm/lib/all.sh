@@ -11,6 +11,7 @@ source "$SUITE/lib/cluster.sh"
 
 source "$SUITE/checks/hosts.sh"
 source "$SUITE/checks/memory.sh"
+source "$SUITE/checks/servers.sh"
 # These groups share one cluster. It starts on the previous release, so the upgrade comes first.
 source "$SUITE/checks/install.sh"
 source "$SUITE/checks/network.sh"

@@ -9,7 +9,7 @@ prepare_arm64() { cached_image arm64; }
 
 fill_debian12() {
     local root=$1
-    bootstrap "$root" bookworm amd64 minbase "$SYSTEM_PACKAGES,crun,git,nftables,ufw,firewalld,nfs-kernel-server"
+    bootstrap "$root" bookworm amd64 minbase "$SYSTEM_PACKAGES,crun,git,sudo,nftables,ufw,firewalld,nfs-kernel-server"
     configure_systemd "$root"
     # The checks start these services when they need them.
     chroot "$root" systemctl disable firewalld nfs-server nfs-client.target nfs-blkmap rpcbind.service rpcbind.socket

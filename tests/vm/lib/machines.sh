@@ -43,7 +43,7 @@ Host *
   KexAlgorithms curve25519-sha256
   ControlMaster auto
   ControlPersist yes
-  ControlPath "$SSH_SOCKETS/%n"
+  ControlPath "$SSH_SOCKETS/%r@%n"
 END
 }
 

@@ -1,10 +1,14 @@
 # shellcheck shell=bash
 # Builds the binaries, packages and container images, and puts them into the directory that becomes the payload disk.
 
-prepare_package() {
-    local binary=${ORC_VM_BINARY:-$TARGET/x86_64-unknown-linux-gnu/release/orc}
+prepare_binary() {
     [ -n "${ORC_VM_BINARY:-}" ] || (cd "$REPOSITORY" && CARGO_TARGET_DIR=$TARGET cargo build --release --locked)
-    create_package current "$REPOSITORY" "$binary"
+    install "${ORC_VM_BINARY:-$TARGET/x86_64-unknown-linux-gnu/release/orc}" "$STATE/orc"
+}
+
+prepare_package() {
+    prepare_binary
+    create_package current "$REPOSITORY" "$STATE/orc"
 }
 
 prepare_previous_package() {
@@ -81,4 +85,11 @@ prepare_voting_images() {
             cp "$all_images/blobs/$blob" "$layout/blobs/$blob"
         done
     done
+}
+
+# The machines cannot download the packages that the Dockerfile of the example `postgres-ha` installs.
+prepare_patroni_image() {
+    local layout
+    layout=$("$REPOSITORY/tests/images/build" "$TARGET/x86_64-unknown-linux-gnu/tmp/patroni-image" patroni)
+    cp -r "$layout" "$STATE/payload/patroni"
 }
