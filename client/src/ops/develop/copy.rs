@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::scan::{is_behind_link, open, stamp};
+use super::scan::{is_alias, open, stamp};
 use crate::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{WATCH_FILE_IN_MEMORY, WATCH_FILES_AT_ONCE};
@@ -34,7 +34,7 @@ pub(super) struct Change {
 pub(super) fn is_gone(path: &Path) -> bool {
     let is_missing =
         |error: io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
-    fs::symlink_metadata(path).is_err_and(is_missing) || is_behind_link(path)
+    fs::symlink_metadata(path).is_err_and(is_missing) || is_alias(path)
 }
 
 /// Copies or removes files. Returns those that failed, with the first reason. One that fails does not hold up the others.

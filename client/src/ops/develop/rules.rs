@@ -11,9 +11,8 @@ use crate::ops::images::BuildPolicy;
 use crate::project;
 use crate::report::Report;
 
-/// Version control, and the temporary files of editors.
-const ALWAYS_IGNORED: &str =
-    ".git .idea *~ .*.sw? .*.kate-swp 4913 .#* #*# *___jb_tmp___ *___jb_old___ .goutputstream-*";
+/// Version control, and the files of editors and of the macOS Finder.
+const ALWAYS_IGNORED: &str = ".git .idea .DS_Store *~ .*.sw? .*.kate-swp 4913 .#* #*# *___jb_tmp___ *___jb_old___ .goutputstream-*";
 
 /// The step that follows a change, after any copy.
 #[derive(Clone, Debug, PartialEq)]

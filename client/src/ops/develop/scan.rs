@@ -1,6 +1,6 @@
 //! Turns the kernel's events into lists of changed files.
 //!
-//! Directories are watched one by one, so that ignored trees cost nothing. An event is only a reason to look at a path.
+//! On Linux, directories are watched one by one, so that ignored trees cost nothing. An event is only a reason to look at a path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
@@ -18,8 +18,8 @@ use super::rules::Rule;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{WATCH_EVENTS, WATCH_SAVE};
 
-/// macOS reports the changes of a whole tree at no cost, but restarts its stream for each further directory.
-const WATCHES_TREES: bool = !cfg!(all(target_os = "linux", not(client_only)));
+/// On macOS, whole trees are watched, because each further directory would restart the stream of events.
+const IS_MACOS: bool = !cfg!(all(target_os = "linux", not(client_only)));
 
 /// The numbers that show a change of a file. All directories have the same.
 pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
@@ -37,10 +37,11 @@ pub(super) fn open(path: &Path) -> std::io::Result<File> {
         .open(path)
 }
 
-/// Returns whether a link has taken the place of a directory above the path.
-pub(super) fn is_behind_link(path: &Path) -> bool {
-    path.parent()
-        .is_some_and(|parent| parent.canonicalize().is_ok_and(|real| real != parent))
+/// Returns whether a path leads to a file that has another name. A link may have taken the place of a directory above it, and
+/// macOS still finds a file after the case of its name has changed.
+pub(super) fn is_alias(path: &Path) -> bool {
+    let is_other = |path: &Path| path.canonicalize().is_ok_and(|real| real != path);
+    path.parent().is_some_and(is_other) || IS_MACOS && !path.is_symlink() && is_other(path)
 }
 
 pub(super) struct Scanner {
@@ -103,7 +104,7 @@ impl Scanner {
             changed: BTreeSet::new(),
             is_busy: watch::Sender::new(true),
         };
-        for top in scanner.tops.iter().filter(|_| WATCHES_TREES) {
+        for top in scanner.tops.iter().filter(|_| IS_MACOS) {
             let watched = scanner.watcher.watch(top, RecursiveMode::Recursive);
             watched.doing(|| format!("cannot watch `{}`", top.display()))?;
         }
@@ -165,7 +166,7 @@ impl Scanner {
         let found = fs::symlink_metadata(path)
             .ok()
             .filter(|found| found.is_dir() || found.is_file() || found.is_symlink())
-            .filter(|_| reason == Reason::Search || !is_behind_link(path));
+            .filter(|_| reason == Reason::Search || !is_alias(path));
         let (before, now) = (self.known.get(path).copied(), found.as_ref().map(stamp));
         if before == now && (now.is_none() || reason == Reason::Search && now != Some(None)) {
             return Ok(());
@@ -203,7 +204,7 @@ impl Scanner {
             Some(stamp) => self.known.insert(path.to_owned(), stamp),
             None => self.known.remove(path),
         };
-        if before == Some(None) && !WATCHES_TREES {
+        if before == Some(None) && !IS_MACOS {
             // The kernel has ended the watch, unless the directory was moved.
             let _ = self.watcher.unwatch(path);
         }
@@ -214,7 +215,7 @@ impl Scanner {
 
     /// Watches a directory, and then reads it, because files may have arrived before.
     fn search(&mut self, directory: &Path) -> Outcome {
-        if !WATCHES_TREES
+        if !IS_MACOS
             && let Err(error) = self.watcher.watch(directory, RecursiveMode::NonRecursive)
             && matches!(error.kind, ErrorKind::MaxFilesWatch)
         {

@@ -135,7 +135,7 @@ impl<'a> Worker<'a> {
                 waiting: self
                     .copied
                     .iter()
-                    .filter(|path| !super::scan::is_behind_link(path))
+                    .filter(|path| !super::scan::is_alias(path))
                     .cloned()
                     .collect(),
                 is_behind: !self.changed.is_empty(),
