@@ -64,10 +64,14 @@ pub async fn load(
     if !file.metadata().doing(doing)?.is_file() {
         file = spool(head.chain(file)).doing(doing)?;
     }
-    let source = match is_sif {
+    let mut source = match is_sif {
         true => sif::read(&file).map_err(|failure| failure.while_doing(&doing()))?,
         false => squashfs::Source::default(),
     };
+    if source.architecture.is_none() {
+        let of_engine = client.version().await?.processor;
+        source.architecture = Some(of_engine).filter(|name| !name.is_empty());
+    }
     if source.has_others {
         output.warning(&format!(
             "{shown} also has an overlay or a data partition, which is not loaded"

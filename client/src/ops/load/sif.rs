@@ -48,8 +48,9 @@ pub(super) fn read(file: &File) -> Outcome<Source> {
         .parse::<usize>()
         .ok();
     let (mut source, mut root) = (Source::default(), None);
-    source.architecture =
-        processor.and_then(|number| ARCHITECTURES.get(number.checked_sub(1)?).copied());
+    source.architecture = processor
+        .and_then(|number| ARCHITECTURES.get(number.checked_sub(1)?))
+        .map(|name| (*name).to_owned());
     for descriptor in bytes(table, count * DESCRIPTOR_BYTES)?
         .chunks(DESCRIPTOR_BYTES as usize)
         .filter(|descriptor| descriptor[4] != 0)

@@ -38,7 +38,7 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct Source {
     pub(super) offset: u64,
-    pub(super) architecture: Option<&'static str>,
+    pub(super) architecture: Option<String>,
     /// The settings of the image that it was converted from.
     pub(super) config: Map<String, Value>,
     /// Whether the file has further partitions.
@@ -85,7 +85,7 @@ impl Source {
         )?;
         let Hashed(to, hash) = layer;
         let config = json!({
-            "architecture": self.architecture.unwrap_or(crate::architecture()),
+            "architecture": self.architecture.as_deref().unwrap_or(crate::architecture()),
             "os": "linux",
             "created": crate::docker::rfc3339(cluster::Timestamp(u64::from(reader.mod_time) * 1000)),
             "config": config,
