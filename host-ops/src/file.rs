@@ -14,7 +14,7 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 
-pub use system::{is_being_written, sync_file_system};
+pub use system::{is_being_written, nameless, sync_file_system};
 
 const UNFINISHED: &str = ".unfinished";
 

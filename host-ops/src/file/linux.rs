@@ -2,7 +2,10 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{MemfdFlags, Mode, OFlags};
 
 pub(super) fn mount_points() -> impl Iterator<Item = PathBuf> {
     let mounts = crate::mounts::list().into_iter().flatten();
@@ -19,7 +22,7 @@ pub fn sync_file_system(path: &Path) -> io::Result<()> {
 pub fn is_being_written(file: &std::fs::File) -> bool {
     /// Replaces SIGIO, which a writer would cause in this moment, and which ends a process.
     const F_SETSIG: libc::c_int = 10;
-    let fd = std::os::fd::AsRawFd::as_raw_fd(file);
+    let fd = file.as_raw_fd();
     // SAFETY: these commands take numbers, and the descriptor is open.
     let control = |command, value: libc::c_int| unsafe { libc::fcntl(fd, command, value) };
     control(F_SETSIG, libc::SIGURG);
@@ -34,4 +37,14 @@ pub fn is_being_written(file: &std::fs::File) -> bool {
     is_refused
         && !rustix::fs::fstatfs(file)
             .is_ok_and(|found| u64::try_from(found.f_type).is_ok_and(is_remote))
+}
+
+/// Creates a temporary file without a name, and returns a path that leads to it while it is open.
+pub fn nameless() -> io::Result<(File, PathBuf)> {
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    let file = rustix::fs::open(std::env::temp_dir(), flags, Mode::RUSR | Mode::WUSR)
+        // Some file systems have no files without names. Memory always works.
+        .or_else(|_| rustix::fs::memfd_create("nameless", MemfdFlags::CLOEXEC))?;
+    let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    Ok((file.into(), path.into()))
 }

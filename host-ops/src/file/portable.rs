@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 /// Only the data directory of an engine has mounts.
@@ -26,4 +27,11 @@ pub fn sync_file_system(path: &Path) -> io::Result<()> {
 #[must_use]
 pub fn is_being_written(_: &File) -> bool {
     false
+}
+
+/// Creates a temporary file without a name, and returns a path that leads to it while it is open.
+pub fn nameless() -> io::Result<(File, PathBuf)> {
+    let file = tempfile::tempfile()?;
+    let path = format!("/dev/fd/{}", file.as_raw_fd());
+    Ok((file, path.into()))
 }

@@ -7,7 +7,6 @@ mod print;
 mod prune;
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use client::Client;
@@ -380,9 +379,9 @@ fn current_directory() -> Outcome<PathBuf> {
 
 /// Copies standard input to a file without a name, and returns a path that leads to it.
 fn read_archive() -> Outcome<(File, PathBuf)> {
-    let mut file = tempfile::tempfile().doing(|| "cannot store the context".to_owned())?;
+    let (mut file, path) =
+        host_ops::file::nameless().doing(|| "cannot store the context".to_owned())?;
     let copied = std::io::copy(&mut std::io::stdin().lock(), &mut file);
     copied.doing(|| "cannot read the context from standard input".to_owned())?;
-    let path = format!("/dev/fd/{}", file.as_raw_fd());
-    Ok((file, path.into()))
+    Ok((file, path))
 }
