@@ -20,8 +20,9 @@ fn shell(directory: &Path, script: &str) -> String {
 /// Copies a path, and describes all files afterwards. Returns `None` if the copy fails.
 fn copy(is_portable: bool, from: &str, to: &str, follow: bool) -> Option<String> {
     let top = tempfile::tempdir().unwrap();
-    shell(top.path(), "mkdir -p d/e old/d/e clash/f clash/x; echo 1 >f; echo 2 >d/e/g; chmod 750 d/e/g d/e; ln -s ../f d/l
+    shell(top.path(), "mkdir -p d/e old/d/e clash/f clash/x; echo 1 >f; echo 2 >d/e/g; chmod 1750 d/e/g d/e; ln -s ../f d/l
         ln -s d link; echo old | tee old/f old/d/kept old/d/e/g clash/d");
+    std::os::unix::net::UnixListener::bind(top.path().join("d/socket")).unwrap();
     let (from, to, mut archive) = (top.path().join(from), top.path().join(to), Vec::new());
     let only_content = images::is_content_path(&from);
     let owner = Some((
@@ -75,4 +76,20 @@ fn an_archive_changes_nothing_outside_and_nothing_if_it_is_cut() {
         let files = shell(top.path(), "cat outside/* to/kept; ls -A to");
         assert_eq!(files, "old\nold\nkept\nlink\n", "{create}");
     }
+}
+
+#[test]
+fn a_pipe_is_sent_but_not_turned_into_a_file() {
+    let top = tempfile::tempdir().unwrap();
+    shell(top.path(), "mkdir d; mkfifo d/pipe");
+    let mut archive = Vec::new();
+    portable::pack(&top.path().join("d"), false, &mut archive).unwrap();
+    let refusal = portable::unpack(&top.path().join("new"), false, Some((0, 0)), &archive[..]);
+    assert!(
+        refusal
+            .unwrap_err()
+            .to_string()
+            .starts_with("`d/pipe` is a pipe")
+    );
+    assert_eq!(shell(top.path(), "ls -A"), "d\n");
 }
