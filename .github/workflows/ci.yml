@@ -25,3 +25,13 @@ jobs:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/hosted ${{ matrix.stage }}
+
+  macos:
+    runs-on: macos-15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95
+      - run: cargo build --locked
+      - run: tests/client/smoke target/aarch64-apple-darwin/debug/orc

@@ -216,7 +216,10 @@ impl Global {
             Some((_, address)) => Err(Failure::new(format!(
                 "`orc {command}` works only on the engine's own host, and the engine is `{address}`"
             ))
-            .hint("log in there, or choose this machine with `--context default`")),
+            .hint(match crate::local::HAS_ENGINE {
+                true => "log in there, or choose this machine with `--context default`",
+                false => "log in there",
+            })),
             None => crate::local::dirs(self.data_dir.as_deref()),
         }
     }

@@ -41,9 +41,6 @@ mod status;
 mod user;
 mod user_namespace;
 
-/// The types that [`ContainerFiles`] uses.
-pub use images::copy;
-
 pub use cgroup::unit::leave_unit;
 pub use config::{
     ApiSocket, AttachInput, BlockIo, BlockRate, BlockRateKind, ContainerConfig, Device, ExecConfig,

@@ -20,6 +20,8 @@ pub(super) type Opened = (UnixStream, Greeting);
 pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
     let doing = || format!("cannot reach the engine of {host}");
     let (mut stream, theirs) = UnixStream::pair().doing(doing)?;
+    // macOS refuses this once `ssh` has exited.
+    stream.set_read_timeout(Some(SSH_LOGIN)).doing(doing)?;
     let mut command = command(address, host);
     command
         .stdin(OwnedFd::from(theirs.try_clone().doing(doing)?))
@@ -34,7 +36,6 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
         .ok_or(io::ErrorKind::BrokenPipe)
         .map_err(io::Error::from)
         .doing(doing)?;
-    stream.set_read_timeout(Some(SSH_LOGIN)).doing(doing)?;
     if let Some(greeting) = read_greeting(&mut stream) {
         std::thread::spawn(move || (io::copy(&mut messages, &mut io::sink()), ssh.wait()));
         return stream

@@ -24,6 +24,9 @@ pub(crate) struct Args {
 
 /// Prints all checks. Fails if containers cannot run.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    if !global.has_engine()? && args.format.is_table() {
+        return global.site().map(drop);
+    }
     // Scripts get JSON even if the engine is out of reach.
     let checks = async { crate::host_check::check(global.site()?).await };
     let checks = checks.await.unwrap_or_else(|failure| {
