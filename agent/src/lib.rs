@@ -10,6 +10,15 @@
 //!         ◄────reports────              ▲                  │
 //!                                       └───────done───────┘
 //! ```
+//!
+//! When a container's main process exits, the agent removes the container from DNS and load balancing at once, and then
+//! applies the restart policy. When a shim dies, the agent kills the container's processes, cleans up, and continues in
+//! the same way. In both cases, the replica keeps its slot, IP address and files.
+//!
+//! Invariant: containers and firewall rules stay in place when the agent exits.
+//!
+//! Invariant: a volume that contains data is deleted only when a manager names it in the current session. Other
+//! unexpected volumes are reported instead.
 
 #[cfg(test)]
 #[macro_use]

@@ -2,6 +2,9 @@
 //!
 //! Registries are asked with the credentials of this node, which never leave it. So an image that only one node may pull
 //! still runs on every node.
+//!
+//! To resolve an image name, the agent asks the managers and the registry before it asks other workers, which are less
+//! trusted. An image that is requested by ID can come from any node, because the agent verifies its content.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Tracks the progress of image pulls on this node. It is only kept in memory, because it is useless after the pull.
+//!
+//! It also changes too often for the replicated state, so the agent streams it to waiting commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

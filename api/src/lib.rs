@@ -3,6 +3,9 @@
 //!
 //! Specs, views and statuses are sent as JSON of `cluster` types ([`convert`]), so that the proto files need not
 //! repeat them.
+//!
+//! The generated code is committed in `src/generated`, so that building orc needs no protobuf compiler. The tool in
+//! `generate` regenerates it.
 
 #[cfg(test)]
 #[macro_use]

@@ -2,6 +2,8 @@
 //! nodes that want to join.
 //!
 //! Both ends use HTTP/2 keep-alive, or a broken connection would go unnoticed.
+//!
+//! The role in a node's certificate determines which gRPC services the node may call.
 
 mod client;
 mod first_contact;

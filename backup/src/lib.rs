@@ -4,6 +4,11 @@
 //! after everything is known to be in it. So no crash can leave a partial backup that looks like a good one.
 //!
 //! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete and checked.
+//!
+//! orc reads the tag `complete` back to confirm it.
+//!
+//! A cluster that was restored from a backup is a different installation, so its retention leaves the original's
+//! backups alone.
 
 #[cfg(test)]
 extern crate skip;

@@ -1,4 +1,7 @@
 //! Decides which backups are removed after a new one is complete.
+//!
+//! Invariant: if the new backup lacks a volume ID that earlier backups have, the last backups of that volume ID are
+//! kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

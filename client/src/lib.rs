@@ -4,6 +4,10 @@
 //! messages for the user, and [`exec_session::Console`] is the user's side of an interactive command.
 //!
 //! A front end begins with a [`Site`], which says where its command runs, and gets a [`Client`] from that.
+//!
+//! The crate re-exports `api` and `cluster`, because its functions return their types.
+//!
+//! Invariant: all files of a project, including secrets and configs, are read through the caller's `Files`.
 #![cfg_attr(
     not(all(target_os = "linux", not(client_only))),
     allow(dead_code, unused_imports)

@@ -1,4 +1,7 @@
 //! Gets the list of problems that every status view shows.
+//!
+//! If there is no leader, or the leader runs an older release, this module applies the rules of `cluster::problems` to
+//! whatever information is available.
 
 use api::control::ProblemsRequest;
 use cluster::health::StackHealth;

@@ -3,11 +3,62 @@
 //! Invariant: the crate is pure. It uses no clock, files, threads, randomness or hash maps. The same changes in the
 //! same order give the same state on every manager.
 //!
-//! Invariant: each field has one writer. Users write specs, the scheduler writes `desired`, `gate` and allocations,
-//! and agents write statuses. The one exception is a rollback, which restores the old spec because the user asked for
-//! it (`failure_action: rollback`).
+//! Invariant: each field has one writer. Users write specs, the scheduler writes `desired`, `gate` and allocations, and
+//! agents write statuses. There are three exceptions for specs. An automatic rollback restores an old spec. A task's
+//! copy of the spec gains the stack's confinement and loses completed `pre_start` steps. Up to cluster version 0.4,
+//! `confine_restricted` marks the specs of a restricted source.
 //!
 //! The log and the [`rows`] store these types as JSON.
+//!
+//! The state leaves the manager as incremental updates for agents (`feed`), and as one row per object on disk (`rows`).
+//! In both cases, the cost is proportional to the size of the change, not to the size of the state. Incrementally
+//! updated data always equals what a full computation would give, which tests check for the lookup tables and for each
+//! node's assignments.
+//!
+//! Networks and volumes that users create outside a Compose file, for example with `orc network create`, belong to a
+//! hidden stack (`StackName::standalone`) that listings omit.
+//!
+//! # Terms
+//!
+//! These terms appear throughout orc's code, but rarely in the manual.
+//!
+//! - **Allocation:** An IP address, port or virtual IP address that is reserved for a slot or service.
+//! - **Assignments:** Everything that the manager sends to one agent, such as its tasks and networks.
+//! - **Blob:** Content that managers store outside the Raft log and address by digest, such as a secret.
+//! - **Bundle:** A mounted file or directory that managers store as blobs. It is unrelated to `orc bundle`.
+//! - **Change:** One entry of the Raft log, which `State::apply` applies to the state.
+//! - **Converge:** To reach the state that a spec describes, which is what `orc up` waits for.
+//! - **Core:** The pure decision-making part of the manager, the agent or a controller.
+//! - **Desired state:** What the manager wants a task to do: run, stop or be removed.
+//! - **Diagnostic:** An error or warning about a Compose file or Dockerfile, with its file, line and column.
+//! - **Endpoint:** A task's interface in a network, with its IP addresses.
+//! - **Epoch:** A number that rises with each recovery or restore of a cluster. Nodes refuse managers with a lower one.
+//! - **Followed stack:** A Git-managed stack.
+//! - **Gate:** The field of a task that keeps it from starting until its dependencies are met.
+//! - **Generation:** The number of starts requested for a task, which `orc restart` raises.
+//! - **Goal:** The state that a command waits for, or that the agent drives a task toward.
+//! - **Guard:** The deadline and failure action of a running rollout. In `api`, it is the access control in front of
+//!   the services.
+//! - **Guest:** An owner of objects that must get no others: a confined stack, a restricted source or a user.
+//! - **Hash:** The fingerprint of a service's resolved configuration. A new hash means new containers.
+//! - **Inputs:** The files (including missing ones), variables and `orc.yaml` entry used to load a Git-managed stack.
+//! - **Member number:** The Raft ID of a manager together with its log, which is never reused.
+//! - **Owner:** The container whose namespaces or mounts another container joins.
+//! - **Permit:** A permission.
+//! - **Reader:** A read-only client.
+//! - **Reconcile:** To compare desired state and status once, and act on the difference.
+//! - **Roster:** The list of managers that the leader sends to every node.
+//! - **Row:** The stored form of one object in the state. A Raft snapshot consists of all rows.
+//! - **Run:** One execution of a scheduled job, backup, restore or backup test.
+//! - **Session:** The gRPC stream between an agent and a manager, which carries assignments and reports.
+//! - **Shim:** The process that starts one container, writes its log and records its exit. It outlives the engine.
+//! - **Slot:** A numbered position in a service, such as `web-2`, which keeps its IP addresses when its task is
+//!   replaced.
+//! - **Spec:** What a user declared, fully resolved: `StackSpec`, `ServiceSpec` or `NetworkSpec`.
+//! - **Status:** What an agent observes and reports about a task.
+//! - **Successor:** The new task that takes over the slot of an outdated task.
+//! - **Version:** The log index of an object's last change. A change that is based on an older version is *stale*.
+//! - **Weight:** A task's share of new connections, relative to the service's other replicas.
 
 #[doc(hidden)] // Only for orc's own crates.
 pub mod access;

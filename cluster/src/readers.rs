@@ -1,4 +1,7 @@
 //! The views for a key that only reads. They are those of users, without any value that can be secret.
+//!
+//! Clients with a read-only SSH key connect to an engine socket of their own, where `api::access` gives them the `read`
+//! role on all stacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -117,6 +117,9 @@
 //! A file is parsed into a tree in which every value has a line and column. Each phase changes that tree, using one
 //! table that contains the type, cast, merge rule, identity and canonical form of each attribute. The last phase
 //! converts the tree to a [`Project`].
+//!
+//! YAML is read with `saphyr-parser`, because it reports source locations. `serde_yaml`, in its maintained fork
+//! `yaml_serde`, is used only in this crate's tests, and by `runtime` for CDI device files.
 
 #[cfg(test)]
 mod attribute_tests;

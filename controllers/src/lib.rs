@@ -8,6 +8,9 @@
 //!                     ▲                                    │
 //!                     └──────────────── answers ───────────┘
 //! ```
+//!
+//! When a manager loses leadership, the driver cancels the work, and the next leader continues from the replicated
+//! state. `notify` also runs on followers, so that it can report a lost quorum.
 
 #[cfg(test)]
 extern crate skip;

@@ -2,6 +2,9 @@
 //!
 //! On a user's own machine, a token is the first part of every path. A cookie would also go to all other servers on the
 //! host, such as containers. `shared` serves the same pages at a permanent address, with cookies.
+//!
+//! The HTML travels as server-sent events, and a script updates the page in place. The container shell uses xterm.js
+//! over a WebSocket, which passes the same access checks as the dashboard's actions (`guard`).
 
 #[cfg(test)]
 extern crate skip;

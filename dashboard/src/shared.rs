@@ -2,6 +2,9 @@
 //!
 //! It has no rights of its own. Each session has its own connection to the engine, which authenticates the session and
 //! applies the user's roles, exactly as for an SSH key.
+//!
+//! The engine's socket in the container accepts only a session token, or a forwarded user name together with a secret
+//! that the reverse proxy adds. The engine verifies both.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -2,6 +2,18 @@
 //!
 //! Queries are answered from `model`, a copy of the state that follows a watch. Changes go to the engine like those of any
 //! other client, and are answered when the copy shows their result. `routes` says which level of access each request needs.
+//!
+//! On a worker, the copy is a reduced one, and is saved to disk so that it is available after a restart without a
+//! manager.
+//!
+//! A request to create a container is converted to an in-memory Compose file, so it passes the same checks as `orc up`.
+//! Responses are built directly as JSON, because the types of the `bollard` crate describe a later API version and lack
+//! fields that version 1.45 has.
+//!
+//! When a container mounts the Docker socket, its shim holds the listening socket and passes it to each new engine. The
+//! mount therefore keeps working when the engine restarts.
+//!
+//! Invariant: a read-only client sees only the attributes that `ServiceSpec::for_readers` lists.
 
 #[cfg(test)]
 extern crate skip;

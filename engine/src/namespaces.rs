@@ -1,4 +1,6 @@
 //! Gives the engine of an ordinary user the namespaces in which that user is root. The relay keeps them between engines.
+//!
+//! The engine stays in the host's network namespace.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};

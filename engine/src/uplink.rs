@@ -2,6 +2,9 @@
 //!
 //! A route counts as working while the leader's roster arrives over it. When that stream ends, all calls on the route
 //! fail, and the node tries the managers in random order.
+//!
+//! The roster also carries the cluster version, which the leader raises once every node has reported a binary that
+//! supports it. A node refuses a leader whose cluster version it does not know.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;

@@ -3,6 +3,18 @@
 //!
 //! Invariant: the replicated state has everything that a sync needs. The memory of this crate only saves work, so
 //! a job can be cancelled at any moment, and started again on any manager.
+//!
+//! Only `remotes` runs `git` for a source, and its local copies of repositories are temporary. Each submodule has its
+//! own copy, which `snapshot` attaches to the commit's tree as a directory.
+//!
+//! Paths inside a repository do not exist on the nodes, so `prepare` replaces each of them:
+//!
+//! - A mounted file becomes a bundle, which the managers store as a blob.
+//! - A writable mount becomes a path in the source's working directory, where the agent updates the tracked files.
+//! - A build context becomes an image whose tag is a hash of the context.
+//!
+//! Invariant: the only files that a sync reads outside its source are environment files, secrets and configs with
+//! absolute paths (`host`).
 
 #[cfg(test)]
 extern crate skip;

@@ -1,4 +1,8 @@
 //! Pulls images: downloads, checks and unpacks the parts that are missing from the store.
+//!
+//! Layers are unpacked in parallel, while they are still downloading. If a layer inherits a directory's mode from a
+//! lower layer that is not available yet, it is unpacked again later. An unpacked layer stays in a temporary directory
+//! until its digest has been verified.
 
 use std::cmp::Reverse;
 

@@ -4,6 +4,9 @@
 //! and carries out each of its outputs with one call.
 //!
 //! Invariant: acknowledged changes are on disk and part of the state.
+//!
+//! Invariant: a node can report only about itself, and can read only the secrets and configs that its own tasks use.
+//! For this rule, a reverse proxy task uses the certificates and user lists of all routes.
 
 #[cfg(test)]
 extern crate skip;

@@ -2,6 +2,8 @@
 //!
 //! This crate decides which certificates are trusted, which proxy is used, and what a failed connection is called. It
 //! follows Docker's rules, because users have set up their hosts for them.
+//!
+//! Log collectors are the exception to the choice of proxy, because they have their own options.
 
 mod failure;
 mod limits;

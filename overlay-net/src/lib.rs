@@ -2,6 +2,13 @@
 //! balancing.
 //!
 //! [`Net`] is the interface of this crate, which does not know about services or clusters.
+//!
+//! Invariant: this crate runs no external tools. It uses netlink, and changes firewall tables in transactions. In
+//! rootless mode, a transaction larger than `net.core.wmem_max` is split into parts, and packets that depend on a later
+//! part are dropped until that part is applied.
+//!
+//! Invariant: every namespace, interface and firewall table carries the engine's ID. The engines on one machine share
+//! only the `orc-user` table, which holds the user's own firewall rules.
 
 #[cfg(test)]
 #[macro_use]

@@ -1,4 +1,7 @@
 //! Gets a response from a backend. A request waits while there is none, and is repeated only if that is safe.
+//!
+//! A request that may already have reached a backend is retried only if it is idempotent and has no body. Request
+//! bodies are never stored.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -13,6 +13,8 @@
 //! the compiled table, which they read without a lock. Only routes with a rate limit or compression share more.
 //! Invariant: a new table closes no connection that is in use.
 //! Invariant: a route with an invalid setting refuses its requests. They do not reach a route with a shorter path.
+//!
+//! Invariant: a new table is acknowledged only when every thread uses it.
 
 mod access_log;
 mod auth;

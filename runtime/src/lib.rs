@@ -11,6 +11,11 @@
 //!    │  run_dir/c/<id>/ctl.sock  ───────►  exec, signal, resize, attach             │ confine(): rlimits,
 //!    │  data_dir/containers/<id>/exit.json ◄── written once, atomically             │ seccomp, caps, user
 //! ```
+//!
+//! The engine watches both a container's main process and its shim through pidfds. It therefore notices an exit
+//! immediately, and reads the recorded exit code once the shim has exited.
+//!
+//! Invariant: only single-threaded processes call libcontainer, and orc never uses libcontainer's own `exec` feature.
 
 #[cfg(test)]
 #[macro_use]

@@ -1,6 +1,9 @@
 //! Keeps the logs of removed containers.
 //!
 //! Each log is a directory with the name of its task. It counts once it has [`ABOUT`], which is written last and removed first.
+//!
+//! A log is preserved as hard links before its container is removed. Nodes know nothing about revisions, so the client
+//! works out a log's revision from the time at which its task was created.
 
 mod shares;
 

@@ -6,6 +6,9 @@
 //!
 //! Stages are built at the same time, unless one needs the other. Platforms are built one after the other, so that the second
 //! finds the stages that they share in the cache.
+//!
+//! Invariant: a build does not wait for its writes to reach the disk, but the resulting image is synced to disk before
+//! a container uses it.
 
 mod base;
 mod cache;

@@ -3,6 +3,11 @@
 //! A first pass uploads the files while they change. A [`Mirror`] then copies those that have changed since, the last of
 //! them during the pause, and a second pass uploads that copy. If no copy can be made, the second pass reads the live
 //! files during the pause.
+//!
+//! In the copy, unchanged files are only sparse placeholders, whose content restic takes from the first pass. The
+//! snapshot is accepted only if the number of files that restic reused equals the number of placeholders.
+//!
+//! Invariant: the shim resumes a paused container when the deadline passes or the engine dies.
 
 use std::io;
 use std::time::{Duration, Instant, SystemTime};

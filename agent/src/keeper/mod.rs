@@ -1,5 +1,8 @@
 //! Looks after the host: keeps and fetches the images that the leader orders, removes old ones, and reports the state of
 //! the disks, the memory and the network.
+//!
+//! Invariant: no image is removed before orders have arrived. An image that a user has named is never removed, unless
+//! it can be pulled from its registry again.
 
 mod clean;
 mod fetch;

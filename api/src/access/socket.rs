@@ -2,6 +2,8 @@
 //!
 //! The line comes from orc itself: from the forced command of an SSH key, or from the dashboard. The user controls only
 //! the bytes after it.
+//!
+//! `orc engine connect --as NAME` is that forced command. It connects to a separate engine socket.
 
 use std::io;
 

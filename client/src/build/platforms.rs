@@ -1,4 +1,7 @@
 //! Chooses the platforms of a build, and in a mixed cluster the node that builds each.
+//!
+//! Each platform is built on a node of that architecture, and the service's spec then holds one image ID per
+//! architecture (`cluster::pinned`).
 
 use api::node::BuildStep;
 use cluster::{Availability, ClusterVersion, Node, NodeState, Role};

@@ -1,6 +1,9 @@
 //! An engine on another host, which is reached through the user's `ssh`.
 //!
 //! [`Site::over_ssh`] connects to it. The files of projects then travel with their requests.
+//!
+//! The standard input and output of `ssh` carry the same gRPC protocol as the local socket. Bind-mounted files are sent
+//! as archives (`bundle`). For a build context, only the differences from the node's copy are sent.
 
 mod address;
 pub mod contexts;

@@ -1,6 +1,12 @@
 //! Users with roles on stacks, the permissions of stacks, dashboard logins, and the audit log.
 //!
 //! This module decides what a caller may do and see. `api::access` applies the decisions to each call.
+//!
+//! A stack's permissions, image names and confinement are in `State::rights`, and `State::admit` checks every spec
+//! against them. `gitops` runs the same check before it builds any image. The agent checks what the state cannot know,
+//! namely images and build steps.
+//!
+//! Invariant: a stack is confined before a user's build or spec can reach it.
 
 mod admission;
 mod audit;

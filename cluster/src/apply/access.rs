@@ -1,4 +1,7 @@
 //! Changes users, dashboard logins and the audit log, and keeps the dashboard's stack.
+//!
+//! Users, the hashes of dashboard tokens and the audit log are part of the replicated state, so only managers can serve
+//! named users.
 
 use crate::access::{
     Action, AuditEntry, AuditResult, DashboardSettings, ENGINE, Login, OWNER, Role, User,

@@ -1,4 +1,6 @@
 //! Changes of followed stacks: applies commits, and refuses manual changes.
+//!
+//! A commit is refused unless its stack is still due, so late or repeated requests are harmless.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Keeps the stacks that belong to the engine: the reverse proxy and the shared dashboard. They have no history.
+//!
+//! They are derived from the routes and settings in the state. Their names contain a dot, so no project name or user's
+//! stack pattern can match them.
 
 use crate::apply::Step;
 use crate::{ApplyStack, ClusterVersion, Event, ServiceKey, Stack, StackSpec, StopOptions};

@@ -1,4 +1,6 @@
 //! Lets a stack take over what Docker Compose has created for the same project, and keeps container names unique.
+//!
+//! The change that applies the stack also removes Docker Compose's containers.
 
 use crate::apply::{Step, conflict_with_hint};
 use crate::{

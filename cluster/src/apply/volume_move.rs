@@ -1,5 +1,8 @@
 //! The steps of `orc volume move`. No container starts between `Stop` and the end, so both copies stay equal, and the move can
 //! be cancelled at any step.
+//!
+//! The command drives the move itself. The state keeps the affected services stopped under a lease, and a single change
+//! decides which copy of the volume is the valid one.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! A node gives each of its volumes a random id, and reports it. From then on the state expects exactly that volume on
 //! that node, so the node neither creates it again nor uses another one in its place.
+//!
+//! The agent verifies the ID before each container start. Moving or restoring a volume carries the ID along with the
+//! data.
 
 use crate::{ClusterVersion, NodeId, State, Volume, VolumeName};
 

@@ -1,6 +1,9 @@
 //! Where the data of services is. A task runs only on the node that has its data.
 //!
 //! A volume names its node itself. Other mounts have a [`Home`], which outlives their service and their stack.
+//!
+//! An image can declare volumes, and only the agent reads images. Anonymous volumes therefore enter the state as part
+//! of their task's status.
 
 mod anonymous;
 mod check;

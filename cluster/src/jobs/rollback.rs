@@ -1,4 +1,6 @@
 //! The record of `orc rollback --with-data`. The leader carries it out, so it does not depend on the command.
+//!
+//! It is separate from the backup jobs, because the revision that the rollback returns to may not declare them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

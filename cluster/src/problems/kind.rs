@@ -1,4 +1,4 @@
-//! The kinds of problems, with their severities and notifications. docs/guides/checking-status.md describes each kind.
+//! The kinds of problems, with their severities and notifications. docs/reference/problems.md describes each kind.
 
 use std::fmt;
 

@@ -1,6 +1,14 @@
 //! The rules that decide what is wrong with a machine or cluster. Every status view shows their result.
 //!
 //! The rules take views rather than the state, so that a client can apply them itself if no leader can answer.
+//!
+//! There is one file of rules for each kind of subject, such as services or nodes. The leader applies them to the state
+//! and to its own observations, and the resulting list never enters the Raft log. Notifications are computed from the
+//! difference between two consecutive lists.
+//!
+//! Invariant: a new kind of problem does not compile until `kind` says whether it triggers a notification.
+//!
+//! Invariant: container output appears only in `Problem::detail`, which notifications omit.
 
 mod data;
 mod jobs;

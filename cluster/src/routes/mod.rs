@@ -2,6 +2,9 @@
 //!
 //! The routes themselves are part of the specs. The state adds their settings, the certificates of their hosts, and the
 //! stack of the proxy, which exists while any route does.
+//!
+//! The proxy is a global service that does not join the networks of other stacks. Instead, an nftables set allows it to
+//! reach exactly the IP addresses and ports that routes point to.
 
 mod coverage;
 mod orders;

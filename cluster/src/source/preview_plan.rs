@@ -1,4 +1,12 @@
 //! Decides which previews a source must have, and with which settings.
+//!
+//! Each preview is a restricted source of its own, with one stack. The checks that separate restricted sources
+//! therefore also separate a preview from production and from other previews, and it gets its own permissions, working
+//! directory and build cache. Syncs, rollbacks and suspensions need no second implementation.
+//!
+//! The leader only records the matching branches. The previews are derived from them and from the parent source's
+//! rules, so a new leader reaches the same result. `apply::preview` rejects a spec that still has fixed ports,
+//! schedules, backups or foreign hostnames.
 
 use std::collections::BTreeMap;
 

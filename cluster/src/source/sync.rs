@@ -1,4 +1,6 @@
 //! The core of a sync: decides from the state and the time which stacks are applied or taken down next.
+//!
+//! The same function produces the explanations in `orc git ls`.
 
 use std::collections::BTreeSet;
 

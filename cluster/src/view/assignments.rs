@@ -1,4 +1,7 @@
 //! Computes what the state means for one node.
+//!
+//! Invariant: a working task on a lost node stays until its successor works, and their address leads to only one of
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,8 @@
 //!
 //! Invariant: an attempt is in the state before the authority hears of it, so no restart or new leader shortens a pause.
 //! Invariant: only hosts in the specs get an order, never a name that a client has sent.
+//!
+//! Private keys and ACME accounts are stored as blobs, like secrets.
 
 mod attempt;
 mod authority;

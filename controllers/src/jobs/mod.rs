@@ -3,6 +3,10 @@
 //!
 //! Invariant: a run is in the state before any of its work begins, and a new leader continues it from there.
 //! Invariant: the end of a run undoes what it has stopped or created in the same change, or else leaves a problem.
+//!
+//! The leader orders each step of a run, and a node performs it. The node continues a step even without a leader, and
+//! responds to a repeated order with the result of the first one. The state rejects a second run for the same scheduled
+//! time.
 
 mod calls;
 pub mod core;

@@ -1,5 +1,9 @@
 //! The host check behind `orc doctor`, `orc config --check` and `orc up`: can this host run containers, and if not,
 //! what fixes it?
+//!
+//! If an engine is running, it performs the checks. Otherwise the command runs the same code itself. A failed check
+//! blocks commands that create containers, but does not keep root's engine from starting, so that stored data remains
+//! accessible on a broken host.
 
 mod daemon;
 mod probe;

@@ -1,4 +1,7 @@
 //! Adapts a node to changes that no local command makes: other managers, a new role, a new address.
+//!
+//! If the roster gives the node a different role, the node fetches a new certificate and restarts the engine's internal
+//! services.
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;

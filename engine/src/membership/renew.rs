@@ -1,4 +1,7 @@
 //! Keeps the certificate of this node valid. A manager signs its own; other nodes ask any manager.
+//!
+//! The state records which key belongs to each node, so any manager can issue a new certificate, even when there is no
+//! leader and the node has no valid certificate left.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -2,6 +2,10 @@
 //!
 //! No decision needs PIDs or the log of health checks, so the leader keeps them in memory. The next leader
 //! gets them again, because a session begins with the statuses in the log, and the agent reports all differences.
+//!
+//! Reports that only repeat what the state already says are left out too. The log does contain a task's error message
+//! and the output of the health check that made a task unhealthy, each truncated to 4 KiB. Scheduler decisions quote
+//! these texts, and an `orc up` that waits on a follower must be able to show them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

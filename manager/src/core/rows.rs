@@ -1,4 +1,7 @@
 //! Keeps the rows on the disk close to the state, and replaces both with snapshots.
+//!
+//! The changed rows are saved after at most `SAVE_AFTER_ENTRIES` log entries, and later entries are replayed at
+//! startup. Saving the rows after every entry would double the number of disk syncs.
 
 use api::managers::Checksum;
 use cluster::rows::{KnownRows, Rows, RowsError};

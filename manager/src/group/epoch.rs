@@ -1,4 +1,7 @@
 //! Notices that the cluster was recovered or restored without this manager. The new leader may not know it at all.
+//!
+//! A recovery replaces the Raft log with one snapshot that has a higher epoch (`whole_state`). A leader asks nodes that
+//! have gone silent for their epoch, and steps down if one reports a higher one.
 
 use std::net::SocketAddr;
 

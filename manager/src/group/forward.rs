@@ -1,4 +1,6 @@
 //! Lets every manager answer every call: it forwards the call to the leader, or brings its own state up to date first.
+//!
+//! Agent sessions, join requests and requests about Git sources are forwarded without being decoded.
 
 use std::net::SocketAddr;
 

@@ -3,6 +3,11 @@
 //! `links` and `snapshots` carry Raft messages, and `service` receives them. `submit` takes requests to the leader, and
 //! `blobs` copies their secrets and configs. `forward` passes on calls that only the leader can answer. `roster` tells
 //! nodes about the managers, and `renewal` gives them new certificates.
+//!
+//! A manager serves queries and watches from its own state, after catching up with the leader. A leader change
+//! therefore causes no gap in `orc events` or in a waiting `orc up`. Listings come from the leader as long as it
+//! responds, because only the leader knows process IDs. A follower runs the scheduler only to learn why tasks are
+//! waiting, and discards its decisions.
 
 mod blobs;
 mod epoch;

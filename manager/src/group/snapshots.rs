@@ -1,5 +1,8 @@
 //! Transfers snapshots in parts, on a connection of their own. After a lost connection, the transfer resumes with the
 //! same part.
+//!
+//! A snapshot is streamed from a read transaction on the rows. The receiving manager validates all rows before it
+//! passes the snapshot to Raft.
 
 use api::managers::SnapshotPart;
 use cluster::NodeId;

@@ -1,4 +1,7 @@
 //! Takes requests to the leader, and repeats them if the leader changes.
+//!
+//! Each request has a random ID. The state remembers recent IDs, so a repeated request takes effect only once. A
+//! request's secrets and configs are copied to a majority of the voters before the request is proposed to Raft.
 
 use api::convert::{from_json, to_json};
 use api::managers::Proposal;

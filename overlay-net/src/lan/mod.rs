@@ -3,6 +3,8 @@
 //! [`Host::wanted`] contains only bridges and their ports, so the packet filter and the overlay never see these networks.
 //! A member is declared together with its other endpoints, but has its links only while it is connected. Otherwise a
 //! stopped container would keep its address on the LAN.
+//!
+//! Health probes connect to a member from inside its namespace.
 
 mod inside;
 mod member;

@@ -2,6 +2,12 @@
 //! node, and the elements of the packet filter.
 //!
 //! New routes exist before the load balancers use them, and old ones until the load balancers do not use them.
+//!
+//! Moving a task means replacing one route. For encrypted networks, the routes send the VXLAN traffic through
+//! WireGuard.
+//!
+//! A connection that another node forwards to this node gets a firewall mark that identifies the forwarding node. A
+//! routing rule for that mark sends the replies back the same way (`link::policy`).
 
 mod facts;
 pub(crate) mod plan;

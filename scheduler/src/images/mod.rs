@@ -3,6 +3,10 @@
 //!
 //! No node gives up a needed image. A worker learns only the ids of images that it has or may run, because an id is the
 //! permission to read its image.
+//!
+//! From the stacks' revisions and each agent's `Store` report, this module computes *orders* that say which images a
+//! node keeps, fetches and removes. The leader sends them through the agent's session, and they never enter the Raft
+//! log.
 
 mod needed;
 #[cfg(test)]

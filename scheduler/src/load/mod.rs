@@ -1,6 +1,8 @@
 //! Decides from measurements how many replicas a service has, and how new connections are shared among them.
 //!
 //! Only the leader has the measurements, in memory. A new leader begins without any, and then keeps what the state says.
+//!
+//! Invariant: only new replica counts are written to the Raft log, never measurements or weights.
 
 mod balance;
 mod scale;

@@ -3,6 +3,11 @@
 //! `update_config` and `rollback_config` mean the same as in Swarm: groups of `parallelism` slots are replaced,
 //! and each new task is monitored for `monitor` after it became ready. Too many failures end the update.
 //! Without `update_config`, all tasks are replaced at once, as in Docker Compose, unless each has its own data.
+//!
+//! To replace a task, the scheduler creates its successor next to it (`Task::replaces`). The successor joins no network
+//! yet. Its agent reports `Prepared` once the image, volumes, networks and files are ready, and only then does the old
+//! task stop and the successor start. DNS names and ports belong to the service's old version (`Service::former`) until
+//! the first task of the new version takes over.
 
 mod policy;
 mod progress;

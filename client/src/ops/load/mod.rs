@@ -1,4 +1,6 @@
 //! Loads images from a file. A SIF or a squashfs becomes an archive on its way, so the engine only reads archives.
+//!
+//! Invariant: the engine never parses a SIF or squashfs image, so that a damaged file cannot harm it.
 
 mod launch;
 mod sif;

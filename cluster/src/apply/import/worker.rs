@@ -1,4 +1,7 @@
 //! Keeps what a worker brings on its machine. Anybody with a token can send any [`Import`], not only that of a real machine.
+//!
+//! References from the import to the cluster's objects are therefore rejected, and the imported specs are marked as
+//! untrusted (`brought`). Placement, published ports, spare images and the Docker API all respect that mark.
 
 use std::collections::BTreeSet;
 

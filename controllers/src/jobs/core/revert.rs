@@ -1,4 +1,6 @@
 //! The end of a failed restore: it puts the previous data back, or else says what has become of the data.
+//!
+//! If the data may still be incomplete, the services stay stopped and orc reports a problem.
 
 use cluster::jobs::{Action, Cause, Order, RestorePhase, Step, Verdict};
 use cluster::{ClusterVersion, NodeId};

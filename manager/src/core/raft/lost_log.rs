@@ -2,6 +2,9 @@
 //!
 //! Raft assumes that a member never forgets an entry that it has confirmed. The disk cannot tell that it is old, so the
 //! managers compare their logs after each start, and check each message for signs of forgotten entries.
+//!
+//! Invariant: a member number starts with an empty log only once. A manager that has lost all or part of its log
+//! rejoins with a new member number.
 
 use std::collections::BTreeSet;
 
