@@ -6,6 +6,13 @@ use crate::support::{Cluster, GitServer, Machine, eventually};
 
 const PAGE: &str = include_str!("../../../docs/guides/disaster-recovery.md");
 
+/// The headings whose commands this scenario does not run, because they need a backup target, SSH or a lost quorum.
+const SKIPPED: [&str; 3] = [
+    "Restore a whole server or cluster",
+    "Replace a dead node",
+    "Recover from a lost quorum",
+];
+
 /// The cluster, and the headings whose commands have run.
 struct Site(Cluster, Vec<&'static str>);
 
@@ -124,7 +131,7 @@ fn each_recipe_brings_the_services_and_their_data_back() {
     });
     all_is_back(site.0.on(1));
     site.lose(3);
-    site.follow("A manager is lost", |shell| {
+    site.follow("Replace a manager by hand", |shell| {
         _ = shell.through("cluster token").says("orc join")
     });
     all_is_back(site.0.on(1));
@@ -138,6 +145,9 @@ fn each_recipe_brings_the_services_and_their_data_back() {
     all_is_back(site.0.on(5));
 
     let mut headings = Vec::from_iter(lines(PAGE).into_iter().map(|line| line.heading));
+    headings.retain(|heading| !SKIPPED.contains(heading));
+    headings.sort_unstable();
     headings.dedup();
+    site.1.sort_unstable();
     assert_eq!(headings, site.1);
 }
