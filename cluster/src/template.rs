@@ -250,6 +250,20 @@ impl<'a> Templates<'a> {
     }
 }
 
+impl crate::Service {
+    /// Returns the volumes that templates name, for all replicas.
+    pub(crate) fn replica_volumes(&self, key: &ServiceKey) -> Vec<VolumeName> {
+        let mut names = Vec::new();
+        if self.spec.volumes.values().any(|name| has_template(&name.0)) {
+            for slot in self.wanted_slots() {
+                let templates = Templates::of_slot(key, &self.spec, slot);
+                names.extend(templates.volumes().map(|(_, name)| name));
+            }
+        }
+        names
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

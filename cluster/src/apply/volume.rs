@@ -134,7 +134,11 @@ impl Step<'_> {
             .owner
             .as_ref()
             .map(|owner| vec![owner.service.clone()]);
-        let users = owner.unwrap_or_else(|| self.state.users_of_volume(name));
+        let mut users = owner.unwrap_or_else(|| self.state.users_of_volume(name));
+        // A replica that waits for its volume has no task yet that would count as a user.
+        let services = self.state.services();
+        let waiting = services.filter(|(key, service)| service.replica_volumes(key).contains(name));
+        users.extend(waiting.map(|(key, _)| key));
         for stack in users
             .into_iter()
             .map(|key| key.stack)

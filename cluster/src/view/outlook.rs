@@ -63,9 +63,13 @@ impl crate::State {
         let protected = self
             .services()
             .filter(|(key, _)| self.last_backup(key).is_some());
-        let saved = BTreeSet::from_iter(
-            protected.flat_map(|(key, service)| self.saved_places(&key, service)),
-        );
+        let mut saved = BTreeSet::new();
+        for (key, service) in protected {
+            saved.extend(self.saved_places(&key, service));
+            // One dump has the data of all replicas.
+            let copies = service.replica_volumes(&key);
+            saved.extend(copies.into_iter().map(|name| name.0));
+        }
         let volumes = self.volumes.values().filter(|volume| {
             // The copies that restores keep would drown out the rest.
             let is_leftover =

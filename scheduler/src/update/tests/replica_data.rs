@@ -1,10 +1,13 @@
 //! Updates of a service whose replicas have their own data.
 
-use cluster::{ApplyStack, ClusterVersion};
+use cluster::{
+    ApplyStack, ChangeKind, ClusterVersion, DataAction, MembershipAction, NodeId, Place,
+    ResourceAction,
+};
 use serde_json::{Value, json};
 
 use super::advance_clock;
-use crate::testing::{Bench, lose, stack};
+use crate::testing::{Bench, found_cluster, lose, places, stack};
 
 const PER_REPLICA: &str = "data-{{.Task.Slot}}";
 
@@ -103,4 +106,25 @@ fn the_forecast_counts_the_replicas_that_remain() {
             expected
         );
     }
+}
+
+#[test]
+fn a_replica_starts_elsewhere_as_soon_as_its_lost_volume_is_forgotten() {
+    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    found_cluster(&mut bench);
+    let removal = MembershipAction::RemoveNode {
+        node: NodeId(3),
+        lose_volumes: false,
+        force: false,
+        leaving: true,
+    };
+    bench.apply(ChangeKind::Membership(removal)).unwrap();
+    bench.converge();
+    assert!(bench.waits().contains("left the cluster"));
+    let forget = DataAction::Forget(Place::parse("data-3"));
+    bench
+        .apply(ChangeKind::SetResource(ResourceAction::Data(forget)))
+        .unwrap();
+    bench.converge();
+    assert_eq!((places(&bench).len(), bench.waits()), (3, String::new()));
 }
