@@ -55,7 +55,9 @@ impl Survey {
             );
             self.add(problem.hint(refusal.hint().unwrap_or_default()));
         }
-        for (node, reason) in &group.problems {
+        // The lost quorum is all that a removed manager has to report.
+        let refusal = crate::view::ManagerFault::RefusesThisManager.text();
+        for (node, reason) in group.problems.iter().filter(|(_, text)| *text != refusal) {
             let name = group.names([*node]);
             let message = format!("{name} {reason}");
             let hint = crate::view::ManagerFault::hint_for(reason, &name);

@@ -51,6 +51,8 @@ pub enum ManagerFault {
     OlderThanStandby,
     /// It has committed entries that the leader lacks.
     Diverged,
+    /// It refuses the manager that reports this, as a node outside its cluster.
+    RefusesThisManager,
 }
 
 impl ManagerFault {
@@ -67,6 +69,7 @@ impl ManagerFault {
             Self::Diverged => {
                 "has changes that the leader lacks; a manager's disk was probably restored from a snapshot"
             }
+            Self::RefusesThisManager => "does not know this manager",
         }
     }
 
@@ -165,6 +168,17 @@ impl GroupView {
         let failed: Vec<NodeId> = self.voters().filter(|node| !self.is_ready(*node)).collect();
         if failed.is_empty() || failed.len() * 2 < self.voters().count() {
             return Ok(());
+        }
+        let refuses = |node: &&NodeId| {
+            let problem = self.problems.get(node);
+            problem.is_some_and(|text| text == ManagerFault::RefusesThisManager.text())
+        };
+        if let Some(other) = failed.iter().find(refuses) {
+            let other = self.names([*other]);
+            return Err(Refusal::Conflict {
+                message: format!("according to {other}, this manager was removed from the cluster"),
+                hint: Some("run `orc leave --force` on it, and join again".to_owned()),
+            });
         }
         let silent = failed
             .iter()

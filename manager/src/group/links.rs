@@ -121,10 +121,17 @@ impl Group {
                 address,
                 messages,
             };
-            if let Ok(Ok(reply)) = timeout(self.time_for(bytes), client.deliver(batch)).await {
-                answered_at = api::now();
-                self.record_answer(node, reply.into_inner()).await;
-                continue;
+            match timeout(self.time_for(bytes), client.deliver(batch)).await {
+                Ok(Ok(reply)) => {
+                    answered_at = api::now();
+                    self.record_answer(node, reply.into_inner()).await;
+                    continue;
+                }
+                Ok(Err(status)) if api::refusal::is_not_a_member(&status) => {
+                    let text = ManagerFault::RefusesThisManager.text();
+                    self.set_problem(node, Some(text.to_owned()));
+                }
+                _ => {}
             }
             self.set_silent(node, Some(answered_at));
             if let Some(receiver) = receiver {
