@@ -187,6 +187,7 @@ impl Global {
         if !std::io::stdin().is_terminal() {
             return Err(
                 Failure::new("cannot ask for confirmation without a terminal")
+                    .causes([question.to_owned()])
                     .hint("add `--yes` to confirm"),
             );
         }

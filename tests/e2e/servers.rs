@@ -151,7 +151,7 @@ fn no_host_is_changed_unless_all_are_suitable() {
         (
             "echo deploy:other | chpasswd".to_owned(),
             "chpasswd <password".to_owned(),
-            "needs a password",
+            "cannot use `sudo` on n2",
         ),
         // The upload then has no content.
         (
@@ -200,4 +200,28 @@ fn no_host_is_changed_unless_all_are_suitable() {
     laptop.run("--context prod ls").says("shop");
     assert_eq!(n2.pids_of("demo serve"), before);
     laptop.run("--context prod down -v -t 1").ok();
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_removed_manager_that_returns_is_told_to_leave() {
+    let servers = Servers::new("server-removed", 3);
+    servers.run(SETUP).ok();
+    servers.cluster.cut(3);
+    eventually("n3 is removed", || {
+        servers.laptop.run("--context prod node rm n3 --force").code == 0
+    });
+    servers.cluster.heal(3);
+    eventually("n3 knows that it was removed", || {
+        let status = servers.laptop.run("-H ssh://deploy@n3 status");
+        status.stdout.contains("was removed from the cluster")
+    });
+    servers
+        .run(SETUP)
+        .exits(1)
+        .says("cannot use n3")
+        .says("`orc leave --force`");
+    let leave = "env -u ORC_DATA_DIR /usr/local/bin/orc leave --force";
+    servers.cluster.on(3).shell(leave).ok();
+    servers.run(SETUP).exits(0).says("manager at 10.0.0.13");
 }

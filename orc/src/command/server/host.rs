@@ -85,13 +85,15 @@ impl Host {
             String::new()
         };
         let password = login::ask(&question, !is_terminal)?;
-        if password.is_empty() {
+        // If the input has no further line, the known password is tried again, to show why it fails.
+        if !password.is_empty() {
+            self.sudo_password = Some(password);
+        } else if self.sudo_password.is_none() {
             return Err(
                 Failure::new(format!("`sudo` on {} needs a password", self.name()))
                     .hint("type it on a terminal, or pass it on standard input"),
             );
         }
-        self.sudo_password = Some(password);
         let doing = format!("cannot use `sudo` on {}", self.name());
         self.run_as_root("true", &[]).map(drop).map_err(|failure| {
             failure

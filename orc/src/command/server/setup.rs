@@ -44,7 +44,11 @@ pub(super) async fn run(args: &SetupArgs, global: &Global, output: &Output) -> O
                 .then(|| binaries.for_host(host))
                 .transpose()
         };
-        match check(host, founder, &hosts, args).and_then(|()| binary()) {
+        let checked = match check(host, founder, &hosts, args) {
+            Ok(()) => check_membership(host).await,
+            refused => refused,
+        };
+        match checked.and_then(|()| binary()) {
             Ok(binary) => targets.push((host, binary)),
             Err(failure) => failures.push(failure),
         }
@@ -132,7 +136,7 @@ fn check(host: &Host, founder: &Host, hosts: &[Host], args: &SetupArgs) -> Outco
             other.name(),
             host.fact("hostname")
         ))
-        .hint("give each host its own with `hostnamectl set-hostname`"));
+        .hint("list each host once, and give each its own name with `hostnamectl set-hostname`"));
     }
     if host.has("program")
         && ClusterVersion::parse(host.fact("version")) != Some(ClusterVersion::CURRENT)
@@ -155,6 +159,23 @@ fn check(host: &Host, founder: &Host, hosts: &[Host], args: &SetupArgs) -> Outco
             .hint(format!("leave it out, and then add it with `orc join`, which says what it brings into the cluster of {first}")));
     }
     advertised(host, args).map(drop)
+}
+
+/// Refuses a node that was removed from its cluster, or whose cluster has no quorum, because it would never become ready.
+async fn check_membership(host: &Host) -> Outcome {
+    if !host.has("cluster") || needs_rule(host) {
+        return Ok(());
+    }
+    let doing = format!("cannot use {}", host.name());
+    let cluster = async { host.connect().await?.cluster().await }.await;
+    let quorum = cluster
+        .map_err(|failure| failure.while_doing(&doing))?
+        .group
+        .check_quorum();
+    quorum.map_err(|refusal| {
+        let failure = Failure::new(format!("{doing}: {refusal}"));
+        failure.hint(refusal.hint().unwrap_or_default())
+    })
 }
 
 /// Returns the host's address for the other nodes, or an empty text if its engine chooses one.
