@@ -113,9 +113,12 @@ fn deploy() -> (Cluster, Machine) {
         .file(".env", "DB_PASSWORD=word\nDB_ADMIN_PASSWORD=admin\n");
     let site = site_at(&cluster, 1, &client);
     site.orc("up -d --wait").ok();
-    eventually("a standby has joined", || {
-        site.sql("CREATE TABLE IF NOT EXISTS item (id serial)").code == 0
+    // Only a synchronous standby may take over.
+    eventually("Patroni has chosen a standby", || {
+        let members = site.orc("exec -T db patronictl -c /patroni.yaml list");
+        members.stdout.contains("Sync Standby")
     });
+    site.sql("CREATE TABLE item (id serial)").ok();
     (cluster, client)
 }
 
@@ -147,6 +150,9 @@ fn postgres_survives_its_machine_and_is_restored_from_a_dump() {
     eventually("a backup works without the node", || {
         site.orc("backup run db").code == 0
     });
+    site.orc("cluster status")
+        .says("no backup covers `shop_etcd-")
+        .never_says("no backup covers `shop_db-");
     let saved = site.sql("SELECT count(*) FROM item").ok().to_owned();
     client.shell("echo RELEASE=2 >>.env").ok();
     site.under_writes(|wait_for_rows| {
@@ -204,5 +210,47 @@ fn postgres_survives_its_machine_and_is_restored_from_a_dump() {
     });
     site.sql("SELECT * FROM later").says("does not exist");
     site.orc("up -d --wait").ok();
+    site.orc("down -v -t 1").ok();
+}
+
+#[test]
+#[ignore = "slow: downloads Patroni, and waits for its timeouts"]
+fn a_new_admin_password_is_deployed_only_once_the_database_has_it() {
+    let (cluster, client) = deploy();
+    let site = site_at(&cluster, 1, &client);
+    client.file(".env", "DB_PASSWORD=word\nDB_ADMIN_PASSWORD=other\n");
+    site.under_writes(|wait_for_rows| {
+        site.orc("up -d --wait --wait-timeout 20").exits(1);
+        wait_for_rows();
+        assert!(site.has_healthy("db", 2));
+    });
+    let alter = "ALTER ROLE postgres PASSWORD 'other'; ALTER ROLE replicator PASSWORD 'other'";
+    let psql = format!("PGPASSWORD=admin psql -h {} -U postgres", site.address);
+    client.shell(&format!("{psql} -c \"{alter}\"")).ok();
+    site.under_writes(|wait_for_rows| {
+        site.orc("up -d --wait").ok();
+        wait_for_rows();
+    });
+    site.orc("down -v -t 1").ok();
+}
+
+#[test]
+#[ignore = "slow: downloads Patroni, and waits for its timeouts"]
+fn a_primary_that_returns_from_a_network_partition_becomes_a_standby() {
+    let (cluster, client) = deploy();
+    let standbys = |number: usize| cluster.on(number).pids_of("walsender").len();
+    let lost = eventually_some("there is a primary", || {
+        (1..=3).find(|number| standbys(*number) == 2)
+    });
+    let site = site_at(&cluster, lost % 3 + 1, &client);
+    site.under_writes(|wait_for_rows| {
+        cluster.cut(lost);
+        wait_for_rows();
+        cluster.heal(lost);
+        eventually("the new primary has two standbys", || {
+            (1..=3).any(|number| number != lost && standbys(number) == 2)
+        });
+        wait_for_rows();
+    });
     site.orc("down -v -t 1").ok();
 }

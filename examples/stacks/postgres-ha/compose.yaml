@@ -38,7 +38,15 @@ services:
     secrets: [db_password, db_admin_password]
     volumes: ["db:/var/lib/postgresql"]
     depends_on: [etcd]
-    x-probe: {http: 8008/readiness}
+    # A new standby becomes healthy once it replicates, so that an update stops at the first one that cannot.
+    healthcheck:
+      test: >-
+        test -e /tmp/ready || { psql -h /tmp -d app -Atc "SELECT NOT pg_is_in_recovery() OR EXISTS
+        (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')" | grep -qx t && touch /tmp/ready; }
+        && pg_isready -h /tmp
+      interval: 5s
+      start_period: 10m
+      start_interval: 1s
     stop_grace_period: 1m
 
   primary:

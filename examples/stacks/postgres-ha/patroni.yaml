@@ -19,6 +19,8 @@ bootstrap:
       parameters:
         # The log that is kept for a lost standby must not fill the disk.
         max_slot_wal_keep_size: 4GB
+        # After a failover, commits wait until a standby has connected to the new primary.
+        wal_retrieve_retry_interval: 1s
   initdb: [{encoding: UTF8}, data-checksums]
   post_bootstrap: sh /create-database.sh
 
@@ -27,6 +29,7 @@ postgresql:
   data_dir: /var/lib/postgresql/patroni
   pgpass: /tmp/pgpass
   use_unix_socket: true
+  basebackup: {checkpoint: fast}
   parameters:
     unix_socket_directories: /tmp
   pg_hba:

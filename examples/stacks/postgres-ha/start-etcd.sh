@@ -9,12 +9,12 @@ export ETCDCTL_API=3 ETCDCTL_ENDPOINTS="${others%,}"
 if [ ! -d /var/lib/etcd/data/member/wal ] && etcdctl --command-timeout 3s get probe >/dev/null 2>&1; then
     state=existing
     members=$(etcdctl member list)
-    # A member that has never started can simply join. One that has started has lost data, and must be replaced.
-    case $(echo "$members" | grep -F "//$name:2380" || true) in
-    *", unstarted, "*) ;;
-    "") etcdctl member add "$name" --peer-urls "http://$name:2380" ;;
+    member=$(echo "$members" | grep -F "//$name:2380" || true)
+    # A member without a client URL has never started, and can simply join. Any other has lost data, and is replaced.
+    case $member in
+    *":2380, , "*) ;;
     *)
-        etcdctl member remove "$(echo "$members" | grep -F "//$name:2380" | cut -d , -f 1)"
+        [ -z "$member" ] || etcdctl member remove "${member%%,*}"
         etcdctl member add "$name" --peer-urls "http://$name:2380"
         ;;
     esac
