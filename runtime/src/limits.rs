@@ -65,7 +65,8 @@ pub const CGROUP_CREATE_TRIES: u32 = 10;
 pub(crate) const CGROUP_VACATE_TRIES: usize = 20;
 /// Maximum number of symbolic links in the path of a mount target; the same as the kernel's.
 pub const LINKS: u32 = 40;
-/// The highest user or group id, as in Docker.
+/// The highest user or group ID, as in Docker. Without a limit, a container that asks for the highest possible ID
+/// would run as root, because the kernel ignores a request to switch to that ID.
 pub const USER_ID: u32 = 2_147_483_647;
 /// Milliseconds before the end of its lease at which a container is killed.
 pub const LEASE_KILL_MS: u64 = 1_000;

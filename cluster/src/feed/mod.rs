@@ -6,6 +6,9 @@
 //!
 //! Invariant: each update takes a node to its assignments in one state, as [`crate::State::assignments`] defines them.
 //! A task never arrives before the endpoints that it depends on.
+//!
+//! A service's spec goes once to each node that runs it, unless templates make it differ for each task. A node that
+//! reconnects gets the list of nodes only if that has changed, or if its engine has restarted.
 
 mod list;
 mod own;

@@ -164,6 +164,7 @@ impl Paths {
 }
 
 /// Creates a unit file, see systemd.service(5). A start has no time limit, because it may migrate the data.
+/// The open file limit is high because a manager needs one file descriptor for each node.
 fn unit(paths: &Paths, variables: &str, is_users: bool) -> String {
     let (variables, target) = (
         variables.replace('%', "%%"),

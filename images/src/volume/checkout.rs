@@ -7,6 +7,8 @@
 //! ```
 //!
 //! Containers can put a link anywhere at any time, so each path is opened one name after the other, without following any.
+//!
+//! If a container has put a link where a commit needs a file or a directory, the link is moved to `saved`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

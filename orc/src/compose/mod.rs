@@ -2,6 +2,8 @@
 //!
 //! It runs the commands of `orc`, and translates at their edges: Compose's flag syntax on the way in, and its events, ids
 //! and tables on the way out. Where Compose behaves differently, it sets an option of the command.
+//!
+//! Compose's events are derived from the states of the stack that the command watches.
 
 mod call;
 mod changes;

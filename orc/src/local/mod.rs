@@ -1,4 +1,7 @@
 //! Everything that needs an engine on this machine, and so Linux. Elsewhere, `client_only` takes the place of this module.
+//!
+//! This is the only module that uses the crates `engine`, `runtime` and `demo`. `tests/tidy/places.rs` lists the files
+//! that may test the platform.
 
 #[cfg(test)]
 mod archive_tests;

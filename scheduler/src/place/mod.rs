@@ -1,5 +1,8 @@
 //! Chooses the node of a task: filters remove unsuitable nodes, and the best of the others is chosen. If none is left,
 //! the reasons explain why.
+//!
+//! Placement usually reads only a few nodes. It examines all of them for placement preferences, global services,
+//! devices and host paths, and to explain why no node fits.
 
 mod explain;
 mod failover;

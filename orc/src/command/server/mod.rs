@@ -2,6 +2,8 @@
 //!
 //! Both commands inspect all hosts, then copy and try the binary on all of them, and only then change one. They keep no
 //! state: each step looks at the host to see whether it is done, so an interrupted command can be repeated.
+//!
+//! The steps are shell scripts, which are sent through the same `ssh` that reaches a remote engine.
 
 mod binary;
 mod host;
