@@ -1,7 +1,7 @@
 # A whole stack in one file: a store, a job that fills it, and three web servers behind one port.
 #
 #     orc up -d                              # start it; run it again to apply changes
-#     curl 127.0.0.1:8080                    # answered by the three replicas in turn
+#     curl 127.0.0.1:8080                    # answered by one of the three replicas
 #     curl 127.0.0.1:8080/kv/greeting        # ... which read from the store
 #     orc ps                                 # list the containers and their state
 #     orc exec web demo get http://store/kv  # run a command in a container

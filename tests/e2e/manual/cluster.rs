@@ -82,7 +82,7 @@ pub(super) fn a_ci_key_deploys_one_stack_and_nothing_else(section: &mut Section)
         &format!("git@n1:{}", server.work().display()),
     );
     shell.fill_in("deploy@server.example.org", "git@n1");
-    shell.through("orc -p blog down").exits(1);
+    shell.through("orc -p blog logs").exits(1);
     assert_eq!(server.pids_of("demo sleep").len(), 2);
     shell
         .through("orc access log")
