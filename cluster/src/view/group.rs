@@ -173,10 +173,14 @@ impl GroupView {
             let problem = self.problems.get(node);
             problem.is_some_and(|text| text == ManagerFault::RefusesThisManager.text())
         };
-        if let Some(other) = failed.iter().find(refuses) {
-            let other = self.names([*other]);
+        // A minority may merely have been offline when this one joined.
+        let refusing = Vec::from_iter(failed.iter().filter(refuses).copied());
+        if refusing.len() * 2 >= self.voters().count() {
+            let others = self.names(refusing);
             return Err(Refusal::Conflict {
-                message: format!("according to {other}, this manager was removed from the cluster"),
+                message: format!(
+                    "according to {others}, this manager was removed from the cluster"
+                ),
                 hint: Some("run `orc leave --force` on it, and join again".to_owned()),
             });
         }

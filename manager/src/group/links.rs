@@ -108,6 +108,7 @@ impl Group {
     async fn run_link(self, node: NodeId, mut queue: mpsc::Receiver<PeerMessage>) {
         let mut client = api::replication_client(self.connect(node));
         let mut answered_at = api::now();
+        let mut was_refused = false;
         loop {
             let (messages, bytes) = next_batch(&mut queue).await;
             let receiver = messages.last().map(|message| message.to);
@@ -121,17 +122,17 @@ impl Group {
                 address,
                 messages,
             };
-            match timeout(self.time_for(bytes), client.deliver(batch)).await {
-                Ok(Ok(reply)) => {
-                    answered_at = api::now();
-                    self.record_answer(node, reply.into_inner()).await;
-                    continue;
-                }
-                Ok(Err(status)) if api::refusal::is_not_a_member(&status) => {
-                    let text = ManagerFault::RefusesThisManager.text();
-                    self.set_problem(node, Some(text.to_owned()));
-                }
-                _ => {}
+            let answer = timeout(self.time_for(bytes), client.deliver(batch)).await;
+            let is_refused =
+                matches!(&answer, Ok(Err(status)) if api::refusal::is_not_a_member(status));
+            if set(&mut was_refused, is_refused) {
+                let text = ManagerFault::RefusesThisManager.text();
+                self.set_problem(node, is_refused.then(|| text.to_owned()));
+            }
+            if let Ok(Ok(reply)) = answer {
+                answered_at = api::now();
+                self.record_answer(node, reply.into_inner()).await;
+                continue;
             }
             self.set_silent(node, Some(answered_at));
             if let Some(receiver) = receiver {

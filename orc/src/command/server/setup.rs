@@ -161,21 +161,25 @@ fn check(host: &Host, founder: &Host, hosts: &[Host], args: &SetupArgs) -> Outco
     advertised(host, args).map(drop)
 }
 
-/// Refuses a node that was removed from its cluster, or whose cluster has no quorum, because it would never become ready.
+/// Refuses a node that was removed from its cluster, because it would never become ready. Other failures may pass once all
+/// engines run.
 async fn check_membership(host: &Host) -> Outcome {
-    if !host.has("cluster") || needs_rule(host) {
+    if !host.has("cluster") || !host.has("program") || needs_rule(host) {
         return Ok(());
     }
-    let doing = format!("cannot use {}", host.name());
-    let cluster = async { host.connect().await?.cluster().await }.await;
-    let quorum = cluster
-        .map_err(|failure| failure.while_doing(&doing))?
-        .group
-        .check_quorum();
-    quorum.map_err(|refusal| {
-        let failure = Failure::new(format!("{doing}: {refusal}"));
-        failure.hint(refusal.hint().unwrap_or_default())
-    })
+    let check = async {
+        let quorum = host.connect().await?.cluster().await?.group.check_quorum();
+        quorum.map_err(|refusal| {
+            Failure::new(refusal.to_string()).hint(refusal.hint().unwrap_or_default())
+        })
+    };
+    let must_leave = |hint: &String| hint.contains("`orc leave --force`");
+    match check.await {
+        Err(Failure::Problem(problem)) if problem.hint.as_ref().is_some_and(must_leave) => {
+            Err(Failure::Problem(problem).while_doing(&format!("cannot use {}", host.name())))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the host's address for the other nodes, or an empty text if its engine chooses one.
