@@ -251,7 +251,7 @@ impl<'a> Templates<'a> {
 }
 
 impl crate::Service {
-    /// Returns the volumes that templates name, for all replicas.
+    /// Returns the per-replica volume names of all wanted slots.
     pub(crate) fn replica_volumes(&self, key: &ServiceKey) -> Vec<VolumeName> {
         let mut names = Vec::new();
         if self.spec.volumes.values().any(|name| has_template(&name.0)) {

@@ -134,11 +134,15 @@ impl Step<'_> {
             .owner
             .as_ref()
             .map(|owner| vec![owner.service.clone()]);
-        let mut users = owner.unwrap_or_else(|| self.state.users_of_volume(name));
-        // A replica that waits for its volume has no task yet that would count as a user.
-        let services = self.state.services();
-        let waiting = services.filter(|(key, service)| service.replica_volumes(key).contains(name));
-        users.extend(waiting.map(|(key, _)| key));
+        let users = owner.unwrap_or_else(|| {
+            // A replica that waits for its volume has no task yet that would count as a user.
+            let services = self.state.services();
+            let per_replica =
+                services.filter(|(key, service)| service.replica_volumes(key).contains(name));
+            let mut users = self.state.users_of_volume(name);
+            users.extend(per_replica.map(|(key, _)| key));
+            users
+        });
         for stack in users
             .into_iter()
             .map(|key| key.stack)
