@@ -7,6 +7,7 @@ import { showValue } from "./plots.js";
 
 const RECONNECT_MS = 1000;
 const SILENCE_MS = 10_000;
+const TYPING_MS = 150;
 
 /**
  * Makes the children of a node equal to those of another. Nodes that stay keep their focus and selection.
@@ -16,23 +17,35 @@ const SILENCE_MS = 10_000;
  */
 function update(shown, wanted) {
   const children = [...wanted.childNodes];
+  // A named element that is gone must not shift the elements after it.
+  const identities = new Set(children.map(identity));
+  for (const node of [...shown.childNodes]) if (isNamed(node) && !identities.has(identity(node))) node.remove();
   children.forEach((child, index) => {
-    const old = shown.childNodes[index];
-    if (!old) {
-      shown.appendChild(child);
-    } else if (old.nodeName !== child.nodeName || identity(old) !== identity(child)) {
-      old.replaceWith(child);
-    } else if (old instanceof Element && child instanceof Element) {
+    // A named element that has changed its place, such as the row of a service that begins to fail, keeps its state.
+    const present = shown.childNodes.item(index);
+    const candidates = isNamed(child) ? [...shown.childNodes].slice(index) : [present];
+    const old = candidates.find((node) => node?.nodeName === child.nodeName && identity(node) === identity(child));
+    if (!old && present && !isNamed(child)) present.replaceWith(child);
+    else if (old !== present) shown.insertBefore(old ?? child, present);
+    if (old instanceof Element && child instanceof Element) {
       // The user decides what is unfolded.
       if (old instanceof HTMLDetailsElement) child.toggleAttribute("open", old.open);
       for (const name of old.getAttributeNames()) if (!child.hasAttribute(name)) old.removeAttribute(name);
       for (const { name, value } of child.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
       update(old, child);
-    } else if (old.nodeValue !== child.nodeValue) {
+    } else if (old && old.nodeValue !== child.nodeValue) {
       old.nodeValue = child.nodeValue;
     }
   });
   while (shown.childNodes.length > children.length) shown.lastChild?.remove();
+}
+
+/**
+ * @param {Node} node
+ * @returns {boolean}
+ */
+function isNamed(node) {
+  return node instanceof HTMLElement && "name" in node.dataset;
 }
 
 /**
@@ -71,7 +84,10 @@ function connect() {
     const wanted = document.createElement("template");
     wanted.innerHTML = JSON.parse(event.data);
     const isLost = wanted.content.querySelector(".banner") !== null;
+    const focused = document.activeElement;
     update(find("#content", HTMLElement), wanted.content);
+    // An element loses the focus when it moves.
+    if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
     document.body.classList.toggle("lost", isLost);
     status.textContent = isLost ? "Reconnecting" : "Live";
     showValue();
@@ -96,5 +112,15 @@ function connect() {
   if (document.querySelector("#log")) showLogs(events);
 }
 
+/** @type {number | undefined} */
+let typingPause;
+
+// The server applies the filter, because a page has only a part of a long list.
+document.addEventListener("input", ({ target }) => {
+  if (!(target instanceof HTMLInputElement) || target.name !== "filter") return;
+  history.replaceState(null, "", `?${new URLSearchParams({ filter: target.value })}`);
+  clearTimeout(typingPause);
+  typingPause = setTimeout(connect, TYPING_MS);
+});
 document.addEventListener("visibilitychange", connect);
 connect();

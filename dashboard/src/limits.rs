@@ -50,8 +50,14 @@ pub(crate) const REPLICA_EVENTS: usize = 50;
 pub(crate) const PROBLEMS: usize = 12;
 /// The problems that the overview shows before a click.
 pub(crate) const FIRST_PROBLEMS: usize = 8;
+/// The same for the page of a stack, whose table shows the failing services too.
+pub(crate) const FIRST_STACK_PROBLEMS: usize = 3;
 /// The lines of its log that a problem shows.
 pub(crate) const LAST_LINES: u64 = 5;
+/// The published ports in the row of a service.
+pub(crate) const PORTS: usize = 4;
+/// The services in a graph that is expanded at first.
+pub(crate) const OPEN_GRAPH_SERVICES: usize = 8;
 /// The services in a graph.
 pub(crate) const GRAPH_SERVICES: usize = 100;
 

@@ -48,7 +48,7 @@ const RAW_STATUS: [&str; 18] = [
     "client/src/task_text.rs",
     "cluster/src/rollout/convergence/text.rs",
     "dashboard/src/pages/container.rs",
-    "dashboard/src/pages/stack.rs",
+    "dashboard/src/pages/services.rs",
     "docker-api/",
     "engine/src/metrics/",
     "orc/src/attach",

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::health::Health;
 use super::{Tab, View};
-use crate::limits::GRAPH_SERVICES;
+use crate::limits::{GRAPH_SERVICES, OPEN_GRAPH_SERVICES};
 
 /// The size of a box, and the distance between the corners of two neighbours.
 const BOX: (usize, usize) = (172, 52);
@@ -107,14 +107,11 @@ impl View<'_> {
                 x1 + 50
             )
         };
+        let is_small = services.len() <= OPEN_GRAPH_SERVICES;
         html! {
-            // The graph would be too small to read on a narrow screen.
-            p.narrow { @for (name, health) in services {
-                a.chip.(health.tone.class()) href=(self.link(&stack.name, Tab::Overview, name)) {
-                    (name) @if !needs[name.as_str()].is_empty() { span.muted { " needs " (needs[name.as_str()].join(", ")) } }
-                }
-            } }
-            div.card.graph.wide {
+            // The graph would be too small to read on a narrow screen. Its name makes it collapse when the stack grows.
+            details.card.graph.wide data-name=(is_small) open[is_small] {
+                summary { "Dependency graph" }
                 svg width=(width) viewBox={ "0 0 " (width) " " (height) } role="group" aria-label="Dependencies" {
                     @for (name, needs) in &needs { @for needed in needs { path d=(edge(corners[needed], corners[name])) {} } }
                     @for (name, health) in services {

@@ -16,6 +16,7 @@ mod previews;
 mod problems;
 mod revisions;
 mod routes;
+mod services;
 pub(crate) mod sign_in;
 mod stack;
 mod volumes;
@@ -168,7 +169,9 @@ impl<'a> View<'a> {
             .unwrap_or(1)
             .clamp(1, last);
         let (start, end) = ((page - 1) * ROWS, list.len().min(page * ROWS));
-        let link = |page: usize| format!("?service={}&page={page}", encode(self.place.service()));
+        let [service, filter] =
+            ["service", "filter"].map(|name| encode(self.place.query.get(name)));
+        let link = |page: usize| format!("?service={service}&filter={filter}&page={page}");
         let links = html! {
             @if last > 1 {
                 nav.pages aria-label="Pagination" {

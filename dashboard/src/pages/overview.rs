@@ -1,10 +1,12 @@
 //! The first page: problems, stacks and nodes.
 
+use std::cmp::Reverse;
+
 use cluster::short_commit;
 use cluster::view::StackView;
 use maud::{Markup, html};
 
-use super::health::Health;
+use super::health::{Health, Tone};
 use super::parts::{badge, nothing};
 use super::problems::Stacks;
 use super::{Tab, View};
@@ -13,6 +15,8 @@ impl View<'_> {
     pub(super) fn overview(&self) -> Markup {
         let mut stacks = self.stacks();
         let problems = self.problems(&stacks);
+        let is_searching = !self.place.query.get("filter").trim().is_empty();
+        let found = is_searching.then(|| self.found_services(&stacks));
         // Previews have a table of their own.
         stacks.retain(|(stack, _)| {
             self.model
@@ -21,9 +25,47 @@ impl View<'_> {
         });
         html! {
             (problems)
-            section #stacks { h2 { "Stacks" span.count { (stacks.len()) } } (self.stack_table(&stacks)) }
+            section #stacks {
+                header.heading {
+                    h2 { @if is_searching { "Matching services" } @else { "Stacks" span.count { (stacks.len()) } } }
+                    (self.filter_form("Find a service in any stack"))
+                }
+                (found.unwrap_or_else(|| self.stack_table(&stacks)))
+            }
             section #previews { (self.previews(None)) }
             section #nodes { (self.node_table()) }
+        }
+    }
+
+    /// Lists the services of all stacks that pass the filter.
+    fn found_services(&self, stacks: &Stacks<'_>) -> Markup {
+        let mut found = Vec::new();
+        for (stack, services) in stacks {
+            for (name, health) in services {
+                let full_name = format!("{}/{name}", stack.name);
+                if self.passes_filter(&full_name, &stack.services[*name], health) {
+                    found.push((&stack.name, *name, health));
+                }
+            }
+        }
+        found.sort_by_key(|(.., health)| Reverse(health.tone == Tone::Bad));
+        let (shown, pages) = self.page_of(&found);
+        html! {
+            @if found.is_empty() {
+                (nothing("No service matches", "Search for a part of a service's name, stack, image or state."))
+            } @else {
+                div.card { table {
+                    thead { tr { th { "Service" } th { "Stack" } th { "State" } th.wide { "Ready" } th { span.hidden { "Actions" } } } }
+                    tbody { @for (stack, name, health) in shown { tr {
+                        th { a href=(self.link(stack, Tab::Overview, name)) { (name) } }
+                        td { (stack) }
+                        td { (badge(health.tone, health.word)) }
+                        td.wide { (health.ready) " of " (health.wanted) }
+                        td.actions { a href=(self.link(stack, Tab::Logs, name)) aria-label={ "Logs of " (stack) "/" (name) } { "Logs" } }
+                    } } }
+                } }
+                (pages)
+            }
         }
     }
 

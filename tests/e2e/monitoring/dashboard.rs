@@ -25,8 +25,8 @@ fn pages_follow_the_state_and_the_engine() {
     browser.shows("#stacks", "shop running 2 of 2");
     browser.press("#stacks th a", "\n");
     browser.shows(".graph a.good", "1/1 running");
-    eventually("both replicas have both plots", || {
-        browser.eval("document.querySelectorAll('#services polyline').length") == 4
+    eventually("both services and their replicas have both plots", || {
+        browser.eval("document.querySelectorAll('#services polyline').length") == 8
     });
     machine.kill(machine.pids_of("demo sleep 1001")[0], "KILL");
     browser.shows(".graph a.bad", "0/1 failing");
@@ -78,7 +78,7 @@ fn actions_need_a_confirmation() {
     });
     browser.press("[aria-label='Scale web']", "\n");
     browser.press("#count input", "\u{e003}3\n");
-    browser.shows("[data-service=web] header", "3 of 3");
+    browser.shows("[data-service=web] .service", "3 of 3");
     assert_eq!(running(&machine), 4);
     browser.click(".tabs a[href$=revisions]");
     browser.shows("[data-revision=r2]", MARKUP);
@@ -203,12 +203,13 @@ services:
     browser.open(&dashboard.link);
     browser.shows("#problems", "and 999 more");
     browser.click("#stacks th a");
-    browser.shows("[data-service=web] header", "0 of 1000");
+    browser.shows("[data-service=web] .service", "0 of 1000");
     machine.run("scale job=60").ok();
+    browser.click("[data-service=job] summary");
     browser.click("[data-service=job] .pages a");
     browser.shows(".pages", "1 to 50 of 60");
     browser.click(".pages a");
-    browser.shows("[data-service=job] tbody", "job-60");
+    browser.shows("[data-service=job] .replica", "job-60");
     assert!(
         browser
             .eval("document.querySelectorAll('*').length")
@@ -272,6 +273,7 @@ fn requests_need_the_token_and_the_own_origin() {
             .contains("`--read-only`")
     );
     browser.open(&format!("{}stacks/shop", reader.link));
+    browser.click("[data-service=web] summary");
     browser.shows("#services", "web-1");
     assert_eq!(browser.text("button, a[href*=shell]"), "");
     assert_eq!(open_shell(&browser, &reader.link), "refused");

@@ -85,7 +85,8 @@ services:
     let browser = Browser::start(&machine);
 
     browser.open(&format!("{}stacks/shop", dashboard.link));
-    browser.click("#services tbody th a");
+    browser.click("#services summary");
+    browser.click("#services .replica th a");
     browser.shows(
         "#mounts",
         "/cache tmpfs read-write /data volume shop_data read-write",
