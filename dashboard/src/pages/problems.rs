@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use super::health::{Health, Tone};
 use super::parts::{badge, loading, prose};
 use super::{Tab, View};
-use crate::limits::{FIRST_PROBLEMS, PROBLEMS};
+use crate::limits::{FIRST_PROBLEMS, FIRST_STACK_PROBLEMS, PROBLEMS};
 
 /// The services of stacks, with their states.
 pub(super) type Stacks<'a> = Vec<(&'a StackView, Vec<(&'a String, Health)>)>;
@@ -47,12 +47,19 @@ impl<'a> View<'a> {
 
     pub(super) fn problems(&self, stacks: &Stacks<'_>) -> Markup {
         let is_overview = self.place.stack.is_none();
-        let all = Vec::from_iter(
+        let mut all = Vec::from_iter(
             self.model
                 .problems()
                 .iter()
                 .filter(|problem| self.shows(&problem.subject)),
         );
+        // A failed dependency comes before the services that wait for it.
+        all.sort_by_key(|problem| (!problem.is_error(), waits_for_dependency(problem, stacks)));
+        let first = if is_overview {
+            FIRST_PROBLEMS
+        } else {
+            FIRST_STACK_PROBLEMS
+        };
         let is_busy = stacks
             .iter()
             .any(|(_, services)| Health::sum(services).tone == Tone::Busy);
@@ -61,11 +68,11 @@ impl<'a> View<'a> {
                 @if !all.is_empty() {
                     @if is_overview { h2 { "Problems" span.count { (all.len()) } } }
                     div.card {
-                        @for problem in all.iter().take(FIRST_PROBLEMS) { (self.problem(problem, stacks)) }
-                        @if all.len() > FIRST_PROBLEMS {
+                        @for (index, problem) in all.iter().take(first).enumerate() { (self.problem(problem, stacks, index == 0 && !is_overview)) }
+                        @if all.len() > first {
                             details.more {
-                                summary { (all.len() - FIRST_PROBLEMS) " more" }
-                                @for problem in all.iter().take(PROBLEMS).skip(FIRST_PROBLEMS) { (self.problem(problem, stacks)) }
+                                summary { (all.len() - first) " more" }
+                                @for problem in all.iter().take(PROBLEMS).skip(first) { (self.problem(problem, stacks, false)) }
                                 @if all.len() > PROBLEMS { p.problem { "Open a stack or service to see the remaining problems." } }
                             }
                         }
@@ -90,24 +97,52 @@ impl<'a> View<'a> {
         })
     }
 
-    fn problem(&self, problem: &Problem, stacks: &Stacks<'_>) -> Markup {
-        let tone = if problem.is_error() {
-            Tone::Bad
-        } else {
-            Tone::Busy
+    fn problem(&self, problem: &Problem, stacks: &Stacks<'_>, is_open: bool) -> Markup {
+        let service = failing_service(problem, stacks);
+        let (tone, label) = match problem.is_error() {
+            _ if waits_for_dependency(problem, stacks) => (Tone::Busy, "Waiting"),
+            true => (Tone::Bad, "Error"),
+            false => (Tone::Busy, "Warning"),
         };
-        self.explained_problem(problem, tone, stacks).unwrap_or_else(|| html! {
-            p.problem.(tone.class()) data-kind=(problem.kind) {
-                a href=(self.page_about(&problem.subject)) { (prose(&problem.description())) }
-                br;
-                (self.age_and_hint(problem))
+        let log = self.log_about(problem);
+        // This hint is the command that prints the same output.
+        let has_hint =
+            !problem.hint.is_empty() && !(log.is_some() && problem.hint.contains(" job logs "));
+        html! {
+            div.problem.(tone.class()) data-kind=(problem.kind) data-name=(format!("{:?}", problem.subject)) {
+                strong.severity { (label) }
+                @if let Some((stack, health)) = service {
+                    (self.explanation(problem, stack, health, is_open && tone == Tone::Bad))
+                } @else {
+                    p {
+                        (prose(&problem.description()))
+                        small { "for " (client::task_text::span(self.now, problem.since)) @if has_hint { " · " (prose(&problem.hint)) } }
+                    }
+                }
+                div.actions {
+                    @if let Some(log) = log { a.button data-name="log" href=(log) { "Log" } }
+                    a.button href=(self.page_about(&problem.subject)) { "Details" }
+                }
             }
-        })
+        }
     }
 
-    fn age_and_hint(&self, problem: &Problem) -> Markup {
-        let age = client::task_text::span(self.now, problem.since);
-        html! { span.muted { "for " (age) @if !problem.hint.is_empty() { " · " (prose(&problem.hint)) } } }
+    /// Returns the page with the output that explains a problem.
+    fn log_about(&self, problem: &Problem) -> Option<String> {
+        match &problem.subject {
+            Subject::Job { key } => {
+                let view = self.model.jobs.as_ref()?.job(key)?;
+                let run = view.job.failure().filter(|run| run.place.is_some())?;
+                let query = super::jobs::run_query(view, run);
+                Some(format!("{}/jobs{query}", self.ui.root))
+            }
+            // A service does not log why its certificate is missing.
+            Subject::Certificate { .. } => None,
+            subject => {
+                let key = subject.services().first()?;
+                Some(self.link(&key.stack, Tab::Logs, &key.service))
+            }
+        }
     }
 
     fn page_about(&self, subject: &Subject) -> String {
@@ -123,62 +158,61 @@ impl<'a> View<'a> {
             Subject::Source { stacks, .. } => stacks.first().map_or(format!("{root}/"), |stack| {
                 self.link(stack, Tab::Revisions, "")
             }),
-            Subject::Job { key } => {
-                let view = self.model.jobs.as_ref().and_then(|jobs| jobs.job(key));
-                let query =
-                    view.and_then(|view| Some(super::jobs::run_query(view, view.job.failure()?)));
-                format!("{root}/jobs{}", query.unwrap_or_default())
-            }
+            Subject::Job { key } => format!("{root}/jobs?job={}", super::encode(&key.to_string())),
             _ => format!("{root}/nodes"),
         }
     }
 
     /// Shows the problem of a service by the stages of its worst replica.
-    fn explained_problem(
+    fn explanation(
         &self,
         problem: &Problem,
-        tone: Tone,
-        stacks: &Stacks<'_>,
-    ) -> Option<Markup> {
-        let Subject::Service { key } = &problem.subject else {
-            return None;
-        };
-        let (stack, services) = stacks.iter().find(|(stack, _)| stack.name == key.stack)?;
-        let (name, health) = services.iter().find(|(name, _)| **name == key.service)?;
-        let replica = health.troubles.first()?;
-        // The failed dependency should stand out among the services that wait for it.
-        let is_waiting = replica
-            .blocker()
-            .is_some_and(|stage| stage.stage == "dependencies");
-        let tone = if is_waiting { Tone::Busy } else { tone };
-        let link = self.page_about(&problem.subject);
+        stack: &StackView,
+        health: &Health,
+        is_open: bool,
+    ) -> Markup {
+        let replica = &health.troubles[0];
         let summary = match problem.kind {
             Kind::CrashLoop => "keeps crashing",
             _ => replica.summary(),
         };
-        let title = format!("{}/{}", stack.name, replica.name);
         let lines = replica
             .log
             .and_then(|task| self.details.last_lines.get(&task));
-        let details = html! {
-            details.problem.(tone.class()) data-name=(title) data-kind=(problem.kind) open[self.place.stack.is_some() && tone == Tone::Bad] {
+        html! {
+            details open[is_open] {
                 summary {
                     span {
-                        a href=(link) { strong { (title) } } " " (summary)
+                        strong { (stack.name) "/" (replica.name) } " " (summary)
                         @if health.troubles.len() > 1 { ", and " (health.troubles.len() - 1) " more" }
                         span.brief { @if let Some(stage) = replica.blocker() { " · " (prose(&stage.text)) } }
                     }
                     @if let Some(last) = lines.and_then(|lines| lines.last()) { samp.brief { (last) } }
                 }
                 (stages(replica))
-                @if let Some(lines) = lines {
-                    pre { (lines.join("\n")) }
-                    a href=(self.link(&stack.name, Tab::Logs, name)) { "Show the full log" }
-                }
+                @if let Some(lines) = lines { pre { (lines.join("\n")) } }
             }
-        };
-        Some(details)
+        }
     }
+}
+
+/// Returns the stack and the state of the service that has a problem, if one of its replicas explains that problem.
+fn failing_service<'s>(
+    problem: &Problem,
+    stacks: &'s Stacks<'_>,
+) -> Option<(&'s StackView, &'s Health)> {
+    let Subject::Service { key } = &problem.subject else {
+        return None;
+    };
+    let (stack, services) = stacks.iter().find(|(stack, _)| stack.name == key.stack)?;
+    let (_, health) = services.iter().find(|(name, _)| **name == key.service)?;
+    (!health.troubles.is_empty()).then_some((*stack, health))
+}
+
+fn waits_for_dependency(problem: &Problem, stacks: &Stacks<'_>) -> bool {
+    let blocker =
+        failing_service(problem, stacks).and_then(|(_, health)| health.troubles[0].blocker());
+    blocker.is_some_and(|stage| stage.stage == "dependencies")
 }
 
 /// Returns the stages of `orc why`.

@@ -14,6 +14,7 @@ fn vi_follows_the_size_of_the_window_and_the_shell_ends_with_its_page() {
         Browser::start(&machine),
     );
     browser.open(&format!("{}stacks/shop", dashboard.link));
+    browser.press("[data-service=box] summary", "\n");
     browser.press("[aria-label='Shell in box-2']", "\n");
     let write = |keys: &str, answer: &str| {
         browser.press(".xterm textarea", keys);
@@ -147,16 +148,18 @@ services:
     browser.click(".tabs a[href$=jobs]");
     browser.perform("Run shop/web/report", "Run 1 of");
     browser.click(".brand");
-    browser.press("#problems a[href*=report]", "\n");
+    browser.press("#problems a[href*='report&run=']", "\n");
     browser.shows("#jobs tbody", "1 failed");
     browser.shows("#output", "/<b>");
     browser.click(".tabs a[href$=volumes]");
-    browser.shows("#volumes tbody tr:first-child", "3.0 MiB none yet");
+    // The directory's own size depends on the file system.
+    browser.shows("#volumes tbody tr:first-child", " 3.0");
+    browser.shows("#volumes tbody tr:first-child", " MiB none yet");
     browser.perform("Back up shop/web", "has started");
     browser.shows("#volumes tbody tr:first-child", "ago");
     browser.shows("#volumes tbody tr:last-child", "no backups");
     browser.click(".tabs a[href$=nodes]");
-    browser.shows(".disk", "volumes 3.0 MiB");
+    browser.shows(".disk", "volumes 3.0");
     drop(dashboard);
 
     // A new dashboard has no samples of its own from before its start.
