@@ -14,6 +14,8 @@ terminal.loadAddon(fit);
 terminal.open(frame);
 fit.fit();
 terminal.focus();
+// The terminal takes all other keys, so this is the only way out without a mouse.
+terminal.attachCustomKeyEventHandler(({ key, shiftKey }) => !(key === "Tab" && shiftKey));
 
 const size = () => `${terminal.rows} ${terminal.cols}`;
 const query = new URLSearchParams(location.search);

@@ -34,7 +34,7 @@ impl View<'_> {
         html! {
             section #jobs { @if let Some(view) = restores { (self.job(view, true)) } }
             section #backups { div.card {
-                header { h3 { "Backups of " (key.service) } }
+                header { h2 { "Backups of " (key.service) } }
                 table {
                     thead { tr { th { "Backup" } th { "Created" } th { "Size" } th.wide { "Revision" } th { "Notes" } td {} } }
                     tbody { @for snapshot in shown { tr {

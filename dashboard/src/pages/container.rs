@@ -76,7 +76,7 @@ impl View<'_> {
         html! {
             div.card {
                 header {
-                    h3 { (view.container_name) } (badge(tone, &text.status))
+                    h2 { (view.container_name) } (badge(tone, &text.status))
                     div.actions { a.button href=(self.link(&key.stack, Tab::Logs, &key.service)) { "Logs" } }
                 }
                 p.note { (prose(&text.detail)) }

@@ -54,7 +54,7 @@ impl View<'_> {
         html! {
             article.card data-job=(view.key) data-name=(view.key) {
                 header {
-                    h3 { @if self.place.stack.is_some() { (view.key.short()) } @else { (view.key) } }
+                    h2 { @if self.place.stack.is_some() { (view.key.short()) } @else { (view.key) } }
                     (badge(runs().next_back().map_or(Tone::Idle, tone), &view.last_text(self.now)))
                     span.muted {
                         code { (view.schedule_text()) }

@@ -82,7 +82,7 @@ impl View<'_> {
             section #machines {
                 @for node in shown { article.card data-node=(node.name()) {
                     header {
-                        h3 { (node.name()) } (state(node))
+                        h2 { (node.name()) } (state(node))
                         span.muted { (self.role(node)) " · " (whole(node)[0]) " CPUs · " (size(whole(node)[1])) }
                         div.actions { (self.node_button(node)) }
                     }

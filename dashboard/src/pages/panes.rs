@@ -55,8 +55,9 @@ impl View<'_> {
             link rel="stylesheet" href={ (self.ui.root) "/xterm.css" };
             div.card.shell {
                 header {
-                    h3 { "Shell in " (self.place.service()) "-" (self.place.query.get("slot")) }
+                    h2 { "Shell in " (self.place.service()) "-" (self.place.query.get("slot")) }
                     span.muted #ended role="status" {}
+                    span.muted { "Press Shift+Tab to leave the terminal." }
                     div.actions { a.button #again href="" hidden { "Open a new shell" } }
                 }
                 div #terminal data-stack=[&self.place.stack] {}

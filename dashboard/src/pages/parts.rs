@@ -36,7 +36,7 @@ pub(super) fn prose(text: &str) -> Markup {
 
 /// Returns the card in place of an empty list.
 pub(super) fn nothing(title: &str, advice: &str) -> Markup {
-    html! { div.card.empty { h3 { (title) } p { (prose(advice)) } } }
+    html! { div.card.empty { h2 { (title) } p { (prose(advice)) } } }
 }
 
 /// Returns the same for a list that has not arrived.

@@ -14,7 +14,7 @@ use super::{Tab, View};
 impl View<'_> {
     pub(super) fn revisions(&self, stack: &StackView) -> Markup {
         let Some(history) = &self.details.history else {
-            return html! { div.card.empty { h3 { "The stack has no revisions" } } };
+            return html! { div.card.empty { h2 { "The stack has no revisions" } } };
         };
         html! {
             section #revisions {
@@ -50,7 +50,7 @@ impl View<'_> {
         html! {
             article.card.revision data-revision=(name) {
                 header {
-                    h3 { (name) } (badge(tone, result))
+                    h2 { (name) } (badge(tone, result))
                     @for remark in history::remarks(history, revision) { span.tag { (prose(&remark)) } }
                     strong { (if revision.note.message.is_empty() { &revision.change } else { &revision.note.message }) }
                     span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }

@@ -7,6 +7,7 @@ mod inspection;
 mod load;
 mod notify;
 mod status;
+mod usability;
 
 use crate::support::Machine;
 

@@ -107,9 +107,13 @@ impl<'a> Browser<'a> {
 
     fn call(&self, path: &str, body: &Value) -> Result<Value, String> {
         let url = format!("{DRIVER}/session{}{path}", self.session);
+        // A script can be longer than an argument may be.
+        let request = tempfile::NamedTempFile::new_in(self.machine.work()).expect("a file");
+        std::fs::write(&request, body.to_string()).expect("the request is written");
+        let file = format!("@{}", request.path().display());
         let answer = self.machine.program(
             Path::new("curl"),
-            &["-sS", "--fail-with-body", "--json", &body.to_string(), &url],
+            &["-sS", "--fail-with-body", "--json", &file, &url],
         );
         match answer.code {
             0 => Ok(answer.json().remove(0)["value"].take()),
@@ -196,6 +200,15 @@ impl<'a> Browser<'a> {
     pub(crate) fn resize(&self, width: u32, height: u32) {
         self.call("/window/rect", &json!({"width": width, "height": height}))
             .expect("the window changes");
+    }
+
+    /// Makes pages use the color scheme `light` or `dark`.
+    pub(crate) fn prefer(&self, scheme: &str) {
+        let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
+        let command =
+            json!({"cmd": "Emulation.setEmulatedMedia", "params": {"features": features}});
+        self.call("/goog/cdp/execute", &command)
+            .expect("the scheme changes");
     }
 
     /// Confirms the action of the button with this label, and waits for its result.

@@ -155,6 +155,16 @@ pub(crate) fn conda(packages: &[&str]) -> PathBuf {
         .unwrap_or_else(|| skip::needs(&format!("`{}` from conda-forge", packages[0])))
 }
 
+/// Returns the script of axe-core.
+pub(crate) fn axe() -> String {
+    let script = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/e2e/support/install-axe"
+    ));
+    let path = create(script, "axe").unwrap_or_else(|| skip::needs("axe-core from npm"));
+    fs::read_to_string(path).expect("the script was downloaded")
+}
+
 /// Returns the directory with this distribution's `rsyslogd` and `syslog-ng`.
 pub(crate) fn syslog_servers() -> PathBuf {
     let script = Command::new(concat!(

@@ -30,7 +30,7 @@ pub(crate) use docker::{Dockerd, tools};
 pub(crate) use follower::skip_own_setup;
 pub(crate) use git::{GitDaemon, GitServer};
 pub(crate) use http::{Response, get};
-pub(crate) use images::{conda, image_layout, syslog_servers};
+pub(crate) use images::{axe, conda, image_layout, syslog_servers};
 pub(crate) use load::Load;
 pub(crate) use machine::Machine;
 pub(crate) use outcome::Outcome;
