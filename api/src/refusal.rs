@@ -16,6 +16,9 @@ pub struct Details {
     /// The refusal, if the state refused a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Refusal>,
+    /// The errors in a file, each with an excerpt and a hint, as they are printed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excerpts: Option<String>,
 }
 
 impl Details {
@@ -34,7 +37,7 @@ pub fn status(code: Code, message: &str, hint: Option<&str>) -> Status {
         message,
         &Details {
             hint: hint.map(ToOwned::to_owned),
-            refusal: None,
+            ..Details::default()
         },
     )
 }
@@ -59,6 +62,7 @@ pub fn to_status(refusal: &Refusal) -> Status {
         &Details {
             hint,
             refusal: Some(refusal.clone()),
+            excerpts: None,
         },
     )
 }
@@ -68,6 +72,16 @@ pub fn to_status(refusal: &Refusal) -> Status {
 pub fn unavailable(reason: &Refusal) -> Status {
     let status = to_status(reason);
     with_details(Code::Unavailable, status.message(), &Details::of(&status))
+}
+
+/// Adds [`Details::excerpts`] to a status.
+#[must_use]
+pub fn with_excerpts(status: &Status, excerpts: Option<String>) -> Status {
+    let details = Details {
+        excerpts: excerpts.map(|text| truncate(&text, MAX_ERROR_TEXT_BYTES).to_owned()),
+        ..Details::of(status)
+    };
+    with_details(status.code(), status.message(), &details)
 }
 
 /// Returns the error for nodes that were removed from the cluster. Their certificates are still valid.

@@ -167,3 +167,5 @@ pub(crate) const RESTORED_START: Duration = Duration::from_secs(300);
 pub(crate) const FILES_QUERY: Duration = Duration::from_secs(20);
 /// Bytes of Docker's `config.json`.
 pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
+/// The errors in an `orc.yaml` that are shown with an excerpt.
+pub(crate) const MANIFEST_ERRORS: usize = 5;

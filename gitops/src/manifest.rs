@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::source;
-use cluster::compose_spec::manifest::{Manifest, PreviewRules, Repository, StackEntry};
+use cluster::compose_spec::manifest::{Manifest, NameOf, PreviewRules, Repository, StackEntry};
 use cluster::{ResourceAction, SourceSettings};
 
 use crate::load::CommitReader;
@@ -18,6 +18,21 @@ impl CommitReader<'_> {
                 crate::preview::manifest(preview, &self.commit.id, &self.files, self.files.root());
             return Ok(Some((manifest, Vec::new(), PreviewRules::new())));
         }
+        let read = self.in_repository(source::read_manifest_with_previews);
+        let read = read.map_err(|mistake| self.files.explain_missing_directory(mistake))?;
+        if let Some((manifest, ..)) = &read {
+            self.check_dropped_stacks(manifest)?;
+        }
+        Ok(read)
+    }
+
+    /// Returns the errors in `orc.yaml` with excerpts of that file.
+    pub(crate) fn manifest_errors(&self) -> Option<String> {
+        self.in_repository(source::manifest_errors)
+    }
+
+    /// Calls a function that reads `orc.yaml` with the commit's files and the source's options.
+    fn in_repository<T>(&self, read: fn(&Repository<'_>, &str, NameOf<'_>, bool) -> T) -> T {
         let children = |directory: &Path| self.files.children(directory);
         let repository = Repository {
             files: &self.files,
@@ -31,12 +46,7 @@ impl CommitReader<'_> {
         let SourceSettings {
             path, restricted, ..
         } = &self.source.settings;
-        let read = source::read_manifest_with_previews(&repository, path, &name_of, *restricted);
-        let read = read.map_err(|mistake| self.files.explain_missing_directory(mistake))?;
-        if let Some((manifest, ..)) = &read {
-            self.check_dropped_stacks(manifest)?;
-        }
-        Ok(read)
+        read(&repository, path, &name_of, *restricted)
     }
 
     /// Fails if a stack is missing only because `discover` could not look into a submodule.

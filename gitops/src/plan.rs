@@ -47,6 +47,7 @@ pub(crate) fn plan(
     for (name, view) in order.into_iter().filter_map(|name| free.remove_entry(name)) {
         let mut plan = StackPlan {
             stack: name.0.clone(),
+            warnings: unknown_variables(&state, reader.name, &name),
             ..StackPlan::default()
         };
         match view.state {
@@ -66,6 +67,28 @@ pub(crate) fn plan(
         plans.push(plan);
     }
     Ok((plans, known))
+}
+
+/// Warns about values in `previews.env` that look like orc's variables, but would stay as they are.
+fn unknown_variables(state: &State, source: &str, stack: &StackName) -> Vec<String> {
+    let stack = state
+        .sources
+        .get(source)
+        .and_then(|source| source.stacks.get(stack));
+    let rule = stack.and_then(|stack| stack.definition.previews.as_ref());
+    let variables = rule.iter().flat_map(|rule| &rule.entry.env);
+    let unknown = variables.filter(|(_, value)| {
+        let rest = value
+            .replace("${ORC_PREVIEW}", "")
+            .replace("${ORC_COMMIT}", "");
+        rest.contains("${")
+    });
+    let warning = |(name, _)| {
+        format!(
+            "orc.yaml: `previews.env.{name}` has a variable that stays as it is; orc replaces only `${{ORC_PREVIEW}}` and `${{ORC_COMMIT}}`"
+        )
+    };
+    unknown.map(warning).collect()
 }
 
 /// Returns the change that a sync requests for a stack in this state.

@@ -148,16 +148,18 @@ impl Sources for Follower {
         let manager = self.0.sources.clone();
         let stacks = self
             .with_reader(&name, source, snapshot, move |reader| {
-                plan::plan(&*manager, reader, state, now)
+                let plan = plan::plan(&*manager, reader, state, now);
+                plan.map_err(|error| (error, reader.manifest_errors()))
             })
             .await?;
-        let (mut stacks, mut known) =
-            stacks.map_err(|mistake| status_of(Failure::new(mistake), "plan", &name))?;
+        let (mut stacks, mut known) = stacks.map_err(|(error, excerpts)| {
+            refusal::with_excerpts(&status_of(Failure::new(error), "plan", &name), excerpts)
+        })?;
         for plan in &mut stacks {
             let known = known.remove(&StackName(plan.stack.clone()));
             if let Some(prepared) = known.and_then(|known| known.prepared) {
                 let (up, warnings) = self.check(&prepared).await;
-                plan.warnings = warnings;
+                plan.warnings.extend(warnings);
                 // A port that is in use now may be free when the commit arrives.
                 plan.warnings.extend(up.err().map(Failure::in_one_line));
                 plan.mistake = prepared.hidden.mask(&plan.mistake);

@@ -101,13 +101,17 @@ impl Audience {
 
 /// Returns an error without the names of other stacks.
 pub(super) fn scrub(caller: &Caller, status: &Status) -> Status {
-    let Details { hint, refusal: _ } = Details::of(status);
+    let Details {
+        hint,
+        refusal: _,
+        excerpts,
+    } = Details::of(status);
     let (mut message, mut new_hint) = (status.message().to_owned(), hint.clone());
     new_hint
         .iter_mut()
         .chain([&mut message])
         .for_each(|text| caller.scrub(text));
-    if message == status.message() && new_hint == hint {
+    if message == status.message() && new_hint == hint && excerpts.is_none() {
         return Status::with_details(
             status.code(),
             message,

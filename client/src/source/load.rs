@@ -10,6 +10,7 @@ use compose_spec::manifest::{
 use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Sources, Span, Target};
 
 use crate::Site;
+use crate::limits::MANIFEST_ERRORS;
 use crate::project::mention_attributes_without_effect;
 use crate::report::{Messages, Report};
 
@@ -49,15 +50,39 @@ pub fn read_manifest_with_previews(
         return Ok(None);
     }
     let mut sources = Sources::default();
-    let read = repository.read_with_previews(&directory, name_of, &mut sources);
-    read.and_then(|(manifest, shared, previews)| {
-        Ok(Some((
-            manifest,
-            create_shared(shared, is_restricted)?,
-            previews,
-        )))
-    })
-    .map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+    let read = read_checked(repository, &directory, name_of, is_restricted, &mut sources);
+    read.map(Some)
+        .map_err(|errors| first_error(&errors, &sources, repository.root).unwrap_or_default())
+}
+
+/// Returns the first errors in an `orc.yaml`, with excerpts and hints. Unlike the line that a source stores, this text
+/// can contain any value of the file.
+#[doc(hidden)]
+#[must_use]
+pub fn manifest_errors(
+    repository: &Repository<'_>,
+    path: &str,
+    name_of: NameOf<'_>,
+    is_restricted: bool,
+) -> Option<String> {
+    let (directory, mut sources) = (repository.root.join(path), Sources::default());
+    let mut errors =
+        read_checked(repository, &directory, name_of, is_restricted, &mut sources).err()?;
+    errors.retain(|error| error.span.is_some());
+    errors.truncate(MANIFEST_ERRORS);
+    (!errors.is_empty()).then(|| compose_spec::render_unwrapped(&errors, &sources, false))
+}
+
+fn read_checked(
+    repository: &Repository<'_>,
+    directory: &Path,
+    name_of: NameOf<'_>,
+    is_restricted: bool,
+    sources: &mut Sources,
+) -> Result<(Manifest, Vec<ResourceAction>, PreviewRules), Vec<Diagnostic>> {
+    let (manifest, shared, previews) =
+        repository.read_with_previews(directory, name_of, sources)?;
+    Ok((manifest, create_shared(shared, is_restricted)?, previews))
 }
 
 fn create_shared(

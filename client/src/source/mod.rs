@@ -17,13 +17,16 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 pub use cluster::SourceView;
-pub use load::{StackLoader, located, manifest, read_manifest, read_manifest_with_previews};
+pub use load::{
+    StackLoader, located, manifest, manifest_errors, read_manifest, read_manifest_with_previews,
+};
 pub use remote::*;
 pub use tags::is_moved;
 
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{CLUSTER_CHANGE, CLUSTER_PAUSE};
+use crate::report::{Messages, Report};
 use crate::{Reply, Site};
 
 /// The part of the engine that follows sources.
@@ -139,11 +142,26 @@ impl Sources {
         name: &str,
         settings: &SourceSettings,
     ) -> Outcome<(Commit, Vec<StackPlan>)> {
+        self.plan_with(name, settings, &Messages::default()).await
+    }
+
+    /// Like [`Sources::plan`]. Also reports the errors in `orc.yaml` with excerpts of that file.
+    pub async fn plan_with(
+        &mut self,
+        name: &str,
+        settings: &SourceSettings,
+        report: &dyn Report,
+    ) -> Outcome<(Commit, Vec<StackPlan>)> {
         let request = PlanRequest {
             name: name.to_owned(),
             settings_json: to_json(settings),
         };
         let reply = self.client.plan(request).await;
+        if let Err(status) = &reply
+            && let Some(excerpts) = api::refusal::Details::of(status).excerpts
+        {
+            report.note(&excerpts);
+        }
         let reply = reply
             .map_err(|status| refusal(&format!("cannot plan `{name}`"), &status))?
             .into_inner();
@@ -154,6 +172,24 @@ impl Sources {
 }
 
 impl SyncWatch {
+    /// Reports the errors in a rejected `orc.yaml` with excerpts of that file, if the caller may plan the source.
+    #[doc(hidden)]
+    pub async fn explain(&self, view: &SourceView, report: &dyn Report) {
+        // Only an error with a line number has an excerpt.
+        let location = view
+            .mistake
+            .as_ref()
+            .and_then(|error| error.split_once("orc.yaml:"));
+        if location.is_some_and(|(_, line)| line.starts_with(|c: char| c.is_ascii_digit())) {
+            let mut sources = Sources {
+                client: self.client.clone(),
+                stale: None,
+            };
+            // The view has the error itself.
+            let _ = sources.plan_with(&self.name, &view.settings, report).await;
+        }
+    }
+
     /// Returns the next state. No state is lost if the call is cancelled.
     pub async fn next(&mut self) -> Outcome<SourceView> {
         let reply = loop {

@@ -184,3 +184,36 @@ fn a_stack_has_one_owner_and_adopting_it_restarts_nothing() {
     assert_eq!(containers(&machine, "shop"), before);
     remove_all(&machine, &["shop"]);
 }
+
+#[test]
+fn errors_in_the_manifest_have_excerpts_and_hints() {
+    let machine = Machine::new("manifest-errors");
+    let server = GitServer::new(&machine, "127.0.0.1:8000");
+    let plan = format!("git add {} --dry-run", server.url);
+    let push = |manifest: &str| {
+        machine.file("source/orc.yaml", manifest);
+        server.commit("Edit the manifest");
+    };
+    machine.file(
+        "source/web/compose.yaml",
+        "services: {a: {image: orc/demo}}",
+    );
+    push("");
+    orc(&machine, &plan).exits(0).says("defines no stacks");
+    for (variable, is_known) in [("ORC_PREVEIW", false), ("ORC_PREVIEW", true)] {
+        push(&format!(
+            "stacks: {{web: {{previews: {{branches: a, env: {{HOST: '${{{variable}}}'}}}}}}}}"
+        ));
+        let planned = orc(&machine, &plan).ok().contains("`previews.env.HOST`");
+        assert_eq!(planned, !is_known, "{variable}");
+    }
+    push("stacks:\n  web:\n    timout: 5m\n    color: red\n");
+    for command in [plan.clone(), format!("git add {}", server.url)] {
+        orc(&machine, &command)
+            .exits(1)
+            .says("3 |     timout: 5m")
+            .says("hint: did you mean `timeout`?")
+            .says("4 |     color: red");
+    }
+    orc(&machine, "git ls").exits(0).never_says("color");
+}

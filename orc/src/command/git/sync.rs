@@ -198,6 +198,7 @@ pub(super) async fn wait(
             output.note(&format!("{} | {line}", build.service));
         }
     }
+    watch.explain(&view, output).await;
     ls::warn(selected(&view, only), output);
     verdict(&view, only, renderer.shows_full_texts())
 }
