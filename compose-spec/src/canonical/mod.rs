@@ -14,7 +14,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::{Form, Object, Rule};
 use crate::merge::{into_build, into_names};
-use crate::project::{AUTOSCALE, BACKUP, BALANCE, JOBS, ON_UNHEALTHY, PROBE, ROUTES, WORKLOAD};
+use crate::project::{AUTOSCALE, BALANCE, EXTENSIONS};
 use crate::yaml::node::{Entry, Node, Value};
 pub(crate) use lists::canonicalize_gpus_of;
 use lists::{
@@ -101,18 +101,8 @@ impl Canonical<'_> {
         object: &Object,
         place: &AttributePath<'_>,
     ) {
-        let all = [
-            AUTOSCALE,
-            BALANCE,
-            ROUTES,
-            JOBS,
-            BACKUP,
-            PROBE,
-            ON_UNHEALTHY,
-            WORKLOAD,
-        ];
         let resembles = |own: &&str| own.trim_end_matches('s') == key.trim_end_matches('s');
-        let Some(own) = all.into_iter().find(resembles) else {
+        let Some(own) = EXTENSIONS.into_iter().find(resembles) else {
             return;
         };
         let (parent, path) = match own {

@@ -122,7 +122,11 @@ fn unknown_key(
         return finding;
     }
     let known = object.fields.iter().map(|(name, _)| *name);
-    let near = suggest::nearest(name, known.clone()).map(str::to_owned);
+    let extension = Some(format!("x-{name}")).filter(|key| {
+        matches!(object.name, "service" | "deploy")
+            && crate::project::EXTENSIONS.contains(&key.as_str())
+    });
+    let near = extension.or_else(|| suggest::nearest(name, known.clone()).map(str::to_owned));
     match near.or_else(|| deeper(name, object)) {
         Some(near) => finding.hint(format!("did you mean `{near}`?")),
         None if object.fields.len() <= 12 => finding.hint(format!(

@@ -79,6 +79,18 @@ pub use volume::{
 pub(crate) use workload::WORKLOAD;
 pub use workload::Workload;
 
+/// The `x-` keys that orc reads.
+pub(crate) const EXTENSIONS: [&str; 8] = [
+    AUTOSCALE,
+    BALANCE,
+    ROUTES,
+    JOBS,
+    BACKUP,
+    PROBE,
+    ON_UNHEALTHY,
+    WORKLOAD,
+];
+
 /// Declares a struct in which every attribute is optional, and default values are not printed.
 macro_rules! record {
     ($(#[$meta:meta])* pub struct $name:ident {

@@ -146,7 +146,7 @@ impl Service {
 
     fn short_route(&self, entry: &Place<'_>) -> Result<Route, RuleError> {
         let expected = "`HOST:PORT/PATH` with the port of the container, such as `shop.example.org:8000`, or a mapping";
-        let (host, port, path) = entry.read(expected, |text| {
+        let (host, port, path) = entry.read(&with_cause(expected, entry), |text| {
             let (name, port, rest) = split(text)?;
             Some((host(name)?, port, path(rest)?))
         })?;
@@ -169,7 +169,7 @@ impl Service {
         let is_exact = fields.exact.flag()?;
         let protocol = (fields.protocol).optional("`http`, `https` or `h2c`", keyword)?;
         let mut route = Route {
-            host: fields.host.read(HOST, host)?,
+            host: fields.host.read(&with_cause(HOST, &fields.host), host)?,
             path: match is_exact {
                 true => fields.path.or("/".to_owned(), EXACT_PATH, exact_path)?,
                 false => fields.path.or(String::new(), PATH, path)?,
@@ -233,6 +233,19 @@ pub fn is_host_name(text: &str) -> bool {
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
     let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed);
     text.len() <= 253 && text.split('.').all(is_label) && text.parse::<IpAddr>().is_err()
+}
+
+/// Adds to the description of a valid host why a URL or an IP address is not one.
+fn with_cause(expected: &str, host: &Place<'_>) -> String {
+    let text = host.value.and_then(Value::as_str).unwrap_or_default();
+    let name = split(text).map_or(text, |(name, ..)| name);
+    match text.split_once("://") {
+        Some((scheme, _)) => format!("{expected}; remove `{scheme}://`"),
+        None if name.parse::<IpAddr>().is_ok() => {
+            format!("{expected}; to serve an IP address, publish a port with `ports` instead")
+        }
+        None => expected.to_owned(),
+    }
 }
 
 /// Splits `NAME:PORT/REST`. The port and the rest may be missing.

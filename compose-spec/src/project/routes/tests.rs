@@ -76,6 +76,15 @@ fn a_mistake_is_named_with_its_path() {
             "{text}"
         );
     }
+    for (entry, advice) in [
+        (json!("https://a.test"), "remove `https://`"),
+        (json!({"host": "http://a.test"}), "remove `http://`"),
+        (json!("10.0.0.11:80"), "with `ports` instead"),
+        (json!("a..test"), "or a mapping"),
+    ] {
+        let error = read(entry, &[]).unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
     for (mut entry, expect) in [
         (json!({"prot": 1}), "prot` is unknown"),
         (json!({"path": "admin"}), "path` must be"),
