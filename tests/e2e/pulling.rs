@@ -227,3 +227,21 @@ fn the_images_of_hooks_and_mounts_are_pinned_and_present_ones_are_not_pulled() {
     machine.run("down --rmi all").exits(0).never_says(image);
     machine.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow: the pull is retried"]
+fn a_failed_pull_shows_no_output_of_the_previous_container() {
+    let machine = Machine::new("pull-output");
+    let up = |service: &str| {
+        let file = format!("name: shop\nservices: {{web: {{{service}}}}}");
+        machine.compose(&file).run("up -d --wait --wait-timeout 30")
+    };
+    up("image: orc/demo, command: demo count 1000").ok();
+    up("image: '127.0.0.1:1/absent'")
+        .exits(1)
+        .never_says("last output");
+    up("image: orc/demo, command: demo cat /absent")
+        .exits(1)
+        .says("last output of `web`");
+    machine.run("down -t 0").ok();
+}

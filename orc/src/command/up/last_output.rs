@@ -24,9 +24,15 @@ pub(super) async fn print(
 ) {
     let Some(view) = watch.view() else { return };
     for (name, _) in condition.unfinished(Some(view)).into_iter().take(SERVICES) {
-        let tasks = view.services.get(name).map(|service| &service.tasks);
+        let tasks = view
+            .services
+            .get(name)
+            .into_iter()
+            .flat_map(|service| service.tasks.values());
+        // The container that a failed update has left running says nothing about that failure.
+        let mut tasks = tasks.filter(|task| task.current);
         let exited = |task: &&TaskView| task.task.container().is_some_and(|c| c.exit.is_some());
-        let task = tasks.and_then(|tasks| tasks.values().find(exited).or(tasks.values().next()));
+        let task = tasks.clone().find(exited).or(tasks.next());
         let Some(task) = task else { continue };
         let lines = last_lines(client, task).await;
         if !lines.is_empty() {
