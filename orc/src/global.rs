@@ -16,9 +16,9 @@ use client::{Client, Site};
 use crate::output::{Ansi, ProgressMode};
 use crate::terminal;
 
-/// Options of every command.
+/// Options of every command. Only `orc --help` lists the rare ones, see `help::report`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Global options")]
+#[command(next_help_heading = "Global options (`orc --help` lists all)")]
 pub(crate) struct Global {
     /// Compose file, `oci://NAME` or Git URL; repeatable
     #[arg(short, long = "file", value_name = "FILE")]
@@ -33,7 +33,13 @@ pub(crate) struct Global {
     )]
     pub(crate) project_name: Option<String>,
     /// Base directory for relative paths [default: the first Compose file's directory]
-    #[arg(long, value_name = "DIR", global = true, hide_short_help = true)]
+    #[arg(
+        long,
+        value_name = "DIR",
+        global = true,
+        hide_short_help = true,
+        hide_long_help = true
+    )]
     pub(crate) project_directory: Option<PathBuf>,
     /// Enable a profile; `*` enables all
     #[arg(long = "profile", value_name = "NAME", global = true)]
@@ -44,7 +50,13 @@ pub(crate) struct Global {
     /// Do not ask for confirmation
     ///
     /// This also grants any access to your host that a Compose file from a registry or a Git URL asks for.
-    #[arg(short, long, global = true, hide_short_help = true)]
+    #[arg(
+        short,
+        long,
+        global = true,
+        hide_short_help = true,
+        hide_long_help = true
+    )]
     pub(crate) yes: bool,
     /// How to show progress
     #[arg(
@@ -54,6 +66,7 @@ pub(crate) struct Global {
         env = "COMPOSE_PROGRESS",
         hide_env = true,
         hide_short_help = true,
+        hide_long_help = true,
         global = true
     )]
     pub(crate) progress: ProgressMode,
@@ -65,6 +78,7 @@ pub(crate) struct Global {
         env = "COMPOSE_ANSI",
         hide_env = true,
         hide_short_help = true,
+        hide_long_help = true,
         global = true
     )]
     pub(crate) ansi: Ansi,
@@ -75,25 +89,19 @@ pub(crate) struct Global {
         env = "ORC_DATA_DIR",
         hide_env_values = true,
         hide_short_help = true,
+        hide_long_help = true,
         global = true
     )]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Connect to the engine on another host, such as `ssh://deploy@n1`; list several managers with commas [env: ORC_HOST]
-    #[arg(
-        short = 'H',
-        long,
-        value_name = "ADDRESS",
-        hide_short_help = true,
-        global = true
-    )]
+    /// Remote engine, as `ssh://n1,n2` [env: ORC_HOST]
+    #[arg(short = 'H', long, value_name = "ADDRESS", global = true)]
     pub(crate) host: Option<Address>,
-    /// Connect to the engine of a context from `orc context ls` [env: ORC_CONTEXT]
+    /// Saved remote engine to use [env: ORC_CONTEXT]
     #[arg(
         long = "context",
         id = "context_name",
         value_name = "NAME",
         conflicts_with = "host",
-        hide_short_help = true,
         global = true
     )]
     pub(crate) context: Option<String>,
@@ -113,13 +121,13 @@ pub(crate) struct Global {
     )]
     pub(crate) parallel: Option<i64>,
     /// Name new containers with underscores, as Compose V1 did
-    #[arg(long, global = true, hide_short_help = true, env = "COMPOSE_COMPATIBILITY", hide_env = true, value_parser = FalseyValueParser::new())]
+    #[arg(long, global = true, hide_short_help = true, hide_long_help = true, env = "COMPOSE_COMPATIBILITY", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(crate) compatibility: bool,
     /// Accepted for compatibility; has no effect
     #[arg(long, global = true, hide = true)]
     pub(crate) verbose: bool,
     /// Include networks and volumes that no service uses
-    #[arg(long, global = true, hide_short_help = true)]
+    #[arg(long, global = true, hide_short_help = true, hide_long_help = true)]
     pub(crate) all_resources: bool,
     /// The result of [`Global::site`], which all copies of the options share.
     #[arg(skip)]

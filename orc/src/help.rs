@@ -113,6 +113,20 @@ pub(crate) fn print_short() {
     let _ = cli::command().print_help();
 }
 
+fn asks_for_long_help_of_orc(words: &[OsString]) -> bool {
+    match words.split_last() {
+        Some((last, options)) if last == "--help" || last == "help" => {
+            suggest::command_path(options).is_empty()
+        }
+        _ => false,
+    }
+}
+
+/// Returns the command with the rare global options, which would crowd out each subcommand's own.
+fn with_all_options() -> clap::Command {
+    cli::command().mut_args(|arg| arg.hide_long_help(false))
+}
+
 /// Prints what clap answers to a command line: help and version on standard output, errors on standard error.
 pub(crate) fn report(mut error: clap::Error, words: &[OsString]) -> ExitCode {
     match (
@@ -120,6 +134,11 @@ pub(crate) fn report(mut error: clap::Error, words: &[OsString]) -> ExitCode {
         text(&error, ContextKind::InvalidSubcommand),
         text(&error, ContextKind::InvalidArg),
     ) {
+        (ErrorKind::DisplayHelp, ..) if asks_for_long_help_of_orc(words) => {
+            // As in `print_short`, nothing can be done about an error.
+            let _ = with_all_options().print_long_help();
+            return ExitCode::SUCCESS;
+        }
         (ErrorKind::InvalidSubcommand, Some(name), _) => {
             raw::stderr(&error::render(
                 &suggest::unknown_command(words, &name),
@@ -173,6 +192,37 @@ mod tests {
             .collect();
         commands.sort_unstable();
         assert_eq!(listed, commands);
+    }
+
+    #[test]
+    fn only_the_help_of_orc_itself_lists_the_rare_global_options() {
+        for (line, is_root) in [
+            ("help", true),
+            ("-p a --help", true),
+            ("-h", false),
+            ("node --help", false),
+            ("help node", false),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            assert_eq!(asks_for_long_help_of_orc(&words), is_root, "{line}");
+        }
+        let all = with_all_options().render_long_help().to_string();
+        assert!(all.contains("--data-dir") && all.contains("--progress"));
+        let short = cli::command().render_help().to_string();
+        assert!(short.contains("--host") && short.contains("--context"));
+        let mut program = crate::manual::program();
+        for command in program.get_subcommands_mut() {
+            let help = command.render_long_help().to_string();
+            let Some((own, global)) = help.split_once("Global options") else {
+                continue;
+            };
+            let global = global.split("Examples:").next().unwrap();
+            assert!(
+                own.contains("--help") && global.contains("--context"),
+                "{help}"
+            );
+            assert!(global.lines().count() <= 17, "{help}");
+        }
     }
 
     #[test]
