@@ -239,7 +239,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
         return format.objects(&[object], output);
     }
     output.line(&headline(&cluster, now));
-    output.data(&machines(&cluster, now).render_within(output.width()));
+    output.table(&machines(&cluster, now));
     let (mut harmless, mut lines) = (Vec::new(), Vec::new());
     for (node, effects) in &losses {
         match effects.is_empty() {

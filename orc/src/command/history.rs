@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     result(&revision.rollout, &remarks(&history, revision)),
                 ]);
             }
-            output.data(&table.without_empty_columns().render_within(output.width()));
+            output.table(&table.without_empty_columns());
         }
         format => format.array(&Vec::from_iter(revisions.map(object)), output)?,
     }

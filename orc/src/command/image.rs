@@ -244,7 +244,7 @@ fn list(images: &[(String, Image)], quiet: bool, format: &Form, output: &Output)
     match format {
         _ if quiet => {}
         // Without `--node`, the images have no node.
-        Form::Table => output.data(&table.without_empty_columns().render()),
+        Form::Table => output.table(&table.without_empty_columns()),
         _ => format.objects(&objects, output)?,
     }
     Ok(())

@@ -34,7 +34,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let print = |uses: &[Use<'_>], format: &Form| {
         match format {
-            Form::Table => output.data(&table(uses).render()),
+            Form::Table => output.table(&table(uses)),
             format => format.array(&Vec::from_iter(uses.iter().map(Use::object)), output)?,
         }
         Ok(())

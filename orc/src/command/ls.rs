@@ -89,7 +89,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             {
                 table.row([name, status, config_files]);
             }
-            output.data(&table.render_within(output.width()));
+            output.table(&table);
         }
         format => format.array(&Vec::from_iter(stacks.iter().map(object)), output)?,
     }

@@ -157,8 +157,8 @@ impl Row {
 
 fn print(rows: &[Row], form: &Form, live: bool, output: &Output) -> Outcome {
     match form {
-        Form::Table if live => output.redraw(&table(rows).render()),
-        Form::Table => output.data(&table(rows).render()),
+        Form::Table if live => output.redraw(&table(rows).render_within(output.width())),
+        Form::Table => output.table(&table(rows)),
         _ => form.objects(&Vec::from_iter(rows.iter().map(Row::object)), output)?,
     }
     Ok(())

@@ -158,7 +158,7 @@ fn print_stacks(stacks: &[StackSummary<'_>], limit: usize, output: &Output) {
             format!("{}/{}", stack.ready, stack.wanted),
         ]);
     }
-    output.data(&table.render_within(output.width()));
+    output.table(&table);
     print_omitted(stacks.len(), limit, output);
 }
 

@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     }
     if any {
-        output.data(&table.render());
+        output.table(&table);
     }
     let tasks = tasks.into_iter().map(|(_, task)| task);
     output.missing(&nodes.failures_of("cannot list the processes in", tasks))

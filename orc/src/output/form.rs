@@ -89,7 +89,7 @@ impl Form {
         output: &Output,
     ) -> Outcome {
         match self {
-            Self::Table => output.data(&table.render_within(output.width())),
+            Self::Table => output.table(&table),
             _ => self.objects(rows, output)?,
         }
         Ok(())

@@ -139,6 +139,11 @@ impl Output {
         raw::stdout(format!("\u{1b}[H\u{1b}[2J{}", escape(text)).as_bytes());
     }
 
+    /// Prints a table that fits the terminal.
+    pub(crate) fn table(&self, table: &table::Table) {
+        self.data(&table.render_within(self.width()));
+    }
+
     /// Prints binary data.
     pub(crate) fn bytes(&self, bytes: &[u8]) {
         raw::stdout(bytes);

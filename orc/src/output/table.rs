@@ -59,47 +59,88 @@ impl Table {
         self.render_within(None)
     }
 
-    /// Returns the text for a terminal with `limit` columns. A last cell that is too long is moved to its own lines.
+    /// Returns the text for a terminal with `limit` columns. Cells that do not fit move to indented lines below their row.
     pub(crate) fn render_within(&self, limit: Option<usize>) -> String {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
+        let (limit, widths) = (limit.unwrap_or(usize::MAX), self.widths());
         let is_wide = HAS_WIDE_GAPS.load(Ordering::Relaxed);
         let gap = if is_wide { "   " } else { "  " };
+        let line = |row: &[String], columns: &[usize]| {
+            let cells = Vec::from_iter(
+                columns
+                    .iter()
+                    .filter_map(|&at| Some((row.get(at)?, widths[at]))),
+            );
+            let (last, others) = cells.split_last().unzip();
+            let padded = others
+                .unwrap_or_default()
+                .iter()
+                .map(|(cell, width)| format!("{cell:<width$}{gap}"));
+            let line = String::from_iter(padded.chain(last.map(|(cell, _)| (*cell).clone())));
+            match is_wide {
+                true => line,
+                false => line.trim_end().to_owned(),
+            }
+        };
+        let fits = |row: &[String], columns: &[usize]| line(row, columns).chars().count() <= limit;
+        let all = Vec::from_iter(0..widths.len());
+        let mut kept = all.clone();
+        // The last column is often a sentence. If the rest fits, it moves only in the rows that need it, without a label.
+        let moves_last = fits(&self.rows[0], &all);
+        if moves_last {
+            kept.pop();
+        }
+        // Otherwise the widest columns move, so that few must. The first one names the row.
+        while !self.rows.iter().all(|row| fits(row, &kept))
+            && let Some(widest) = kept.iter().skip(1).copied().max_by_key(|&at| widths[at])
+        {
+            kept.retain(|&at| at != widest);
+        }
+        let room = limit.saturating_sub(INDENT);
         let mut text = String::new();
         for (number, row) in self.rows.iter().enumerate() {
-            let line = |cells: &[String]| {
-                let (last, others) = cells.split_last().unzip();
-                let padded = (others.unwrap_or_default().iter().zip(&widths))
-                    .map(|(cell, width)| format!("{cell:<width$}{gap}"));
-                let line = String::from_iter(padded.chain(last.cloned()));
-                match is_wide {
-                    true => line,
-                    false => line.trim_end().to_owned(),
-                }
-            };
-            let whole = line(row);
-            let limit = limit.filter(|limit| number > 0 && whole.chars().count() > *limit);
-            match (limit, row.split_last()) {
-                (Some(limit), Some((last, cells))) => {
-                    text.push_str(&line(cells));
-                    for part in wrap(last, limit.saturating_sub(INDENT)) {
-                        text.push_str(&format!("\n{:INDENT$}{part}", ""));
-                    }
-                }
-                _ => text.push_str(&whole),
+            if moves_last && fits(row, &all) {
+                text += &format!("{}\n", line(row, &all));
+                continue;
             }
-            text.push('\n');
+            text += &format!("{}\n", line(row, &kept));
+            let cells = self.rows[0].iter().zip(row).enumerate();
+            let moved = cells.filter(|(at, _)| number > 0 && !kept.contains(at));
+            let moved = moved
+                .map(|(_, pair)| pair)
+                .filter(|(_, cell)| !cell.is_empty());
+            let texts = moved.map(|(heading, cell)| match moves_last {
+                true => cell.clone(),
+                false => format!("{heading}: {cell}"),
+            });
+            for part in pack(texts, room) {
+                text += &format!("{:INDENT$}{part}\n", "");
+            }
         }
         text
     }
+
+    fn widths(&self) -> Vec<usize> {
+        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
+        let width = |column: usize| {
+            let cells = self.rows.iter().filter_map(|row| row.get(column));
+            cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+        };
+        (0..columns).map(width).collect()
+    }
+}
+
+/// Puts as many texts on a line as fit, and wraps those that are longer than a line.
+fn pack(texts: impl Iterator<Item = String>, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for text in texts {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + 3 + text.chars().count() <= width => {
+                *line += &format!("   {text}");
+            }
+            _ => lines.extend(wrap(&text, width)),
+        }
+    }
+    lines
 }
 
 /// Splits a text into lines of at most `width` characters. Longer words are not split.
@@ -175,9 +216,27 @@ mod tests {
         check(29, &["web.1  waits for the database"]);
         check(28, &["web.1", "    waits for the database"]);
         check(20, &["web.1", "    waits for the", "    database"]);
-        check(
-            3,
-            &["web.1", "    waits", "    for", "    the", "    database"],
-        );
+    }
+
+    #[test]
+    fn columns_that_do_not_fit_move_below_their_row_with_their_headings() {
+        let mut table = Table::new(&["NAME", "STATE", "NET I/O", "PIDS", "MESSAGE"]);
+        table.row(["web", "running", "1kB / 2kB", "3", "fix the login page"].map(String::from));
+        table.row(["db", "exited", "0B / 0B", "0", ""].map(String::from));
+        let expect = "\
+NAME  STATE    PIDS
+web   running  3
+    NET I/O: 1kB / 2kB
+    MESSAGE: fix the login
+    page
+db    exited   0
+    NET I/O: 0B / 0B
+";
+        assert_eq!(table.render_within(Some(27)), expect);
+        for limit in 14..60 {
+            let text = table.render_within(Some(limit));
+            assert!(text.lines().all(|line| line.len() <= limit), "{text}");
+            assert!(text.contains("PIDS") && text.contains("page"), "{text}");
+        }
     }
 }

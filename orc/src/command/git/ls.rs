@@ -94,8 +94,9 @@ pub(super) async fn run(
             output.data(
                 &Vec::from_iter(tables.map(|it| it.render_within(output.width()))).join("\n"),
             );
-            data.iter()
-                .for_each(|table| output.data(&format!("\n{}", table.render())));
+            data.iter().for_each(|table| {
+                output.data(&format!("\n{}", table.render_within(output.width())))
+            });
         }
         format => format.array(&objects, output)?,
     }

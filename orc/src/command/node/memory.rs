@@ -123,7 +123,7 @@ impl Usage {
             ]);
         }
         output.line("");
-        output.data(&table.render_within(output.width()));
+        output.table(&table);
     }
 
     pub(crate) fn to_json(&self) -> Value {

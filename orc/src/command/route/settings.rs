@@ -131,7 +131,7 @@ pub(super) fn show(settings: &Settings, output: &Output) {
             table.row([name.to_owned(), value]);
         }
     }
-    output.data(&table.render());
+    output.table(&table);
 }
 
 impl SetArgs {
