@@ -195,8 +195,16 @@ fn apply(inner: &Inner, ceilings: Ceilings) -> io::Result<()> {
         let cgroup = inner.parent_cgroup(group)?;
         if cgroup.exists() {
             cgroup.create_path(false)?;
+            // With cgroup v1, recent kernels count only the hits of the limit without swap, so that one must be the lower.
+            let margin = if host_ops::abilities::has_cgroup_v2() {
+                0
+            } else {
+                1 << 20
+            };
             let limits = Resources {
                 memory_bytes: limit,
+                memory_swap_bytes: limit
+                    .and_then(|bytes| bytes.saturating_add(margin).try_into().ok()),
                 ..Resources::default()
             };
             cgroup.write_group_limits(&limits, &["memory"], limit.is_some())?;
