@@ -105,9 +105,8 @@ impl<'a> View<'a> {
             false => (Tone::Busy, "Warning"),
         };
         let log = self.log_about(problem);
-        // This hint is the command that prints the same output.
-        let has_hint =
-            !problem.hint.is_empty() && !(log.is_some() && problem.hint.contains(" job logs "));
+        let hint_repeats_link = log.is_some() && problem.hint.contains(" job logs ");
+        let has_hint = !(problem.hint.is_empty() || hint_repeats_link);
         html! {
             div.problem.(tone.class()) data-kind=(problem.kind) data-name=(format!("{:?}", problem.subject)) {
                 strong.severity { (label) }
