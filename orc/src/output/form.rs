@@ -89,7 +89,7 @@ impl Form {
         output: &Output,
     ) -> Outcome {
         match self {
-            Self::Table => output.table(&table),
+            Self::Table => output.table(table),
             _ => self.objects(rows, output)?,
         }
         Ok(())

@@ -83,15 +83,11 @@ impl Nodes {
                         return restarted(Verdict::Failed);
                     }
                     self.receipts.insert(slot(service));
-                    self.write(
-                        order,
-                        service,
-                        if snapshot_of(service).is_dump() {
-                            Content::Empty
-                        } else {
-                            Content::Restored
-                        },
-                    );
+                    let content = match snapshot_of(service).is_dump() {
+                        true => Content::Empty,
+                        false => Content::Restored,
+                    };
+                    self.write(order, service, content);
                 }
                 let kept = vec![Location::Volume(
                     VolumeName(format!("{service}-before")),
