@@ -61,6 +61,9 @@ find_primary() {
     return 1
 }
 
+# Only a synchronous standby may take over, and Patroni chooses one some time after the first start.
+has_synchronous_standby() { [[ $(laptop --context prod exec -T db patronictl -c /patroni.yaml list </dev/null) = *"Sync Standby"* ]]; }
+
 has_healthy_databases() { [ "$(laptop --context prod ps db --format '{{.Health}}' | grep -cx healthy)" = 3 ]; }
 
 register postgres_ha "debian12 binary patroni_image" "Two commands set up servers, whose database survives a power cut"
@@ -84,6 +87,7 @@ check_postgres_ha() {
     write_rows "$other" >"$acknowledged" &
     writer=$!
     wait_until 300 has_lines "$acknowledged" 20
+    wait_until 300 has_synchronous_standby
     cut_power "$primary"
     cut_at=$SECONDS
     # One row may have been committed before the cut.
