@@ -109,7 +109,7 @@ pub const DOCKER_CERTS: &str = "/etc/docker/certs.d";
 /// The mirrors of Docker Hub, and the insecure registries.
 pub const DOCKER_DAEMON: &str = "/etc/docker/daemon.json";
 /// Reference of the built-in image, which is created from the program's own executable.
-pub const DEMO_REFERENCE: &str = "orc/demo";
+pub const DEMO_REFERENCE: &str = units::BUILT_IN_IMAGE;
 
 /// An image whose configuration and layers are all in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]

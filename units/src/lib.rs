@@ -2,6 +2,7 @@
 //! This crate is pure.
 
 mod backoff;
+mod built_in;
 mod capability;
 mod processor;
 mod scalar;
@@ -9,6 +10,7 @@ mod size;
 mod wildcard;
 
 pub use backoff::Backoff;
+pub use built_in::{BUILT_IN_IMAGE, is_built_in_image};
 pub use capability::CAPABILITIES;
 pub use processor::*;
 pub use scalar::*;

@@ -246,11 +246,9 @@ pub(super) const RULES: [Rule; 16] = [
             when(
                 "image",
                 !is_local
-                    && it
-                        .service
-                        .image
-                        .as_ref()
-                        .is_some_and(|image| !image.contains("sha256:") && image != "orc/demo"),
+                    && it.service.image.as_ref().is_some_and(|image| {
+                        !image.contains("sha256:") && !units::is_built_in_image(image)
+                    }),
             )
         },
     },

@@ -49,7 +49,11 @@ pub(super) fn check(project: &Project, abilities: &Abilities) -> Findings {
     let groups = Vec::from_iter(groups.iter().map(|group| group.as_raw()));
     lost_groups(project, own, &groups, &mut findings);
     let mut with_other_image = project.services.iter().filter(|(_, service)| {
-        service.provider.is_none() && service.image.as_deref() != Some("orc/demo")
+        service.provider.is_none()
+            && !service
+                .image
+                .as_deref()
+                .is_some_and(units::is_built_in_image)
     });
     if let Some((name, _)) = with_other_image
         .next()

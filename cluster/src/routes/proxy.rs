@@ -93,7 +93,7 @@ impl State {
             .min_by_key(numbers);
         let labels = BTreeMap::from_iter(oldest.map(|program| ("orc.program", program)));
         json!({
-            "image": "orc/demo", "labels": labels,
+            "image": units::BUILT_IN_IMAGE, "labels": labels,
             "user": "65534:65534", "read_only": true, "cap_drop": ["ALL"], "security_opt": ["no-new-privileges:true"],
             "restart": "always",
             "x-probe": {"tcp": port},

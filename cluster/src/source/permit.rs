@@ -116,7 +116,8 @@ impl Permit {
     /// Creates the permit for all tags of an image, if a registry could require a login for it.
     pub(crate) fn for_repository(image: &str) -> Option<Self> {
         let name = Self::for_build(image).name;
-        let is_remote = name.contains('/') && !name.starts_with("localhost/") && name != "orc/demo";
+        let is_remote =
+            name.contains('/') && !name.starts_with("localhost/") && name != units::BUILT_IN_IMAGE;
         is_remote.then(|| Self::new(Kind::Image, &format!("{name}{ANY_TAG}")))
     }
 

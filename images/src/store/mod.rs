@@ -279,7 +279,7 @@ impl Found {
 /// Returns whether the reference names the built-in image.
 #[must_use]
 pub fn is_demo(reference: &Reference) -> bool {
-    reference.to_string() == format!("docker.io/{DEMO_REFERENCE}:latest")
+    units::is_built_in_image(&reference.to_string())
 }
 
 fn lock(dir: &Path) -> Result<File> {

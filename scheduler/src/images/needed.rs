@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster::limits::KEPT_REVISIONS;
 use cluster::{History, Need, Presence, Rollout, ServiceKey, ServiceSpec, State};
+use units::is_built_in_image;
 
 /// The use of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ impl Wanted<'_> {
         match self.reason {
             Use::Retired => None,
             Use::Idle => Some(Need::Idle),
-            _ if is_built_in(self.spec) && (self.is_id() || self.image == DEMO) => {
+            _ if is_built_in(self.spec) && (self.is_id() || is_built_in_image(self.image)) => {
                 Some(Need::Local)
             }
             // No other node may get an image, or its name, from a worker's own stack.
@@ -77,11 +78,8 @@ impl Wanted<'_> {
     }
 }
 
-/// The image that each node creates from its own program.
-const DEMO: &str = "orc/demo";
-
 pub(super) fn is_built_in(spec: &ServiceSpec) -> bool {
-    spec.compose.image.as_deref() == Some(DEMO)
+    spec.compose.image.as_deref().is_some_and(is_built_in_image)
 }
 
 /// Returns the images of all services and revisions.

@@ -275,6 +275,12 @@ fn another_leader_has_the_credentials_and_gets_forwarded_webhooks() {
     eventually("the new leader syncs", || {
         orc(old, "git sync infra").code == 0
     });
+    // The built-in image has another ID on each node, which is not a moved tag.
+    for node in [1, 2, 3].map(|node| cluster.on(node)) {
+        orc(node, "image pull orc/demo").ok();
+        orc(node, "git ls infra").never_says("has moved");
+        orc(node, "git sync infra --pull").ok();
+    }
     assert_eq!(orc(old, "-p shop ps -q").ok(), before);
     orc(old, "git sync local")
         .exits(1)

@@ -147,7 +147,7 @@ impl Import<'_> {
             // Each program has its own built-in image.
             let name = spec
                 .and_then(|spec| spec.compose.image.clone())
-                .filter(|name| name != "orc/demo");
+                .filter(|name| !units::is_built_in_image(name));
             let Some((name, layers)) = name.zip(self.source.layers(container).await) else {
                 continue;
             };

@@ -76,7 +76,12 @@ pub async fn create(
         )
     }));
     let (names, mut images) = get_images(client, &loaded, options, output).await?;
-    images.extend(names.values().filter(|name| *name != "orc/demo").cloned());
+    images.extend(
+        names
+            .values()
+            .filter(|name| !units::is_built_in_image(name))
+            .cloned(),
+    );
     let index = Index {
         version: VERSION,
         name: project.name.clone(),
@@ -162,7 +167,7 @@ async fn get_images(
         );
         names.insert(name.clone(), image);
     }
-    others.remove("orc/demo");
+    others.retain(|name| !units::is_built_in_image(name));
     if let Some(image) = others.iter().find(|image| image.contains('@')) {
         return Err(Failure::new(format!(
             "cannot bundle `{image}` for a mount or a hook, because archives keep no digests"
@@ -172,7 +177,7 @@ async fn get_images(
     others
         .iter()
         .for_each(|image| _ = pulls.entry(image.clone()).or_default());
-    pulls.remove("orc/demo");
+    pulls.retain(|name, _| !units::is_built_in_image(name));
     if let Some((_, failure)) = transfer::pull_all(&Nodes::local(client), pulls, output)
         .await
         .pop_first()

@@ -161,7 +161,7 @@ fn tag_of(spec: &ServiceSpec) -> Option<String> {
     spec.compose
         .image
         .clone()
-        .filter(|image| image != "orc/demo")
+        .filter(|image| !units::is_built_in_image(image))
 }
 
 async fn find(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {

@@ -351,7 +351,14 @@ async fn copy_images(mut target: Client, tasks: &[Task]) {
     let images = tasks
         .iter()
         // Each node creates this image from its own binary, and would discard a copy.
-        .filter(|task| task.spec.compose.image.as_deref() != Some("orc/demo"))
+        .filter(|task| {
+            !task
+                .spec
+                .compose
+                .image
+                .as_deref()
+                .is_some_and(units::is_built_in_image)
+        })
         .filter_map(|task| Some(task.container()?.image.clone()));
     for reference in images.collect::<BTreeSet<_>>() {
         if let Ok(mut progress) = target

@@ -301,6 +301,7 @@ async fn mention_moved_tags(view: &mut SourceView, client: &Client) {
     let images: BTreeSet<_> = healthy
         .iter()
         .flat_map(|stack| stack.images.values().cloned())
+        .filter(|(tag, _)| !units::is_built_in_image(tag))
         .collect();
     let checks = images.into_iter().map(|(tag, id)| {
         let client = client.clone();

@@ -101,6 +101,9 @@ async fn pull(
     for (name, followed) in selected(view, only) {
         let stack = client.stack(&name.0).await?;
         for (service, (tag, id)) in &followed.images {
+            if units::is_built_in_image(tag) {
+                continue;
+            }
             let tag = match stack.as_ref().and_then(|stack| stack.services.get(service)) {
                 Some(own) => client.name_for_platform(tag, &own.spec.compose).await?,
                 None => tag.clone(),
