@@ -14,13 +14,16 @@ pub(super) async fn post(state: &StateHandle, delivery: &Delivery) -> Result<(),
         reason: "this manager does not have the URL".to_owned(),
         can_retry: true,
     })?;
-    let url = String::from_utf8_lossy(&url);
-    let (content_type, body) = super::body::body(ReceiverFormat::of_stored(&url), &delivery.body);
+    send(&String::from_utf8_lossy(&url), &delivery.body).await
+}
+
+async fn send(url: &str, message: &serde_json::Value) -> Result<(), DeliveryError> {
+    let (content_type, body) = super::body::body(ReceiverFormat::of_stored(url), message);
     let request = outbound::http_client(&Tls::default())
         .connect_timeout(DELIVERY_TIME / 2)
         .timeout(DELIVERY_TIME)
         .build()?
-        .post(&*url)
+        .post(url)
         .header("content-type", content_type)
         .body(body);
     match request.send().await?.status() {
@@ -41,8 +44,34 @@ impl From<reqwest::Error> for DeliveryError {
     fn from(error: reqwest::Error) -> Self {
         Self {
             reason: Failure::of_request(&error).reason,
-            // A receiver that accepted the connection may have the message, although it did not answer.
-            can_retry: error.is_connect(),
+            // A receiver that did not respond may have the message, but a repeated alert is better than a lost one.
+            can_retry: !error.is_builder(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn a_message_is_retried_unless_the_receiver_has_refused_it() {
+        for (response, can_retry) in [
+            ("", true),
+            ("HTTP/1.1 503 -\r\n\r\n", true),
+            ("HTTP/1.1 400 -\r\n\r\n", false),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}/hook", listener.local_addr().unwrap());
+            let receive = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                while stream.read_u8().await.unwrap() != b'}' {}
+                stream.write_all(response.as_bytes()).await.unwrap();
+            };
+            let message = serde_json::json!({"event": "test"});
+            let (result, ()) = tokio::join!(super::send(&url, &message), receive);
+            assert_eq!(result.unwrap_err().can_retry, can_retry, "{response}");
         }
     }
 }

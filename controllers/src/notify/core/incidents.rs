@@ -25,6 +25,8 @@ struct Incident {
     due: Option<u64>,
     /// The names and the severity in the last message.
     reported: Option<(String, Severity)>,
+    /// Whether it is only an assumption that an earlier leader has sent that message.
+    is_inherited: bool,
 }
 
 /// What it means that an incident no longer has a problem.
@@ -42,7 +44,8 @@ enum Resolution {
 }
 
 impl Incidents {
-    /// Assumes that an earlier leader has reported the problems that are old enough.
+    /// Takes over the problems that an earlier leader may have reported, so that their recovery is announced. Those that
+    /// last are reported again, because no engine may have run, or its messages may have been lost in the queue.
     pub(super) fn inherit(problems: &[&Problem], input: &Input<'_>) -> Self {
         let mut incidents = Self::default();
         incidents.update(problems, input);
@@ -52,6 +55,7 @@ impl Incidents {
                     >= delay_ms(alert, &incident.first_problem)
             {
                 incident.reported = Some((incident.names.clone(), incident.first_problem.severity));
+                incident.is_inherited = true;
             }
         }
         incidents
@@ -111,6 +115,7 @@ impl Incidents {
                 names: names.clone(),
                 due: None,
                 reported: None,
+                is_inherited: false,
             });
             if incident.names != names {
                 incident.names.clone_from(&names);
@@ -128,7 +133,9 @@ impl Incidents {
             let is_news = incident.reported.as_ref().is_none_or(|(known, severity)| {
                 *known != names || *severity == Severity::Warning && problem.is_error()
             });
-            if due <= input.uptime_ms && is_news && !may_be_over(problem, input) {
+            let is_unsent = is_news || incident.is_inherited;
+            if due <= input.uptime_ms && is_unsent && !may_be_over(problem, input) {
+                incident.is_inherited = false;
                 messages.push(report(alert, &names, &group));
                 incident.reported = Some((names, problem.severity));
                 incident.first_problem.severity = problem.severity;
@@ -333,6 +340,8 @@ fn resolution(problem: &Problem, services: &TroubledServices<'_>, state: &State)
             _ => Resolution::Obsolete,
         },
         Subject::Source { name, .. } if !state.sources.contains_key(name) => Resolution::Obsolete,
+        // The other warnings about a stack can end without a recovery, for example when they expire.
+        Subject::Stack { .. } if problem.kind == Kind::PreviewSkipped => Resolution::Recovered,
         Subject::Stack { .. } if !problem.is_error() => Resolution::Obsolete,
         Subject::Stack { name } if state.is_rolling_back(name) => Resolution::Pending,
         _ => Resolution::Recovered,

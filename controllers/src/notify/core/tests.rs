@@ -546,3 +546,23 @@ fn a_rollback_that_fails_without_changing_data_is_a_warning_for_a_day() {
     assert_eq!(bench.pass(1), NOTHING);
     assert_eq!(bench.listed(), NOTHING);
 }
+
+#[test]
+fn a_new_engine_reports_open_problems_once_more() {
+    let mut bench = Bench::new();
+    for _ in 0..4 {
+        bench.crash("db");
+        bench.pass(10);
+    }
+    bench.controller = NotifyController::default();
+    bench.fill_disk();
+    let mut events = Vec::new();
+    for _ in 0..4 {
+        bench.crash("db");
+        events.extend(bench.pass(10));
+    }
+    assert_eq!(events, ["disk_low n1", "service_failing shop/db"]);
+
+    bench.controller = NotifyController::default();
+    assert_eq!(bench.pass(1), ["disk_low n1"]);
+}

@@ -2,7 +2,7 @@
 
 use super::{MANIFEST, answers, delete, end, exec, file, follow, preview, previews, push, serves};
 use crate::routes::{Pebble, certify, set_hosts};
-use crate::support::{GitServer, Machine, eventually};
+use crate::support::{GitServer, Machine, Receiver, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -62,15 +62,7 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
         .exits(1)
         .says("is a preview");
 
-    push(&machine, "preview/b", &plain);
-    let skipped = "no preview for `preview/b`: `max` is 1";
-    machine.run("git sync infra").exits(0).says(skipped);
-    eventually("the limit is a problem", || {
-        machine.run("status").stdout.contains(skipped)
-    });
-    machine.run(&format!("git rm {name}")).ok();
-    serves(&machine, "preview/b", "", "branch");
-    delete(&machine, "preview/b");
+    a_second_branch_waits_for_the_end_of(&machine, &name);
     let commit = push(&machine, "preview/a", &plain);
     serves(&machine, "preview/a", &commit, "branch");
     assert_eq!(exec(&machine, &name, "cat /data/row"), "draft");
@@ -85,6 +77,23 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     machine.run("secret rm key").ok();
     machine.run("engine stop").ok();
     machine.shows_nothing_left();
+}
+
+fn a_second_branch_waits_for_the_end_of(machine: &Machine, first_preview: &str) {
+    let receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 0);
+    machine.run("notify add http://127.0.0.1:7000/hook").ok();
+    push(machine, "preview/b", &file("branch", ""));
+    let skipped = "no preview for `preview/b`: `max` is 1";
+    machine.run("git sync infra").exits(0).says(skipped);
+    eventually("the limit is a problem", || {
+        machine.run("status").stdout.contains(skipped) && receiver.all().contains("preview_skipped")
+    });
+    machine.run(&format!("git rm {first_preview}")).ok();
+    serves(machine, "preview/b", "", "branch");
+    delete(machine, "preview/b");
+    eventually("the end of the wait is announced", || {
+        receiver.all().contains("previews_complete")
+    });
 }
 
 #[test]
