@@ -24,6 +24,7 @@ mod compress;
 mod connection;
 mod cors;
 mod counters;
+mod early_response;
 mod failures;
 mod forward;
 #[cfg(test)]

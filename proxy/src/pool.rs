@@ -17,6 +17,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout};
 
 use crate::body::Upload;
+use crate::early_response::EarlyResponse;
 use crate::limits::{
     BUFFER_BYTES, CONNECT, CONNECT_PAUSE, RESPONSE_HEADERS, STREAM_WINDOW, STREAMS,
 };
@@ -224,7 +225,7 @@ async fn open_http1(
         .allow_spaces_after_header_name_in_responses(true)
         .ignore_invalid_headers_in_responses(true)
         .preserve_header_case(true)
-        .handshake(TokioIo::new(stream));
+        .handshake(TokioIo::new(EarlyResponse::new(stream)));
     let (sender, connection) = handshake.await.map_err(io::Error::other)?;
     spawn_local(connection.with_upgrades());
     Ok(Sender::Http1(sender))
@@ -299,5 +300,44 @@ fn to_http2(request: &mut Request<Upload>, is_tls: bool) {
         parts.authority = Authority::try_from(host.as_bytes()).ok();
         // hyper refuses the default URI.
         *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::Shutdown;
+    use std::os::unix::net::UnixStream;
+
+    use tokio::task::{LocalSet, yield_now};
+
+    use super::*;
+
+    /// Returns the status from a backend that reads nothing, and sends `response` only after a write has failed.
+    async fn status_after_a_failed_write(response: &str) -> Option<u16> {
+        let (near, mut backend) = UnixStream::pair().unwrap();
+        backend.shutdown(Shutdown::Read).unwrap();
+        near.set_nonblocking(true).unwrap();
+        let near = tokio::net::UnixStream::from_std(near).unwrap();
+        near.writable().await.unwrap();
+        let Ok(Sender::Http1(mut sender)) = open_http1(near).await else {
+            panic!("the handshake sends nothing");
+        };
+        let answer = sender.send_request(Request::new(Upload::default()));
+        for _ in 0..10 {
+            yield_now().await;
+        }
+        backend.write_all(response.as_bytes()).unwrap();
+        drop(backend);
+        Some(answer.await.ok()?.status().as_u16())
+    }
+
+    #[tokio::test]
+    async fn a_response_counts_although_the_backend_has_not_read_the_request() {
+        let too_large = "HTTP/1.1 413 \r\ncontent-length: 0\r\n\r\n";
+        for (response, status) in [(too_large, Some(413)), ("", None)] {
+            let request = status_after_a_failed_write(response);
+            assert_eq!(LocalSet::new().run_until(request).await, status);
+        }
     }
 }
