@@ -3,12 +3,11 @@
 use api::node::{LogLine, LogsRequest};
 use bytes::Bytes;
 use client::Client;
+use cluster::TaskId;
 use cluster::view::TaskView;
-use cluster::{TaskId, Timestamp};
 
 use crate::call::{Call, Sink, produce, stream};
 use crate::error::{Answer, Error, Result};
-use crate::json::time;
 use crate::limits::STREAM_PARTS;
 use crate::model::execs::Streams;
 use crate::model::{View, ids};
@@ -102,7 +101,7 @@ impl Selection {
                 let Some(line) = line else { return Ok(()) };
                 if line.seq > last.seq {
                     let stamp = if self.timestamps {
-                        time(Timestamp(line.at_ms)) + " "
+                        timestamp(&line) + " "
                     } else {
                         String::new()
                     };
@@ -130,6 +129,14 @@ impl Selection {
             .map_or(u64::MAX, |until| until.saturating_sub(api::now_ms()));
         let _ = tokio::time::timeout(std::time::Duration::from_millis(left), exit).await;
     }
+}
+
+/// Formats the time of a line. Loki drops a line whose time and text it has already, and the log's times are only
+/// milliseconds, so the record's number fills the rest, as with the `loki` driver.
+fn timestamp(line: &LogLine) -> String {
+    let nanos = i128::from(line.at_ms) * 1_000_000 + i128::from(line.seq % 1_000_000);
+    let at = jiff::Timestamp::from_nanosecond(nanos).unwrap_or_default();
+    format!("{at:.9}")
 }
 
 pub(crate) async fn of_container(call: Call) -> Answer {

@@ -31,6 +31,8 @@ fn a_container_is_created_run_and_removed() {
     call("POST", "once/start", "").ok();
     assert_eq!(call("POST", "once/wait", "").json()[0]["StatusCode"], 0);
     call("GET", "once/logs?stdout=1", "").says("greetings");
+    // The number of the line keeps it apart from equal lines of the same millisecond.
+    call("GET", "once/logs?stdout=1&timestamps=1", "").says("000001Z greetings");
     call("DELETE", "once", "").ok();
     assert_eq!(call("GET", "json?all=1", "").ok(), "[]");
 }
