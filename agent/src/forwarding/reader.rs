@@ -113,6 +113,10 @@ impl Joiner {
         if record.seq <= self.start.0[stream] {
             return missing;
         }
+        // A record can be a few bytes longer than usual, because it ends with a whole character.
+        let is_full =
+            |line: &mut LogLine| line.bytes.len() + record.bytes.len() > self.longest_line;
+        lines.extend(self.begun[stream].take_if(is_full));
         if let Some(mut line) = self.begun[stream].take() {
             line.bytes.append(&mut record.bytes);
             line.partial = record.partial;
@@ -180,5 +184,8 @@ mod tests {
         assert_eq!(take(&mut joiner, "1oP:a 2oP:b 3o:c"), ["ab", "c"]);
         let notice = "orc: log rotation removed 3 lines before they were forwarded";
         assert_eq!(take(&mut joiner, "4oP:d 8o:e"), ["d", notice, "e"]);
+        let mut joiner = Joiner::new(Cursor::at(0), LOG_LINE_BYTES + 1);
+        let long = "x".repeat(LOG_LINE_BYTES + 1);
+        assert_eq!(take(&mut joiner, &format!("1oP:a 2o:{long}")), ["a", &long]);
     }
 }

@@ -61,8 +61,8 @@ impl Writer {
             let mut pending = std::mem::take(&mut self.pending[stream as usize]);
             for part in text.chunks(limits::LOG_LINE_BYTES) {
                 pending.extend_from_slice(part);
-                while pending.len() > limits::LOG_LINE_BYTES {
-                    let rest = pending.split_off(limits::LOG_LINE_BYTES);
+                while let Some(end) = end_of_part(&pending) {
+                    let rest = pending.split_off(end);
                     self.add(&mut batch, stream, &pending, true)?;
                     pending = rest;
                 }
@@ -133,6 +133,15 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Returns where to split a long line. A part never ends within a UTF-8 character, and is never shorter than the limit,
+/// because readers recognize it by its size.
+fn end_of_part(text: &[u8]) -> Option<usize> {
+    let latest = limits::LOG_LINE_BYTES + 3;
+    let continues_character = |index: usize| text[index] & 0b1100_0000 == 0b1000_0000;
+    (limits::LOG_LINE_BYTES..text.len())
+        .find(|&index| index == latest || !continues_character(index))
 }
 
 /// Cuts off an incomplete record at the end. Returns the number of the next record and the length of the file.
@@ -242,6 +251,26 @@ mod tests {
             lines.into_iter().flat_map(|l| l.bytes).collect::<Vec<_>>(),
             long
         );
+    }
+
+    #[test]
+    fn long_lines_are_split_between_characters() {
+        let limit = limits::LOG_LINE_BYTES;
+        for (line, lengths) in [
+            ("€".repeat(6_000).into_bytes(), [limit + 2, 1_614]),
+            ("é".repeat(9_000).into_bytes(), [limit, 1_616]),
+            (vec![0x80; 18_000], [limit + 3, 1_613]),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut writer = Writer::open(directory.path(), &LogConfig::default()).unwrap();
+            for piece in line.chunks(limit + 1) {
+                writer.write(Stream::Stdout, piece).unwrap();
+            }
+            writer.finish().unwrap();
+            let parts = all(directory.path());
+            let found = Vec::from_iter(parts.iter().map(|part| part.bytes.len()));
+            assert_eq!(found, lengths);
+        }
     }
 
     #[test]
