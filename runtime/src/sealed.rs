@@ -11,7 +11,10 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, SealFlags, fcntl_add_seals, memfd_create};
+use rustix::fs::{
+    AtFlags, CWD, MemfdFlags, Mode, OFlags, SealFlags, StatxAttributes, StatxFlags,
+    fcntl_add_seals, memfd_create, statx,
+};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, fsconfig_create,
     fsconfig_set_string, fsmount, fsopen, move_mount,
@@ -55,7 +58,7 @@ pub(crate) fn provide(file: &Path, target: &Path, scratch: &Path) -> io::Result<
     std::fs::create_dir_all(&directory)?;
     match mount_directory(&file, scratch).and_then(|mounted| attach(&mounted, &directory)) {
         Ok(()) => symlink(directory.join(file.file_name().unwrap_or_default()), target),
-        // This kernel does not allow an overlay mount on an overlay.
+        // The file is a mount point, or this kernel does not allow an overlay mount on an overlay.
         Err(_) => {
             std::fs::copy(&file, target)?;
             std::fs::set_permissions(target, PermissionsExt::from_mode(0o555))
@@ -68,6 +71,11 @@ fn mount_directory(program: &Path, scratch: &Path) -> io::Result<OwnedFd> {
     let directory = program
         .parent()
         .ok_or_else(|| io::Error::other("the executable has no directory"))?;
+    // An overlay leaves out the mounts in its layers, so it would show the file underneath.
+    let found = statx(CWD, program, AtFlags::empty(), StatxFlags::empty())?;
+    if found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) {
+        return Err(io::Error::other("the executable is a mount point"));
+    }
     // overlayfs without a writable layer needs two lower layers, so the second one is empty.
     let empty = scratch.join("empty");
     std::fs::create_dir_all(&empty)?;
@@ -143,6 +151,25 @@ mod tests {
             .open(path)
             .and_then(|mut f| io::Write::write_all(&mut f, b"x"))
             .unwrap_err()
+    }
+
+    #[test]
+    fn a_bind_mounted_program_is_used_instead_of_the_file_underneath() {
+        skip::unless_privileged();
+        let (directory, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let [real, program] = ["real", "prog"].map(|name| directory.path().join(name));
+        std::fs::write(&real, "mounted").unwrap();
+        std::fs::write(&program, "underneath").unwrap();
+        let in_namespace = || {
+            images::snapshot::private_namespace().unwrap();
+            rustix::mount::mount_bind(&real, &program).unwrap();
+            let sealed = Sealed::of(&program, scratch.path()).unwrap();
+            assert_eq!(std::fs::read(sealed.path()).unwrap(), b"mounted");
+            let provided = scratch.path().join("provided");
+            provide(&program, &provided, scratch.path()).unwrap();
+            assert_eq!(std::fs::read(provided).unwrap(), b"mounted");
+        };
+        std::thread::scope(|scope| scope.spawn(in_namespace).join().unwrap());
     }
 
     #[test]
