@@ -60,6 +60,8 @@ impl Builder {
         }
         let stored = self.images.get(&full).ok().flatten();
         let is_local = stored.is_some_and(|image| image.digest.is_none());
+        let may_be_built =
+            cluster::has_source_tag(name) || record_path(&self.directory, "logs", name).exists();
         let is_same = |other: &String| {
             other
                 .parse::<Reference>()
@@ -67,14 +69,13 @@ impl Builder {
         };
         if restriction.foreign.iter().any(is_same)
             || [CACHE, COPY].iter().any(|own| full.starts_with(own))
-            || is_local
-                && (cluster::has_source_tag(name)
-                    || record_path(&self.directory, "logs", name).exists())
+            || is_local && may_be_built
         {
             return refuse("was built by others");
         }
+        let is_loaded = is_local || !may_be_built && self.images.is_loaded(&full);
         // In a cluster, an image without a digest may be the copy of a private one.
-        if is_local && (!self.is_node || reference.registry() == "localhost") {
+        if is_loaded && (!self.is_node || reference.registry() == "localhost") {
             return Ok(());
         }
         if reference.is_loopback() {

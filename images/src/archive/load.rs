@@ -38,7 +38,7 @@ impl ImageStore {
             loaded.extend(image.names.iter().map(|(name, _)| name.familiar()));
         }
         if !images.is_empty() {
-            self.commit_all(images)?;
+            self.commit_loaded(images)?;
         }
         bad.map_or(Ok(loaded), Err)
     }

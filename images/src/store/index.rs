@@ -59,6 +59,9 @@ pub(crate) struct Name {
     /// The id that the image had in Docker, if it was copied from there under this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) docker_id: Option<String>,
+    /// Whether an archive has set the name. The digest does not tell, because an OCI layout has one, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_loaded: bool,
 }
 
 impl Name {
@@ -68,6 +71,7 @@ impl Name {
             digest,
             at_ms,
             docker_id: None,
+            is_loaded: false,
         }
     }
 }

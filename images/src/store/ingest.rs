@@ -237,6 +237,22 @@ impl ImageStore {
         })
     }
 
+    /// Does the same for the images of an archive, and records that their names were loaded.
+    pub(crate) fn commit_loaded(&self, images: Vec<NewImage>) -> Result<()> {
+        self.inner.layers.sync()?;
+        let names = images.iter().flat_map(|image| &image.names);
+        let names = Vec::from_iter(names.map(|(name, _)| name.to_string()));
+        self.change_index(|index| {
+            index.add(images);
+            for text in &names {
+                if let Some(name) = index.names.get_mut(text) {
+                    name.is_loaded = true;
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Adds the copy of an image that another store has under this name. Its variants may arrive before or after it.
     pub(crate) fn commit_copy(&self, image: NewImage, name: Option<&Variant>) -> Result<()> {
         self.inner.layers.sync()?;

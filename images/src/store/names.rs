@@ -14,6 +14,13 @@ impl ImageStore {
         index.names.get(&name.to_string())?.docker_id.clone()
     }
 
+    /// Returns whether an image got this name from an archive, and not from a later pull, build or tag.
+    #[must_use]
+    pub fn is_loaded(&self, name: &str) -> bool {
+        let index = locked(&self.inner.index);
+        matches!(find(&index, name), Ok(Some((_, Some(text)))) if index.names[&text].is_loaded)
+    }
+
     /// Records that a name refers to a copy of this image in Docker, until the name is set again.
     ///
     /// # Errors

@@ -89,6 +89,9 @@ fn saved_images_can_be_loaded_in_both_formats() {
         names.sort();
         assert_eq!(names, ["app:1", "third:latest"], "without {table}");
         assert_eq!(test.store.get("third").unwrap().unwrap().id, id);
+        assert!(test.store.is_loaded("third"), "without {table}");
+        test.store.tag("app:1", "third").unwrap();
+        assert!(!test.store.is_loaded("third"), "the name was set again");
     }
     let test = TestStore::new();
     let mut by_id = Vec::new();
