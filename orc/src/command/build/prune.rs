@@ -12,7 +12,7 @@ use crate::output::Output;
 /// Flags of `orc image prune`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PruneArgs {
-    /// Also remove tagged images that no container, failover or rollback needs
+    /// Also remove unused tagged images, including those of stacks that are down
     #[arg(short, long)]
     all: bool,
     /// Also remove the build cache
@@ -31,7 +31,7 @@ pub(crate) struct PruneArgs {
     force: bool,
 }
 
-/// Removes cached build steps and images, unless a container, a failover or a rollback needs them.
+/// Removes cached build steps and images, unless a container, a failover or the rollback of a stack that is up needs them.
 pub(crate) async fn prune(
     args: &PruneArgs,
     client: &mut Client,
