@@ -135,6 +135,13 @@ impl Scanner {
             for (path, _) in Vec::from_iter(self.doubtful.extract_if(.., |_, due| *due <= now)) {
                 self.look(&path, Reason::SecondLook)?;
             }
+            // Its files were probably moved with it, and nothing above it is watched that would report its return.
+            if let Some(top) = self.tops.iter().find(|top| !top.is_dir()) {
+                let message = format!("cannot watch `{}`: it was moved or deleted", top.display());
+                return Err(
+                    Failure::new(message).hint("run `orc watch` again in the project's directory")
+                );
+            }
         }
         Ok(std::mem::take(&mut self.changed))
     }
@@ -325,6 +332,19 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_moved_project_ends_the_watch_instead_of_deleting_its_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let top = real_path(directory.path()).join("project");
+        fs::create_dir_all(top.join("src")).unwrap();
+        let watch = from_value(json!({"action": "restart", "path": "src"})).unwrap();
+        let rule = Rule::new("web", &Default::default(), &watch, &top);
+        let (mut scanner, _) = Scanner::start(vec![rule], &top).unwrap();
+        fs::rename(&top, top.with_file_name("moved")).unwrap();
+        let failure = scanner.next().unwrap_err();
+        assert!(failure.in_one_line().contains("was moved or deleted"));
     }
 
     #[tokio::test]
