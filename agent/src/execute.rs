@@ -153,7 +153,8 @@ impl Tools {
                 reference,
                 policy,
                 signed_as,
-            } => self.image_for_task(reference, policy, signed_as).await,
+                source,
+            } => (self.image_for_task(reference, policy, signed_as, source)).await,
             Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
@@ -287,8 +288,17 @@ impl Tools {
         reference: String,
         policy: PullPolicy,
         signed_as: Option<String>,
+        source: Option<String>,
     ) -> ActionResult {
-        let image = self.obtain_image(reference, policy).await?;
+        // In a cluster, the leader decides which node gets a lost image back.
+        let source = source.filter(|_| !self.peers.is_in_cluster());
+        let image = match (self.obtain_image(reference.clone(), policy).await, source) {
+            (Err(failure), Some(name)) if failure.kind == crate::core::FailureKind::Gone => {
+                let pulled = self.obtain_image(name, PullPolicy::Missing).await?;
+                (pulled.id == reference).then_some(pulled).ok_or(failure)?
+            }
+            (found, _) => found?,
+        };
         if let Some(name) = signed_as {
             crate::signatures::check(&self.manager, &name, &image).await?;
         }

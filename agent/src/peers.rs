@@ -79,6 +79,10 @@ impl Peers {
         }
     }
 
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.identity.is_some()
+    }
+
     fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeAddresses>> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }

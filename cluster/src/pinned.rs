@@ -2,6 +2,39 @@
 //! `amd64=sha256:…,arm64=sha256:…`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::{ClusterVersion, ServiceKey, ServiceSpec, State};
+
+impl State {
+    /// Ties a copy of a service's spec to the image that its deployment chose.
+    ///
+    /// On a single machine, a deployment may leave the pull to the engine, so that it overlaps with the start of other
+    /// services. Its request has no id then, and the first container makes the choice.
+    pub(crate) fn pin_deployed_image(&self, key: &ServiceKey, spec: &mut Arc<ServiceSpec>) {
+        let is_open = spec.image_id.is_none()
+            && spec.compose.image.as_deref().is_some_and(can_move)
+            && self.cluster.is_none()
+            && self.cluster_version >= ClusterVersion::DEPLOYED_IMAGES;
+        let Some(service) = self.service(key).filter(|_| is_open) else {
+            return;
+        };
+        let current = self
+            .tasks_of(key)
+            .filter(|task| service.is_current(task) && task.spec.hash == service.spec.hash);
+        let images = current.filter_map(|task| Some((task.created_at, &task.container()?.image)));
+        if let Some((_, id)) = images.filter(|(_, id)| !id.is_empty()).min() {
+            Arc::make_mut(spec).image_id = Some(id.clone());
+        }
+    }
+}
+
+/// Returns whether a build or a pull can give this name to another release.
+#[doc(hidden)]
+#[must_use]
+pub fn can_move(name: &str) -> bool {
+    !name.contains('@') && !units::is_built_in_image(name) && !crate::has_source_tag(name)
+}
 
 /// Returns the text for these ids of processors.
 #[must_use]

@@ -105,6 +105,8 @@ impl ClusterVersion {
     pub(crate) const EXISTING_REPLICAS: Self = Self(0, 5);
     /// A service with data for each replica is updated one replica at a time, and can be backed up with a dump.
     pub(crate) const REPLICA_DATA: Self = Self(0, 5);
+    /// On a single machine, further containers of a service get the image of its first one.
+    pub(crate) const DEPLOYED_IMAGES: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 5);
 

@@ -245,3 +245,49 @@ fn a_failed_pull_shows_no_output_of_the_previous_container() {
         .says("last output of `web`");
     machine.run("down -t 0").ok();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_further_replica_gets_the_pulled_image_although_it_was_removed_or_its_tag_has_moved() {
+    let machine = Machine::new("pull-deployed");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    let (image, program) = (&registry.image, crate::support::program());
+    machine.compose(&format!(
+        "name: shop
+services:
+  box:
+    image: '{image}'
+    command: /bin/demo sleep
+    stop_grace_period: 0s
+    volumes: ['{program}:/bin/demo:ro']
+    secrets: [key]
+secrets: {{key: {{external: true, name: shop_key}}}}"
+    ));
+    machine.file("Dockerfile", "FROM scratch\nCOPY Dockerfile /etc/hello");
+    machine.run("secret create shop_key compose.yaml").ok();
+    machine.run("up -d").ok();
+    machine.run("plan").exits(0);
+    let read = |index: u32, path: &str| {
+        machine.run(&format!("exec -T --index {index} box /bin/demo cat {path}"))
+    };
+    for (replicas, change) in [
+        (2, format!("rm -f {image}")),
+        (3, format!("build -t {image} .")),
+    ] {
+        machine.run(&format!("image {change}")).ok();
+        let scale = format!(
+            "cd / && {} -p shop scale box={replicas}",
+            machine.orc_path()
+        );
+        machine.shell(&scale).ok();
+        assert_eq!(read(replicas, "/etc/hello").ok(), "hello");
+    }
+    machine.run("secret update shop_key Dockerfile").ok();
+    eventually("the replica has the new secret", || {
+        read(1, "/run/secrets/key").stdout.contains("FROM")
+    });
+    assert_eq!(read(1, "/etc/hello").ok(), "hello");
+    machine.run("up -d").ok();
+    read(1, "/etc/hello").says("FROM");
+    machine.leaves_nothing();
+}

@@ -195,7 +195,9 @@ impl Step<'_> {
         command: Vec<String>,
     ) -> Result<(), Refusal> {
         let service = self.find_active_service(&key.service)?;
-        let (spec, home) = (spec_of_run(key, &service.spec, command), service.home);
+        let mut deployed = service.spec.clone();
+        self.state.pin_deployed_image(&key.service, &mut deployed);
+        let (spec, home) = (spec_of_run(key, &deployed, command), service.home);
         let name = key.container(number);
         self.state.check_one_off(&name, &spec)?;
         self.create_one_off(name.clone(), spec, false)?;

@@ -45,8 +45,7 @@ impl Wanted<'_> {
             // No other node may get an image, or its name, from a worker's own stack.
             _ if self.spec.brought_by().is_some() => Some(Need::Local),
             _ if state.cluster.is_some() => Some(Need::Shared),
-            // A rollback has pinned an image that may be gone by now.
-            Use::Runs if self.is_id() => Some(Need::Fetch(self.source(state))),
+            // A task that misses its image pulls it again, so an image that a user removes stays away until then.
             Use::Runs | Use::Rollback => Some(Need::Local),
         }
     }
@@ -146,7 +145,7 @@ fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let compose = &spec.compose;
     let own = spec.image_id.as_ref().or(compose.image.as_ref());
     let others = spec.images().skip(compose.image.iter().len());
-    let others = others.filter(|image| *image != DEMO);
+    let others = others.filter(|image| !is_built_in_image(image));
     own.into_iter()
         .flat_map(|own| cluster::pinned::images(own))
         .chain(others)

@@ -145,9 +145,9 @@ impl LocalTask {
             if failure.kind == FailureKind::Gone
                 && id.is_some_and(|id| failure.message.contains(id))
             {
-                failure.message =
-                    "no reachable node has its image; run `orc up` to pull or build it again"
-                        .to_owned();
+                failure.message = "no reachable node has its image; to pull or build it again, \
+                    run `orc up`, or `orc git sync --pull` for a Git-managed stack"
+                    .to_owned();
             } else if task.spec.compose.build.is_some() {
                 failure.message.push_str("; run `orc build` to build it");
             }

@@ -40,10 +40,16 @@ impl LocalTask {
                     step.image.clone().unwrap_or(own),
                     context.signed(step.image.as_deref()),
                 );
+                // The id of the service's image forbids a pull, but says nothing about the image of a step.
+                let policy = match step.image {
+                    Some(_) => self.or_permanent_failure(translate::pull_policy(&task))?,
+                    None => policy,
+                };
                 return Step::PreStartImage.with(Action::PullImage {
                     reference,
                     policy,
                     signed_as,
+                    source: None,
                 });
             };
             let command = translate::pre_start(&task, step, image, config);

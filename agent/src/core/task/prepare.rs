@@ -115,6 +115,7 @@ impl LocalTask {
                 reference,
                 policy,
                 signed_as,
+                source: translate::source_of_image(task),
             });
         };
         if self.origin.is_none() {
@@ -134,6 +135,7 @@ impl LocalTask {
                 reference,
                 policy,
                 signed_as,
+                source: None,
             });
         }
         self.fetch(task)?;

@@ -1,5 +1,6 @@
 //! Translates a task and its image to the configuration of a container, by Docker's rules.
 
+mod database;
 mod devices;
 pub(crate) mod files;
 mod limits;
@@ -75,6 +76,16 @@ pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), Stri
         .clone()
         .ok_or_else(|| format!("service `{}` has no image", task.service.service))?;
     Ok((variant(&reference), pull_policy(task)?))
+}
+
+/// Returns the name under which a registry may have the exact image of a task. The name of a built image may belong to
+/// a stranger there.
+pub(super) fn source_of_image(task: &Task) -> Option<String> {
+    let compose = &task.spec.compose;
+    let is_id = !task.spec.image_id.as_ref()?.contains('@');
+    let may_pull = compose.build.is_none() && compose.pull_policy.as_deref() != Some("never");
+    let name = compose.image.as_deref().filter(|_| is_id && may_pull)?;
+    Some(units::variant(name, compose.platform.as_deref()))
 }
 
 /// Returns the pull policy of a task's images.
@@ -280,6 +291,7 @@ pub(super) fn container(
             stop_signal: origin.stop_signal,
             grace_ms: origin.grace_ms,
         }),
+        directory_lock: database::lock(task),
         device_names,
         gpus,
         device_rules: compose.device_cgroup_rules.clone(),

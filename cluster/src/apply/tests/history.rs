@@ -190,6 +190,38 @@ fn a_rollback_restores_the_exact_image() {
 }
 
 #[test]
+fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
+    let old = Some("sha256:old");
+    for (image, version, is_deployed_again, expect) in [
+        ("x", ClusterVersion::CURRENT, false, old),
+        ("x", ClusterVersion::CURRENT, true, None),
+        ("x", ClusterVersion::SUPERVISION, false, None),
+        ("orc/demo", ClusterVersion::CURRENT, false, None),
+    ] {
+        let mut state = running_as(json!({"image": image, "network_mode": "host"}));
+        state.cluster_version = version;
+        report_image(&mut state, "sha256:old");
+        let mut put = web(image);
+        put.scale.insert("web".to_owned(), 2);
+        put.force_recreate
+            .extend(is_deployed_again.then(|| "web".to_owned()));
+        up(&mut state, put).unwrap();
+        let create = ChangeKind::CreateTask {
+            service: key("web"),
+            version: state.service(&key("web")).unwrap().version,
+            slot: 2,
+            node: NodeId(1),
+            gate: Gate::Held,
+            beside: None,
+            replaces: None,
+        };
+        apply(&mut state, create).unwrap();
+        let added = state.tasks.values().find(|task| task.slot == 2).unwrap();
+        assert_eq!(added.spec.image_id.as_deref(), expect, "{image} {version}");
+    }
+}
+
+#[test]
 fn a_replaced_revision_keeps_the_reason_of_its_failure() {
     let mut state = running();
     let mut exited = status(Phase::Started, Some((ContainerState::Exited, 1)));
