@@ -349,3 +349,27 @@ fn a_rebuilt_container_starts_once_and_the_links_of_its_image_stay() {
     watch.interrupt();
     machine.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_deployment_that_builds_replaces_only_containers_with_synced_files() {
+    let machine = Machine::new("watch-leftovers");
+    machine
+        .compose(&SYNCED.replace("image: orc/demo", "build: ."))
+        .file("Dockerfile", "FROM orc/demo")
+        .file("src/a", "experiment\n");
+    let watch = Watch::start(&machine, "watch");
+    arrives(&machine, "cat app/src/a", "experiment", 2);
+    watch.interrupt();
+    let containers_after = |line: &str| {
+        machine.run(line).ok();
+        machine.run("ps -q").ok().to_owned()
+    };
+    let synced = containers_after("up -d");
+    arrives(&machine, "cat app/src/a", "experiment", 2);
+    let clean = containers_after("up -d --build");
+    assert_ne!(clean, synced);
+    arrives(&machine, "test -e app/src/a || echo gone", "gone", 2);
+    assert_eq!(containers_after("up -d --build"), clean);
+    machine.leaves_nothing();
+}

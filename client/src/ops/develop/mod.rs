@@ -8,13 +8,17 @@ mod edits;
 mod rules;
 mod scan;
 mod service;
+mod synced;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster::TaskId;
+use cluster::view::TaskView;
 use compose_spec::{LoadRequest, Loaded};
 use futures_util::future::try_join_all;
 use tokio::sync::{Notify, oneshot, watch};
@@ -27,6 +31,7 @@ use crate::watch::StackWatch;
 use crate::{Client, project};
 use rules::{Action, Rule};
 use scan::Scanner;
+pub(super) use synced::recreate_synced;
 
 /// The options of a watch.
 #[derive(Clone, Debug, Default)]
@@ -111,9 +116,30 @@ struct Context<'a> {
     options: &'a Options,
     output: &'a dyn Report,
     show: &'a dyn Fn(&Event<'_>),
+    /// The containers that are marked as [`synced`].
+    marked: RefCell<BTreeSet<TaskId>>,
 }
 
 impl Context<'_> {
+    /// Copies or removes files in a container. Returns those that failed, with the first reason.
+    async fn send(
+        &self,
+        view: &TaskView,
+        changes: Vec<copy::Change>,
+    ) -> (Vec<copy::Change>, Option<Failure>) {
+        let mut client = match self.client.at(view).await {
+            Ok(client) => client,
+            Err(failure) => return (changes, Some(failure)),
+        };
+        let task = view.task.id;
+        let is_marked = self.marked.borrow().contains(&task);
+        // A read-only container takes no mark. Its files go to volumes, which a new container would keep anyway.
+        if !is_marked && synced::mark(&mut client, task).await.is_ok() {
+            self.marked.borrow_mut().insert(task);
+        }
+        copy::send(&mut client, task, changes).await
+    }
+
     async fn open_watch(&self) -> Outcome<StackWatch> {
         StackWatch::open(&mut self.client.clone(), &self.stack).await
     }
@@ -204,6 +230,7 @@ impl Watched {
             options,
             output,
             show,
+            marked: RefCell::default(),
         };
         let workers = self.inboxes.iter().map(|(name, inbox)| {
             let rules = self

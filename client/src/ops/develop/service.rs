@@ -193,7 +193,7 @@ impl<'a> Worker<'a> {
             .iter_mut()
             .map(|(task, backlog)| (*task, std::mem::take(&mut backlog.waiting)));
         let waiting = BTreeMap::from_iter(waiting.filter(|(_, paths)| !paths.is_empty()));
-        let (rules, files, client) = (&self.rules, &self.files, &self.context.client);
+        let (rules, files, context) = (&self.rules, &self.files, self.context);
         let copies = self.tasks().filter_map(|view| {
             let paths = waiting.get(&view.task.id)?.iter();
             let changes = Vec::from_iter(paths.flat_map(|path| {
@@ -206,10 +206,7 @@ impl<'a> Worker<'a> {
                 })
             }));
             Some(async move {
-                let result = match client.at(view).await {
-                    Ok(mut client) => copy::send(&mut client, view.task.id, changes).await,
-                    Err(failure) => (changes, Some(failure)),
-                };
+                let result = context.send(view, changes).await;
                 (view.task.id, view.current, result)
             })
         });
