@@ -4,10 +4,54 @@ use std::collections::BTreeMap;
 
 use api::node::{Image, ImageListRequest, ImageTagRequest};
 use cluster::{NodeId, NodeState, Role};
+use futures_util::future::{join_all, try_join_all};
 
 use crate::client::{Client, refusal};
 use crate::failure::Outcome;
 use crate::report::Report;
+
+/// The managers that answer. Each has its own names, and the one that was set last counts.
+pub(crate) struct Managers {
+    /// The node that the client is connected to comes last, so that it wins a tie.
+    clients: Vec<Client>,
+    pub(crate) are_complete: bool,
+}
+
+impl Managers {
+    pub(crate) async fn of(client: &mut Client) -> Outcome<Self> {
+        let mut others = Vec::new();
+        if client.site.is_node() && !client.is_worker().await {
+            others = client.cluster().await?.nodes;
+            let own = client.node_id().await.ok();
+            others
+                .retain(|view| view.node.member.role == Role::Manager && Some(view.node.id) != own);
+        }
+        let ready = others
+            .iter()
+            .filter(|view| view.node.state == NodeState::Ready);
+        let checks = ready.map(|view| client.on_answering(view.node.id, view.node.name()));
+        let mut clients = Vec::from_iter(join_all(checks).await.into_iter().flatten());
+        let are_complete = clients.len() == others.len();
+        clients.push(client.clone());
+        Ok(Self {
+            clients,
+            are_complete,
+        })
+    }
+
+    /// Returns the image that got a name last, with its manager.
+    pub(crate) async fn newest(&self, name: &str) -> Outcome<Option<(Client, Image)>> {
+        let mut lookups = Vec::new();
+        for mut client in self.clients.clone() {
+            lookups.push(async move {
+                let image = client.image_details(name).await;
+                image.map(|image| Some((client, image?)))
+            });
+        }
+        let found = try_join_all(lookups).await?.into_iter().flatten();
+        Ok(found.max_by_key(|(_, image)| image.named_at_ms))
+    }
+}
 
 impl Client {
     /// Copies the named images that no registry has from a manager to another one, because the first is about to lose its

@@ -76,6 +76,11 @@ fn keep_sent_logins(docker_config: &mut String, environment: &mut HashMap<String
     environment.retain(|name, _| name == crate::SENT_LOGINS);
 }
 
+/// Returns how the engine remembers that a user's build has given an image this name.
+pub(super) fn built_as(name: &str, id: &str) -> String {
+    format!("built {} {id}", repository(name))
+}
+
 impl Call {
     async fn restriction(&self) -> Result<Restriction, Status> {
         let ((given, foreign), command) = self
@@ -103,6 +108,9 @@ impl Call {
 
     /// Checks that some node has an image with this id in the repository of `name`. The id could otherwise select any image.
     pub(super) async fn check_image_id(&self, id: &str, name: &str) -> Result<(), Status> {
+        if self.memory.has_uploaded(&built_as(name, id)) {
+            return Ok(());
+        }
         let others = self.guard.read(|state| {
             let nodes = state.nodes.values().filter(|node| !node.state.is_down());
             Vec::from_iter(nodes.map(|node| Some(node.id)))

@@ -60,10 +60,25 @@ impl RunningStep {
 /// Also returns the service whose command failed, and the image with the state before it. `quiet` hides progress and notes.
 pub async fn build_all(
     client: &Client,
-    mut builds: Vec<BuildOptions>,
+    builds: Vec<BuildOptions>,
     quiet: bool,
     output: &dyn Report,
 ) -> (Outcome<Vec<Finished>>, Option<(String, String)>) {
+    let (built, failed) = build_services(client, builds, quiet, output).await;
+    let built = built.map(|built| built.into_iter().map(|(_, result)| result).collect());
+    (built, failed)
+}
+
+/// The result of each build with the services that it is for, in the order in which the builds have ended.
+pub(super) type ServiceBuilds = Vec<(Vec<String>, Finished)>;
+
+/// Does the same, and says which services each result is for.
+pub(super) async fn build_services(
+    client: &Client,
+    mut builds: Vec<BuildOptions>,
+    quiet: bool,
+    output: &dyn Report,
+) -> (Outcome<ServiceBuilds>, Option<(String, String)>) {
     builds
         .iter_mut()
         .for_each(|build| client.site.rename_build(build));
@@ -115,7 +130,7 @@ async fn build_in_order(
     client: &Client,
     mut waiting: Vec<(BuildOptions, Vec<String>)>,
     screen: &Screen,
-) -> Outcome<Vec<Finished>> {
+) -> Outcome<ServiceBuilds> {
     let (mut running, mut busy) = (FuturesUnordered::new(), BTreeMap::new());
     let mut finished = Vec::new();
     loop {
@@ -130,10 +145,10 @@ async fn build_in_order(
             busy.insert(build.name.clone(), build.names.clone());
             running.push(async move {
                 let built = build_one(client.clone(), &build, &also, screen).await;
-                (build.name, built)
+                (build.name, also, built)
             });
         }
-        let Some((name, built)) = running.next().await else {
+        let Some((name, mut services, built)) = running.next().await else {
             return Ok(finished);
         };
 
@@ -144,7 +159,8 @@ async fn build_in_order(
                 .board
                 .show(other, "cancelled", String::new(), Status::Failed);
         }
-        finished.push(built?);
+        services.push(name);
+        finished.push((services, built?));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Gets the missing images that `up` and `run` need, and mentions sources that are newer than their image.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::node::{ImageFromDockerRequest, NewerFilesRequest};
 use compose_spec::{Build, Loaded, Project, Service};
 
-use super::build::build_all;
+use super::build::build_services;
 use super::transfer;
 use crate::Client;
 use crate::build::{BuildOptions, image_name, in_build_order, warn_of_live_data};
@@ -46,6 +46,9 @@ pub(super) enum Platforms {
     All,
 }
 
+/// The ids that the builds of a command have returned, by image name and platform. Any other build can move the names.
+pub(super) type BuiltImages = BTreeMap<String, String>;
+
 /// The images that a command needs.
 pub struct NeededImages<'a> {
     pub loaded: &'a Loaded,
@@ -59,7 +62,8 @@ impl NeededImages<'_> {
     /// Takes each missing image from the first place that has it: Docker, the registry, the build. The engine itself pulls
     /// the images that cannot be built.
     pub async fn ensure(&self, client: &mut Client, output: &dyn Report) -> Outcome {
-        self.ensure_for(Platforms::Needed, client, output).await
+        self.ensure_for(Platforms::Needed, client, output).await?;
+        Ok(())
     }
 
     pub(super) async fn ensure_for(
@@ -67,9 +71,9 @@ impl NeededImages<'_> {
         platforms: Platforms,
         client: &mut Client,
         output: &dyn Report,
-    ) -> Outcome {
+    ) -> Outcome<BuiltImages> {
         let Some(project) = self.loaded.project_for_builds() else {
-            return Ok(());
+            return Ok(BuiltImages::new());
         };
         let mut project = project.clone();
         crate::build::link_builds(self.loaded, &mut project, &DiskFiles::default());
@@ -101,34 +105,49 @@ impl NeededImages<'_> {
                 .needs_build(client, service, (&wanted, may_pull), output)
                 .await?
             {
-                builds.extend(BuildOptions::of_service(
-                    self.loaded,
-                    project,
-                    name,
-                    &DiskFiles::default(),
-                )?);
+                let files = DiskFiles::default();
+                let build = BuildOptions::of_service(self.loaded, project, name, &files)?;
+                builds.extend(build.map(|build| (build, wanted)));
             } else {
                 kept.push((name, image, &**build));
             }
         }
-        if !builds.is_empty() {
-            for build in &mut builds {
-                build.dry_run = self.dry_run;
-                let own = project.services[&build.name].platform.as_deref();
-                if platforms == Platforms::Needed || own.is_some() {
-                    build.keep_needed_platforms(own, client).await?;
-                }
+        for (build, _) in &mut builds {
+            build.dry_run = self.dry_run;
+            let own = project.services[&build.name].platform.as_deref();
+            if platforms == Platforms::Needed || own.is_some() {
+                build.keep_needed_platforms(own, client).await?;
             }
-            let built = Vec::from_iter(builds.iter().map(|build| build.name.clone()));
-            build_all(client, builds, self.options.quiet_build, output)
-                .await
-                .0?;
-            warn_of_live_data(client, self.loaded, &built, output).await?;
         }
+        let built = self.build(client, builds, output).await?;
         if let Some(remote) = client.site.clone().remote() {
             self.pull_private(client, remote, project, output).await?;
         }
-        self.mention_newer_files(client, kept, output).await
+        self.mention_newer_files(client, kept, output).await?;
+        Ok(built)
+    }
+
+    /// Runs builds. Each comes with the name under which its service looks the image up.
+    async fn build(
+        &self,
+        client: &mut Client,
+        builds: Vec<(BuildOptions, String)>,
+        output: &dyn Report,
+    ) -> Outcome<BuiltImages> {
+        let mut ids = BuiltImages::new();
+        if builds.is_empty() {
+            return Ok(ids);
+        }
+        let (builds, images): (Vec<_>, Vec<_>) = builds.into_iter().unzip();
+        let services = Vec::from_iter(builds.iter().map(|build| build.name.clone()));
+        let images = BTreeMap::from_iter(services.iter().zip(images));
+        let (results, _) = build_services(client, builds, self.options.quiet_build, output).await;
+        for (names, built) in results?.into_iter().filter(|_| !self.dry_run) {
+            let names = names.iter().filter_map(|name| images.get(name));
+            ids.extend(names.map(|image| (image.clone(), built.result.id.clone())));
+        }
+        warn_of_live_data(client, self.loaded, &services, output).await?;
+        Ok(ids)
     }
 
     /// Pulls the missing images that need a login of this host, which the engine would lack.

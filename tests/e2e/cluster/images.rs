@@ -114,3 +114,30 @@ fn an_image_that_builds_on_the_built_in_one_reaches_other_nodes() {
     assert_eq!(cluster.on(2).pids_of("demo sleep").len(), 1);
     cluster.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow"]
+fn every_manager_deploys_the_newest_build() {
+    let mut cluster = Cluster::with_managers("newest-build", 3, 0);
+    let file = "name: shop
+services:
+  web:
+    build: .
+    command: demo sleep
+    stop_grace_period: 0s
+    deploy: {placement: {constraints: [node.hostname == n1]}}";
+    for (node, text) in [(1, "old"), (3, "new")] {
+        let node = cluster.on(node);
+        node.compose(file).file("release", text);
+        node.file("Dockerfile", "FROM orc/demo\nCOPY release /");
+        node.run("up -d --build --wait").ok();
+    }
+    let deploy = |n1: &crate::support::Machine, line: &str| {
+        n1.run(line).ok();
+        n1.run("exec -T web demo cat /release").ok().to_owned()
+    };
+    assert_eq!(deploy(cluster.on(1), "up -d"), "new");
+    cluster.power_off(3);
+    assert_eq!(deploy(cluster.on(1), "up -d"), "new");
+    assert_eq!(deploy(cluster.on(1), "up -d --build"), "old");
+}

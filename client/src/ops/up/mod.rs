@@ -26,7 +26,7 @@ use cluster::ApplyStack;
 use cluster::view::StackView;
 use compose_spec::Loaded;
 
-use super::images::NeededImages;
+use super::images::{BuildPolicy, BuiltImages, NeededImages, Platforms};
 use super::wait::{self, WaitCondition};
 use crate::convergence::Goal;
 use crate::failure::Outcome;
@@ -63,6 +63,9 @@ pub struct Up {
     /// The revision before a request whose rollout the engine supervises.
     revision: Option<u64>,
     routes: Option<routes::Checked>,
+    /// The places that the request leaves, and whose data the user has copied.
+    copied_places: Vec<cluster::Place>,
+    built: BuiltImages,
 }
 
 impl Up {
@@ -92,12 +95,15 @@ impl Up {
             options: &options.images,
             dry_run: options.dry_run,
         };
-        images.ensure(&mut up.client, output).await?;
+        up.built = (images.ensure_for(Platforms::Needed, &mut up.client, output)).await?;
         let tags = match options.dry_run {
             true => MovedTags::Preview,
             false => MovedTags::Apply,
         };
         up.resolve_images(&mut request.put, tags, output).await?;
+        if options.images.build == BuildPolicy::Always {
+            super::develop::recreate_synced(&up.client, up.before.as_ref(), &mut request.put).await;
+        }
         if options.dry_run {
             up.promise_copies(&mut request.put);
         }
@@ -125,6 +131,7 @@ impl Up {
         }
         let before = watch.view().cloned();
         cautions::warn(before.as_ref(), &request.put, output);
+        cautions::warn_of_other_project(&mut client, before.as_ref(), &request.put, output).await;
         backups::warn_of_gaps(before.as_ref(), &request.put, output);
         // `prepare_at` does this once it knows that the targets answer. A commit is not checked that way.
         if request.put.note.origin != cluster::RevisionOrigin::Up {
@@ -135,17 +142,23 @@ impl Up {
             several_nodes::mention_files(&mut client, before, put, output).await?;
             several_nodes::warn_of_found_volumes(&mut client, before, put, output).await?;
         }
-        Ok(Self {
+        let mut up = Self {
             standalone: client.standalone().await?,
             client,
             watch,
             before,
             revision: None,
             routes,
-        })
+            built: BuiltImages::new(),
+            copied_places: Vec::new(),
+        };
+        if request.put.note.origin == cluster::RevisionOrigin::Up {
+            up.warn_of_left_data(&request.put, output).await;
+        }
+        Ok(up)
     }
 
-    /// Decides which image each service runs. In a cluster, all nodes get the same image for a tag.
+    /// Decides which image each service runs until its next deployment, on all nodes.
     pub async fn resolve_images(
         &mut self,
         put: &mut ApplyStack,
@@ -153,10 +166,11 @@ impl Up {
         output: &dyn Report,
     ) -> Outcome {
         let (client, before) = (&mut self.client, self.before.as_ref());
-        if client.site.is_node() {
-            pin::pin(client, before, put, tags, output).await?;
-        } else if tags == MovedTags::Apply {
-            newer_images::refresh(client, before, put, output).await?;
+        let is_alone = !client.site.is_node();
+        if !is_alone {
+            pin::pin(client, before, put, (tags, &self.built), output).await?;
+        } else if tags != MovedTags::Ignore {
+            pin::pin_present(client, before, put, (tags, &self.built), output).await?;
         }
         if !put.no_recreate {
             let moved = match tags {
@@ -170,6 +184,9 @@ impl Up {
             };
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
             put.force_recreate.extend(moved);
+        }
+        if is_alone && tags != MovedTags::Ignore {
+            pin::keep_unchanged(before, put);
         }
         Ok(())
     }
@@ -186,6 +203,7 @@ impl Up {
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
         let mut put = put.clone();
+        put.without_data.extend(self.copied_places.drain(..));
         let prepared = self.prepare_take_over(&mut put, output).await?;
         let reply = self.send(&mut put, false).await;
         // After any other error, the engine may have applied the request.
@@ -250,16 +268,12 @@ impl Up {
             let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));
             several_nodes::await_copies(&mut self.client, &view.name.0, left, output).await?;
         }
+        (self.client.warn_of_containers(condition, watch.view(), output)).await;
         for name in &condition.names {
             let service = watch.view().and_then(|view| view.services.get(name));
             let tasks = service
                 .into_iter()
                 .flat_map(|service| service.tasks.values());
-            for view in tasks.clone() {
-                view.task
-                    .warnings()
-                    .for_each(|text| output.warning(&format!("{}: {text}", view.container_name)));
-            }
             let mut exits = tasks.filter_map(|task| task.task.final_exit());
             if let Some(exit) = exits.find(|exit| exit.code != 0) {
                 let code = exit.code;

@@ -10,17 +10,19 @@ use compose_spec::MountKind;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::nodes::Nodes;
+use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
 use crate::report::Report;
 
 /// Pulls the images of services that have containers and `pull_policy: always` (or `--pull always`). For containers
-/// that are created or recreated in any case, the engine pulls the image.
+/// that are created or recreated in any case, the engine pulls the image. Returns the names of the pulled images.
 pub(super) async fn refresh(
     client: &mut Client,
     before: Option<&StackView>,
     put: &ApplyStack,
+    built: &BuiltImages,
     output: &dyn Report,
-) -> Outcome {
+) -> Outcome<Vec<String>> {
     let mut images = BTreeSet::new();
     for name in super::selected_services(put) {
         let Some(spec) = put.spec.services.get(&name) else {
@@ -31,12 +33,12 @@ pub(super) async fn refresh(
             images.extend(name_of(client, spec).await?);
         }
     }
-    let images: Vec<String> = images.into_iter().collect();
-    if images.is_empty() {
-        Ok(())
-    } else {
-        transfer::pull(&Nodes::local(client), &images, true, output).await
+    images.retain(|image| !built.contains_key(image));
+    let images = Vec::from_iter(images);
+    if !images.is_empty() {
+        transfer::pull(&Nodes::local(client), &images, true, output).await?;
     }
+    Ok(images)
 }
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
@@ -69,11 +71,11 @@ pub(super) async fn outdated_services(
         // The history may name the same digest of a registry.
         used.retain(|own| !own.contains('@') || spec.image_id.as_deref() != Some(own));
         let used = Vec::from_iter(used.into_iter().flat_map(pinned::images));
-        if let Some(now) = spec
-            .image_id
-            .as_ref()
-            .filter(|ids| pinned::has_several(ids))
-        {
+        if waits_for_other_image(before, &name, spec) {
+            newer.insert(name);
+            continue;
+        }
+        if let Some(now) = spec.image_id.as_ref().filter(|ids| !ids.contains('@')) {
             let is_old = |id: &&str| pinned::images(now).all(|own| own != *id);
             newer.extend(used.iter().any(is_old).then_some(name));
             continue;
@@ -98,6 +100,20 @@ pub(super) async fn outdated_services(
         }
     }
     Ok(newer)
+}
+
+/// Returns whether a task is stuck with an image that the request no longer asks for. That image may have been removed.
+fn waits_for_other_image(before: Option<&StackView>, name: &str, spec: &ServiceSpec) -> bool {
+    let service = before.and_then(|view| view.services.get(name));
+    let tasks = service.iter().flat_map(|service| service.tasks.values());
+    let mut stuck = tasks
+        .map(|view| &view.task)
+        .filter(|task| task.is_wanted() && task.container().is_none() && task.problem().is_some());
+    stuck.any(|task| {
+        task.spec.hash == spec.hash
+            && task.spec.image_id.is_some()
+            && task.spec.image_id != spec.image_id
+    })
 }
 
 /// Returns the services with a container that mounts an image whose name has moved on its node.

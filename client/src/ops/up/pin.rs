@@ -1,5 +1,5 @@
-//! Resolves each image tag once, so that all nodes of a cluster run the same image. They may have older images of that
-//! name, and the tag may move before a later task starts.
+//! Chooses the image of each service: the one that the command has built, or else the newest of that name. Nodes may have
+//! older images of that name, and the tag may move before a later task starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,20 +8,82 @@ use api::node::Image;
 use cluster::view::StackView;
 use cluster::{ApplyStack, ServiceSpec, pinned};
 use compose_spec::PullPolicy;
+use futures_util::future::try_join_all;
 
-use super::MovedTags;
+use super::{MovedTags, newer_images};
 use crate::Client;
 use crate::failure::Outcome;
+use crate::image_names::Managers;
 use crate::nodes::Nodes;
+use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
 use crate::report::Report;
+
+/// Requests the images that a single machine has. Its engine pulls the others while services already start, and their
+/// first container makes the choice.
+pub(super) async fn pin_present(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &mut ApplyStack,
+    (tags, built): (MovedTags, &BuiltImages),
+    output: &dyn Report,
+) -> Outcome {
+    let pulled = match tags {
+        MovedTags::Apply => newer_images::refresh(client, before, put, built, output).await?,
+        _ => Vec::new(),
+    };
+    let selected = super::selected_services(put);
+    let mut specs = BTreeMap::<String, Vec<_>>::new();
+    for (name, spec) in &mut put.spec.services {
+        let tag = spec.compose.image.as_deref();
+        if let Some(tag) = tag.filter(|tag| pinned::can_move(tag) && selected.contains(name)) {
+            let tag = client.name_for_platform(tag, &spec.compose).await?;
+            specs.entry(tag).or_default().push(spec);
+        }
+    }
+    let lookups = specs.keys().map(|tag| {
+        let (mut client, tag) = (client.clone(), tag.clone());
+        async move { client.images(Some(tag)).await }
+    });
+    let found = try_join_all(lookups).await?;
+    for ((tag, specs), images) in specs.into_iter().zip(found) {
+        let is_fresh = tags == MovedTags::Preview || pulled.contains(&tag);
+        for spec in specs {
+            let present = images.first();
+            let present = present.filter(|_| is_fresh || must_pull(spec, present).is_none());
+            if let Some(id) = built.get(&tag).or(present.map(|image| &image.id)) {
+                Arc::make_mut(spec).image_id = Some(id.clone());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the stored choice for the services of a single machine whose containers stay and have the right image. A request
+/// that only adds or drops their id would count as a change.
+pub(super) fn keep_unchanged(before: Option<&StackView>, put: &mut ApplyStack) {
+    for (name, spec) in &mut put.spec.services {
+        let Some(old) = before.and_then(|view| view.services.get(name)) else {
+            continue;
+        };
+        let used = newer_images::used(before, name);
+        let stays =
+            old.spec.hash == spec.hash && !used.is_empty() && !put.force_recreate.contains(name);
+        let is_same = spec.image_id.as_ref().is_none_or(|id| {
+            old.spec.image_id.is_none() && used.iter().all(|running| running == id)
+        });
+        if stays && is_same {
+            Arc::make_mut(spec).image_id.clone_from(&old.spec.image_id);
+        }
+    }
+}
 
 /// Brings the images to this node as their pull policies say, and requests exactly those. Other nodes copy them.
 pub(super) async fn pin(
     client: &mut Client,
     before: Option<&StackView>,
     put: &mut ApplyStack,
-    tags: MovedTags,
+    (tags, built): (MovedTags, &BuiltImages),
     output: &dyn Report,
 ) -> Outcome {
     let nodes = client.cluster().await?.nodes;
@@ -30,49 +92,52 @@ pub(super) async fn pin(
         .map(|view| &view.node.description.architecture)
         .collect();
     let is_mixed = processors.len() > 1;
-    let selected = super::selected_services(put);
-    let mut specs = Vec::new();
-    for (name, spec) in &mut put.spec.services {
-        let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
-            continue;
-        };
-        // No registry can provide an id, so a lost image is resolved again.
-        if tags == MovedTags::Ignore
-            && let Some(id) = current_image(before, name, spec, is_mixed)
-            && exists(client, before, name, id).await?
-        {
-            Arc::make_mut(spec).image_id = Some(id.to_owned());
-        } else {
-            specs.push((
-                name,
-                client.name_for_platform(&tag, &spec.compose).await?,
-                spec,
-            ));
-        }
+    let specs = open_choices(client, before, put, tags, is_mixed).await?;
+    if specs.is_empty() {
+        return Ok(());
     }
-    let mut pulls = BTreeMap::<String, bool>::new();
-    for (_, tag, spec) in &specs {
-        if tags != MovedTags::Preview
-            && let Some(always) = must_pull(spec, find(client, tag).await?.as_ref())
-        {
-            *pulls.entry(tag.clone()).or_default() |= always;
-        }
-    }
+    let pulled = specs
+        .iter()
+        .filter(|(_, tag, _)| tags != MovedTags::Preview && !built.contains_key(tag));
+    let pulls = due_pulls(
+        client,
+        pulled.map(|(_, tag, spec)| (tag, &***spec)).collect(),
+    )
+    .await?;
     let mut failures = match pulls.is_empty() {
         true => BTreeMap::new(),
         false => transfer::pull_all(&Nodes::local(client), pulls.clone(), output).await,
     };
-    let mut checked = BTreeSet::new();
+    let (managers, mut checked) = (Managers::of(client).await?, BTreeSet::new());
     for (name, tag, spec) in specs {
-        let image = find_anywhere(client, &tag).await?;
+        let running = current_image(before, name, spec, is_mixed);
+        let (mut holder, mut image) = match built.get(&tag) {
+            Some(id) => (
+                client.clone(),
+                Some(Image {
+                    id: id.clone(),
+                    ..Image::default()
+                }),
+            ),
+            None => find_anywhere(client, &managers, &tag).await?,
+        };
+        // A manager that does not answer may be the only one whose name leads to the running image.
+        let is_fresh = built.contains_key(&tag) || pulls.get(&tag) == Some(&true);
+        if !managers.are_complete
+            && !is_fresh
+            && let Some((found, running)) = image.as_ref().zip(running)
+            && found.named_at_ms < first_deployed(client, before, name, running).await?
+            && exists(client, before, name, running).await?
+        {
+            image = None;
+        }
         let mut id = match image {
             Some(image) if is_mixed && spec.compose.platform.is_none() => {
-                Some(for_processors(client, (spec, &tag), image, &processors).await?)
+                Some(for_processors(client, &managers, (spec, &tag), image, &processors).await?)
             }
             image => image.map(|image| image.id),
         };
         // The only node that knew the name may be lost. Others have the image by its id.
-        let running = current_image(before, name, spec, is_mixed);
         if let Some(running) = running.filter(|_| id.is_none() && pulls.get(&tag) != Some(&true))
             && exists(client, before, name, running).await?
         {
@@ -86,11 +151,53 @@ pub(super) async fn pin(
         }
         // A refused image must not enter the spec, or a lost replica could not be replaced.
         if tags != MovedTags::Preview && id.as_deref() != running && checked.insert(tag.clone()) {
-            client.check_signature(tag).await?;
+            holder.check_signature(tag).await?;
         }
         Arc::make_mut(spec).image_id = id;
     }
     Ok(())
+}
+
+/// Returns the services that need an image, each with its name for their platform. The others keep theirs.
+async fn open_choices<'a>(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &'a mut ApplyStack,
+    tags: MovedTags,
+    is_mixed: bool,
+) -> Outcome<Vec<(&'a String, String, &'a mut Arc<ServiceSpec>)>> {
+    let selected = super::selected_services(put);
+    let mut specs = Vec::new();
+    for (name, spec) in &mut put.spec.services {
+        let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
+            continue;
+        };
+        // No registry can provide an id, so a lost image is resolved again.
+        if tags == MovedTags::Ignore
+            && let Some(id) = current_image(before, name, spec, is_mixed)
+            && exists(client, before, name, id).await?
+        {
+            Arc::make_mut(spec).image_id = Some(id.to_owned());
+        } else {
+            let tag = client.name_for_platform(&tag, &spec.compose).await?;
+            specs.push((name, tag, spec));
+        }
+    }
+    Ok(specs)
+}
+
+/// Returns the names to pull, each with whether the pull must ask the registry although a node has the image.
+async fn due_pulls(
+    client: &mut Client,
+    specs: Vec<(&String, &ServiceSpec)>,
+) -> Outcome<BTreeMap<String, bool>> {
+    let mut pulls = BTreeMap::new();
+    for (tag, spec) in specs {
+        if let Some(always) = must_pull(spec, find(client, tag).await?.as_ref()) {
+            *pulls.entry(tag.clone()).or_default() |= always;
+        }
+    }
+    Ok(pulls)
 }
 
 /// Returns whether the cluster still has an image that a service has run. A container on a node that is up is proof.
@@ -109,7 +216,7 @@ async fn exists(
         .filter_map(|view| view.task.container());
     let used = BTreeSet::from_iter(containers.map(|container| container.image.as_str()));
     for id in pinned::images(id).filter(|id| !used.contains(id) && !id.contains('@')) {
-        if find_anywhere(client, id).await?.is_none() {
+        if find(client, id).await?.is_none() && find_on_any_node(client, id).await?.is_none() {
             return Ok(false);
         }
     }
@@ -168,15 +275,41 @@ async fn find(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
     client.image_details(tag).await
 }
 
-/// Returns the image of this node, or else the newest one of the other nodes.
-async fn find_anywhere(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
-    let mut found = Vec::from_iter(find(client, tag).await?);
-    if found.is_empty() {
-        for (_, mut node) in Nodes::select(client, Some("all")).await?.clients() {
-            found.extend(find(&mut node, tag).await?);
-        }
+/// Returns the newest image of the managers with the one that has it, or else the newest of all nodes. A worker must not
+/// be able to override a name.
+async fn find_anywhere(
+    client: &mut Client,
+    managers: &Managers,
+    tag: &str,
+) -> Outcome<(Client, Option<Image>)> {
+    Ok(match managers.newest(tag).await? {
+        Some((manager, image)) => (manager, Some(image)),
+        None => (client.clone(), find_on_any_node(client, tag).await?),
+    })
+}
+
+async fn find_on_any_node(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
+    let mut found = Vec::new();
+    for (_, mut node) in Nodes::select(client, Some("all")).await?.clients() {
+        found.extend(find(&mut node, tag).await?);
     }
     Ok(found.into_iter().max_by_key(|image| image.named_at_ms))
+}
+
+/// Returns when a service first got an image, in milliseconds since 1970; 0 if that is unknown.
+async fn first_deployed(
+    client: &mut Client,
+    before: Option<&StackView>,
+    name: &str,
+    id: &str,
+) -> Outcome<u64> {
+    let Some(view) = before else { return Ok(0) };
+    let history = client.history(&view.name.0).await?.unwrap_or_default();
+    let first = history.revisions.iter().find(|revision| {
+        let service = revision.services.get(name);
+        service.is_some_and(|service| service.image.as_deref() == Some(id))
+    });
+    Ok(first.map_or(0, |revision| revision.at.0))
 }
 
 /// Returns `None` if no pull is due, or else whether the pull must ask the registry although a node has the image.
@@ -196,6 +329,7 @@ fn must_pull(spec: &ServiceSpec, present: Option<&Image>) -> Option<bool> {
 /// variant.
 async fn for_processors(
     client: &mut Client,
+    managers: &Managers,
     (spec, tag): (&ServiceSpec, &str),
     image: Image,
     processors: &BTreeSet<&String>,
@@ -211,7 +345,11 @@ async fn for_processors(
     for processor in processors {
         // Another node may have an old image of a platform that is no longer built.
         let variant = match built.contains(processor) {
-            true => find_anywhere(client, &format!("{tag}#{processor}")).await?,
+            true => {
+                find_anywhere(client, managers, &format!("{tag}#{processor}"))
+                    .await?
+                    .1
+            }
             false => find(client, &format!("{tag}#{processor}")).await?,
         };
         let variant = variant
