@@ -161,7 +161,12 @@ pub(super) async fn list(
                         .labels
                         .iter()
                         .map(|(name, value)| format!("{name}={value}"));
-                    (images.list_matching(|id| id == image.id)?, labels.collect())
+                    let mut found = images.list_matching(|id| id == image.id)?;
+                    // A summary has the digest of the first name, which may be that of a build.
+                    for summary in &mut found {
+                        summary.digest = summary.digest.take().or(image.digest.clone());
+                    }
+                    (found, labels.collect())
                 }
             },
         };

@@ -2,13 +2,15 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use cluster::access::{StackQuery, StackSettings};
+use cluster::access::{Role, StackQuery, StackSettings};
 use cluster::attributes::{self, Kind};
 use compose_spec::{Loaded, MountKind, Project};
 
 use super::Site;
+use crate::Client;
 use crate::build::{BuildOptions, IMAGE_CONTEXT, image_name};
 use crate::failure::{Failure, Outcome};
+use crate::image_names::Managers;
 use crate::ops::images::{BuildPolicy, ImageOptions};
 use crate::remote::mounts;
 
@@ -51,22 +53,8 @@ impl Site {
         }
         let mut client = self.connect().await?;
         let mut settings = client.stack_settings(&query).await?;
-        // An image that this command pulls, or expects to find, keeps the name in the file.
-        for (name, private) in settings
-            .private_names
-            .clone()
-            .into_iter()
-            .filter(|_| !query.always_builds)
-        {
-            let may_pull = name.contains('/');
-            let is_missing = client.images(Some(private)).await?.is_empty();
-            let is_expected =
-                options.build == BuildPolicy::Never || settings.running_names.contains(&name);
-            if may_pull && options.pull.as_deref() == Some("always")
-                || is_missing && (may_pull || is_expected)
-            {
-                settings.private_names.remove(&name);
-            }
+        if !query.always_builds && !settings.private_names.is_empty() {
+            drop_outdated_names(&mut client, &mut settings, options).await?;
         }
         let has_effect =
             !settings.private_names.is_empty() || settings.is_confined && can_send_mounts;
@@ -105,6 +93,33 @@ impl Site {
             ))
             .hint("choose another `image`, or give the stack the permission `build:NAME`"))
         })
+    }
+
+    /// Gives the stack's current images these names from its file, so that a push uploads what `up` would run.
+    #[doc(hidden)]
+    pub async fn name_for_push(&self, loaded: &Loaded, names: &[String]) -> Outcome {
+        let mut client = self.connect().await?;
+        // Nobody else may push, and the refusal of the push itself says so.
+        if !client.can(Role::Admin, None).await {
+            return Ok(());
+        }
+        self.prepare_stack(loaded, &ImageOptions::default(), true)
+            .await?;
+        for name in names {
+            let Some(private) = self.private_image_name(name) else {
+                continue;
+            };
+            let Some((_, newest)) = Managers::of(&mut client).await?.newest(&private).await? else {
+                continue;
+            };
+            self.check_pushable(std::slice::from_ref(name))?;
+            // Only a name brings the other platforms along, and only an id makes this node copy the image.
+            let here = client.images(Some(private.clone())).await?;
+            let is_here = here.iter().any(|image| image.id == newest.id);
+            let source = if is_here { &private } else { &newest.id };
+            client.tag_image(source, name).await?;
+        }
+        Ok(())
     }
 
     /// Makes the services of a project use the stack's own image names.
@@ -160,6 +175,36 @@ impl Site {
             }
         }
     }
+}
+
+/// Keeps the name in the file for each image that this command pulls or expects to find, or that was pulled after the
+/// stack's last build. A service has one current image, whichever name it has.
+async fn drop_outdated_names(
+    client: &mut Client,
+    settings: &mut StackSettings,
+    options: &ImageOptions,
+) -> Outcome {
+    let managers = Managers::of(client).await?;
+    for (name, private) in settings.private_names.clone() {
+        let (may_pull, is_running) = (name.contains('/'), settings.running_names.contains(&name));
+        let keeps_name = match managers.newest(&private).await? {
+            None => may_pull || is_running || options.build == BuildPolicy::Never,
+            Some(_) if !may_pull => false,
+            Some(_) if options.pull.as_deref() == Some("always") => true,
+            // Without a digest, the name in the file may be that of someone else's build.
+            Some((_, built)) => managers.newest(&name).await?.is_some_and(|(_, pulled)| {
+                match pulled.id == built.id {
+                    // Another name for the same image would only replace the containers.
+                    true => is_running,
+                    false => !pulled.digests.is_empty() && pulled.named_at_ms > built.named_at_ms,
+                }
+            }),
+        };
+        if keeps_name {
+            settings.private_names.remove(&name);
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a confined stack could run a project without a permission for a host path.

@@ -52,6 +52,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
     let mut client = global.connect().await?;
+    client.site().name_for_push(&loaded, &images).await?;
     check_platforms(&mut client, project, &images).await?;
     push_all(&client, images, args.ignore_push_failures, output).await
 }

@@ -71,6 +71,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     if !built.is_empty() {
         let mut client = global.connect().await?;
+        client.site().name_for_push(&loaded, &built).await?;
         for image in &built {
             if client.images(Some(image.clone())).await?.is_empty() {
                 return Err(
