@@ -1,7 +1,10 @@
 //! Parses environment files, with the syntax of docker compose.
 
+mod escapes;
+
 use std::collections::BTreeMap;
 
+use self::escapes::unescape;
 use crate::diagnostic::source::{FileId, Span};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::limits;
@@ -19,6 +22,8 @@ pub(crate) struct Assignment {
     pub(crate) value: Option<String>,
     /// The location in the file.
     pub(crate) span: Span,
+    /// Whether the value uses a variable that is not set.
+    pub(crate) uses_unset: bool,
 }
 
 /// Returns the value of a variable.
@@ -48,6 +53,7 @@ pub(crate) fn parse(
         found: Vec::new(),
         known: BTreeMap::new(),
         bytes: 0,
+        uses_unset: false,
     };
     while parser.skip_to_statement() {
         parser.statement()?;
@@ -85,7 +91,7 @@ pub(crate) fn parse_raw(text: &str, file: FileId) -> Result<Vec<Assignment>, Dia
             return Err(Diagnostic::error(Code::Dotenv, span, message)
                 .hint("expected `NAME=value` without spaces around the name"));
         }
-        add(&mut found, name, value, span)?;
+        add(&mut found, name, value, span, false)?;
     }
     Ok(found)
 }
@@ -95,13 +101,19 @@ fn add(
     name: &str,
     value: Option<String>,
     span: Span,
+    uses_unset: bool,
 ) -> Result<(), Diagnostic> {
     if found.len() == limits::VARIABLES {
         let message = format!("the file sets more than {} variables", limits::VARIABLES);
         return Err(Diagnostic::error(Code::Limit, span, message));
     }
     let name = name.to_owned();
-    found.push(Assignment { name, value, span });
+    found.push(Assignment {
+        name,
+        value,
+        span,
+        uses_unset,
+    });
     Ok(())
 }
 
@@ -120,6 +132,8 @@ struct Parser<'a> {
     known: BTreeMap<String, usize>,
     /// Size of all values in bytes.
     bytes: usize,
+    /// Whether the current value uses a variable that is not set.
+    uses_unset: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -226,7 +240,8 @@ impl<'a> Parser<'a> {
             return Err(Diagnostic::error(Code::Limit, span, message));
         }
         self.known.insert(name.to_owned(), self.found.len());
-        add(&mut self.found, name, value, span)
+        let uses_unset = std::mem::take(&mut self.uses_unset);
+        add(&mut self.found, name, value, span, uses_unset)
     }
 
     fn check_name(&self, name: &str, spaces: bool, span: Span) -> Result<(), Diagnostic> {
@@ -300,7 +315,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Replaces variables with their values from outside or from earlier in the file.
-    fn expand(&self, value: &str, span: Span) -> Result<String, Diagnostic> {
+    fn expand(&mut self, value: &str, span: Span) -> Result<String, Diagnostic> {
         if !value.contains('$') {
             return Ok(value.to_owned());
         }
@@ -309,6 +324,7 @@ impl<'a> Parser<'a> {
             found: &self.found,
             known: &self.known,
             earlier: self.earlier,
+            uses_unset: &mut self.uses_unset,
         };
         template::substitute(value, &mut lookup).map_err(|error| {
             let mut finding = Diagnostic::error(Code::Interpolation, span, error.message);
@@ -323,6 +339,7 @@ struct Known<'a> {
     found: &'a [Assignment],
     known: &'a BTreeMap<String, usize>,
     earlier: Find<'a>,
+    uses_unset: &'a mut bool,
 }
 
 impl Lookup for Known<'_> {
@@ -332,7 +349,9 @@ impl Lookup for Known<'_> {
             .or_else(|| (self.earlier)(name))
     }
 
-    fn used(&mut self, _: &str, _: Use<'_>, _: std::ops::Range<usize>, _: bool) {}
+    fn used(&mut self, _: &str, how: Use<'_>, _: std::ops::Range<usize>, missed: bool) {
+        *self.uses_unset |= how == Use::Plain && missed;
+    }
 }
 
 /// Returns whether a character is white space within a line.
@@ -341,55 +360,6 @@ fn is_blank(c: char) -> bool {
         c,
         '\t' | '\u{b}' | '\u{c}' | '\r' | ' ' | '\u{85}' | '\u{a0}'
     )
-}
-
-/// Replaces the escapes of double quotes. `\$` becomes `$$`, which interpolation makes a literal `$`.
-fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('\\') {
-        out.push_str(&rest[..at]);
-        let tail = &rest[at + 1..];
-        let (replacement, length) = escape(tail);
-        match replacement {
-            Some(text) => out.push_str(&text),
-            None => out.push_str(&rest[at..=at]),
-        }
-        rest = &tail[length..];
-    }
-    out.push_str(rest);
-    out
-}
-
-/// Returns the text for the escape after a backslash, and the length of the escape in bytes.
-fn escape(tail: &str) -> (Option<String>, usize) {
-    let plain = |text: &str| (Some(text.to_owned()), 1);
-    match tail.bytes().next() {
-        Some(b'n') => plain("\n"),
-        Some(b't') => plain("\t"),
-        Some(b'r') => plain("\r"),
-        Some(b'a') => plain("\u{7}"),
-        Some(b'b') => plain("\u{8}"),
-        Some(b'f') => plain("\u{c}"),
-        Some(b'v') => plain("\u{b}"),
-        Some(b'"') => plain("\""),
-        Some(b'\\') => plain("\\"),
-        Some(b'$') => plain("$$"),
-        Some(b'0') => {
-            let digits = tail[1..]
-                .bytes()
-                .take(3)
-                .take_while(u8::is_ascii_digit)
-                .count();
-            let code = &tail[1..=digits];
-            match u8::from_str_radix(code, 8).ok().filter(|_| digits == 3) {
-                Some(code) => (Some(char::from(code).to_string()), 1 + digits),
-                // An invalid code loses its zero, as in docker compose.
-                None => (Some(format!("\\{code}")), 1 + digits),
-            }
-        }
-        _ => (None, 0),
-    }
 }
 
 #[cfg(test)]

@@ -234,6 +234,9 @@ impl<'a> Loader<'a> {
                         ),
                     );
                 }
+                for assignment in assignments.iter().filter(|found| found.uses_unset) {
+                    self.warn_of_unset_variable(assignment);
+                }
                 Some(assignments)
             }
             Err(finding) => {
@@ -244,6 +247,20 @@ impl<'a> Loader<'a> {
                 None
             }
         }
+    }
+
+    /// The value is often a password with a `$`, so the warning has neither an excerpt nor the name after the `$`.
+    fn warn_of_unset_variable(&mut self, assignment: &dotenv::Assignment) {
+        let dotenv::Assignment { name, span, .. } = assignment;
+        let message = format!(
+            "{}:{}: the value of `{name}` uses a variable that is not set; using an empty string for that part",
+            self.sources.display_path(span.file),
+            span.line
+        );
+        self.report.add(
+            Diagnostic::warning(Code::Interpolation, None, message)
+                .hint("if the `$` is part of the value, put the value in single quotes"),
+        );
     }
 
     /// Adds the variables of environment files to those from outside, which take precedence. Later files override

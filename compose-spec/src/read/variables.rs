@@ -111,9 +111,10 @@ impl Loader<'_> {
 
     /// Adds the values of the file that is named at `at`. Later ones take precedence.
     fn fold(&mut self, folded: &mut Map, found: Vec<Assignment>, at: Span) -> Option<()> {
-        let entries = found
-            .into_iter()
-            .filter_map(|Assignment { name, value, span }| {
+        let entries = found.into_iter().filter_map(
+            |Assignment {
+                 name, value, span, ..
+             }| {
                 Some((
                     name.into(),
                     Entry {
@@ -121,7 +122,8 @@ impl Loader<'_> {
                         node: Node::text(value?, span),
                     },
                 ))
-            });
+            },
+        );
         let new = Node::new(Value::Map(Map::from_pairs(entries.collect())), at);
         self.spend(|| new.weight(), at)?;
         if let Value::Map(new) = new.value {

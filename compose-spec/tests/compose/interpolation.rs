@@ -85,6 +85,35 @@ fn a_missing_variable_is_empty_with_a_warning() {
 }
 
 #[test]
+fn a_missing_variable_in_an_environment_file_warns_without_showing_the_value() {
+    for name in [".env", "web.env"] {
+        let with_line = |line: &str| {
+            findings(&format!(
+                "--- compose.yaml\nservices: {{web: {{image: a, env_file: [{name}]}}}}\n--- {name}\nSET=1\n{line}\nLAST=2\n"
+            ))
+        };
+        for line in ["PW=Xk9$mQ2", "PW=\"Xk9${mQ2}\""] {
+            let text = with_line(line);
+            assert!(
+                text.contains(&format!("{name}:2: the value of `PW`")),
+                "{text}"
+            );
+            assert_eq!(text.matches("warning").count(), 1, "{text}");
+            assert!(!text.contains("Xk9") && !text.contains("mQ2"), "{text}");
+        }
+        for line in [
+            "PW='Xk9$mQ2'",
+            "PW=Xk9$$mQ2",
+            "PW=${mQ2:-a}",
+            "PW=$SET",
+            "PW=${SET:-$mQ2}",
+        ] {
+            assert_eq!(with_line(line), "", "{line}");
+        }
+    }
+}
+
+#[test]
 fn a_required_variable_stops_loading_even_in_a_disabled_service() {
     refused(
         "services: {web: {image: a, profiles: [x], hostname: '${H:?say which}'}}",
