@@ -52,7 +52,10 @@ fn a_terminal_gets_a_question_and_a_script_does_not() {
         .ok();
     for (line, question) in [
         ("volume rm a b", "Delete all data in `a`, `b`?"),
-        ("volume prune --all", "Delete all volumes"),
+        (
+            "volume prune --all",
+            "Delete all data in `a`, `b`, `c`, `d`?",
+        ),
         ("volume import --replace a files.tar", "Replace all files"),
         ("volume forget a", "without the data in `a`"),
         ("network prune", "Remove all networks"),

@@ -128,12 +128,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Inspect { format, volumes } => {
             let all = client.resources().await?;
             let (found, result) = resource::find("volume", volumes, &all.volumes, name, output);
-            let objects = found
-                .iter()
-                .map(|view| details(view, &all, client.data_dir()));
-            format
-                .details(&objects.collect::<Vec<_>>(), output)
-                .and(result)
+            let describe = |view| details(view, &all, client.data_dir());
+            let objects = Vec::from_iter(found.into_iter().map(describe));
+            format.details(&objects, output).and(result)
         }
         Command::Data(command) => data::run(command, &mut client, global, output).await,
         Command::Rm {
@@ -142,7 +139,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             volumes,
         } => {
             if !force {
-                confirm_removal(volumes, node.as_deref(), global)?;
+                global.confirm_on_terminal(&removal_question(volumes, node.as_deref()))?;
             }
             if let Some(node) = client.named_node(node.as_deref()).await? {
                 return data::discard(&mut client, volumes, node, output).await;
@@ -155,25 +152,19 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             remove(&mut client, &names, output).await
         }
         Command::Prune { all, force, filter } => {
-            if !force {
-                confirm_prune(*all, global)?;
+            let names = unused(&mut client, *all, filter, output).await?;
+            if !force && !names.is_empty() {
+                global.confirm(&removal_question(&names, None))?;
             }
-            prune(&mut client, *all, filter, output).await
+            remove(&mut client, &names, output).await
         }
     }
 }
 
-fn confirm_removal(volumes: &[String], node: Option<&str>, global: &Global) -> Outcome {
+fn removal_question(volumes: &[String], node: Option<&str>) -> String {
     let place = node.map(|node| format!(" on node {node}"));
     let (names, place) = (volumes.join("`, `"), place.unwrap_or_default());
-    global.confirm_on_terminal(&format!("Delete all data in `{names}`{place}?"))
-}
-
-fn confirm_prune(all: bool, global: &Global) -> Outcome {
-    let which = if all { "volumes" } else { "anonymous volumes" };
-    global.confirm(&format!(
-        "Delete all {which} that no service uses, with their data?"
-    ))
+    format!("Delete all data in `{names}`{place}?")
 }
 
 async fn create(
@@ -205,7 +196,13 @@ async fn create(
     Ok(())
 }
 
-async fn prune(client: &mut Client, all: bool, filter: &[Filter], output: &Output) -> Outcome {
+/// Returns the names of the volumes that `prune` removes.
+async fn unused(
+    client: &mut Client,
+    all: bool,
+    filter: &[Filter],
+    output: &Output,
+) -> Outcome<Vec<String>> {
     let mut unused = client.resources().await?.volumes;
     unused.retain(|view| view.users.is_empty() && !view.volume.removing);
     unused.retain(|view| resource::passes(filter, &as_resource(view)));
@@ -227,7 +224,7 @@ async fn prune(client: &mut Client, all: bool, filter: &[Filter], output: &Outpu
     } else if names.is_empty() {
         output.note("no unused volumes");
     }
-    remove(client, &names, output).await
+    Ok(names)
 }
 
 async fn remove(client: &mut Client, names: &[String], output: &Output) -> Outcome {
