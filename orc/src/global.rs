@@ -187,6 +187,18 @@ impl Global {
             .map(|address| (Some(name), address)))
     }
 
+    /// Returns the flag that has chosen the engine, as a user would type it.
+    pub(crate) fn server_flag(&self) -> Option<String> {
+        match (&self.host, &self.context) {
+            // A shell would expand the brackets of an IPv6 address.
+            (Some(address), _) if address.to_string().contains('[') => {
+                Some(format!("-H '{address}'"))
+            }
+            (Some(address), _) => Some(format!("-H {address}")),
+            (None, name) => name.as_ref().map(|name| format!("--context {name}")),
+        }
+    }
+
     /// Returns whether the user says yes, now or with `--yes`. Fails if there is no terminal to ask on.
     pub(crate) fn ask(&self, question: &str) -> Outcome<bool> {
         if self.yes {

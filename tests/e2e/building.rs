@@ -115,7 +115,7 @@ fn a_build_can_be_checked_planned_and_read_again() {
         .ok();
     machine
         .orc(&["up", "-d"])
-        .says("`web`: 1 file is newer than its image; run `orc up --build` to use it")
+        .says("`web`: 1 file is newer than its image; run `orc up -d --build` to use it")
         .ok();
     machine
         .orc(&["build", "--check"])

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::global::Global;
 use crate::limits::{STATUS_PROBLEMS, STATUS_STACKS};
 use crate::output::form::Form;
+use crate::output::hints;
 use crate::output::table::{Table, wrap_lines};
 use crate::output::{Output, paint};
 
@@ -188,7 +189,7 @@ fn print_problems(problems: &[Problem], limit: usize, output: &Output) {
         );
         output.painted_line(
             &sign,
-            &format!(" {}", wrap_lines(&text, width).join("\n  ")),
+            &format!(" {}", wrap_lines(&hints::adapt(&text), width).join("\n  ")),
         );
     }
     print_omitted(problems.len(), limit, output);

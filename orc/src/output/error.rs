@@ -23,6 +23,7 @@ pub(crate) fn render_within(failure: &Failure, color: bool, width: Option<usize>
 fn problem_text(problem: &Problem, color: bool, width: Option<usize>) -> String {
     // The first line starts after `used` characters; the others are indented.
     let fold = |text: &str, used: usize| {
+        let text = super::hints::adapt(text);
         let Some(width) = width else {
             return escape(text.trim_end()).replace('\n', "\n    ");
         };

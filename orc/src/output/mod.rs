@@ -5,6 +5,7 @@
 pub(crate) mod error;
 pub(crate) mod escape;
 pub(crate) mod form;
+pub(crate) mod hints;
 pub(crate) mod log;
 pub(crate) mod progress;
 pub(crate) mod raw;
@@ -162,7 +163,7 @@ impl Output {
     /// Prints additional information.
     pub(crate) fn note(&self, text: &str) {
         if self.mode != ProgressMode::Quiet && !self.is_reported(Level::Note, text) {
-            raw::stderr(&format!("{}\n", escape(text)));
+            raw::stderr(&format!("{}\n", escape(&hints::adapt(text))));
         }
     }
 
@@ -180,7 +181,7 @@ impl Output {
             return;
         }
         let title = paint("warning", AnsiColor::Yellow, self.color_err);
-        raw::stderr(&format!("{title}: {}\n", escape(text)));
+        raw::stderr(&format!("{title}: {}\n", escape(&hints::adapt(text))));
     }
 
     /// Prints a problem of the machine or cluster, with its severity.
@@ -194,7 +195,8 @@ impl Output {
             AnsiColor::Yellow
         };
         let title = paint(&problem.severity.to_string(), color, self.color_err);
-        raw::stderr(&format!("{title}: {}\n", escape(&problem.to_string())));
+        let text = hints::adapt(&problem.to_string());
+        raw::stderr(&format!("{title}: {}\n", escape(&text)));
     }
 
     /// Prints the reason why the command failed.
@@ -259,7 +261,8 @@ impl Output {
             .width()
             .map_or(usize::MAX, |width| width.saturating_sub(19).max(20));
         for stage in &replica.stages {
-            let details = wrap(&printable(&stage.text), room).join(&format!("\n{:19}", ""));
+            let details = printable(&hints::adapt(&stage.text));
+            let details = wrap(&details, room).join(&format!("\n{:19}", ""));
             let mark = sign(stage.state);
             text.push_str(&format!("   {mark} {:<13} {details}\n", stage.stage));
         }

@@ -73,6 +73,7 @@ impl Entry {
 
 fn line(symbol: &str, entry: &Entry, widths: Widths) -> String {
     let (label, text, note) = (&entry.step.label, &entry.step.text, entry.note());
+    let note = super::hints::adapt(&note);
     let (label, text, note) = (printable(label), printable(text), printable(&note));
     let (first, second) = (widths.label, widths.text);
     let nodes = printable(&entry.step.nodes);

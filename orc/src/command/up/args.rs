@@ -194,6 +194,11 @@ impl Args {
         }
     }
 
+    /// Returns whether the command leaves the stack running in the background.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.detach || self.wait
+    }
+
     /// Rejects flags that conflict, and names that are not services of the file.
     pub(super) fn check(&self, known: &BTreeSet<String>) -> Outcome {
         if self.later.watch && (self.detach || self.wait || self.no_start) {

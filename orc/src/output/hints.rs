@@ -1,0 +1,102 @@
+//! Adapts the commands in hints to the command line, so that they reach the same server and do not attach.
+
+use std::sync::OnceLock;
+
+/// Commands that choose their own machine, work only on the engine's host, or are meant for someone else.
+const UNCHANGED: &[&str] = &[
+    "--context",
+    "-H",
+    "access",
+    "cluster init",
+    "compose",
+    "context",
+    "docker",
+    "engine",
+    "import",
+    "join",
+    "leave",
+    "server",
+    "unshare",
+];
+
+static STYLE: OnceLock<Style> = OnceLock::new();
+
+/// What hints take over from the command line.
+#[derive(Debug, Default)]
+pub(crate) struct Style {
+    /// The flag that has chosen the server, with its value.
+    pub(crate) server: Option<String>,
+    /// Whether the command is an `up` that does not attach.
+    pub(crate) is_detached: bool,
+}
+
+impl Style {
+    /// Applies the style to all later messages of this process.
+    pub(crate) fn install(self) {
+        STYLE.get_or_init(|| self);
+    }
+
+    fn adapt(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        if self.is_detached {
+            text = text
+                .replace("`orc up --build`", "`orc up -d --build`")
+                .replace("run `orc up`", "run `orc up -d`");
+        }
+        let Some(server) = &self.server else {
+            return text;
+        };
+        let mut parts = text.split("`orc ");
+        let mut adapted = parts.next().unwrap_or_default().to_owned();
+        for command in parts {
+            let is_local = UNCHANGED.iter().any(|name| command.starts_with(name));
+            adapted += &match is_local && !command.starts_with("engine logs") {
+                true => format!("`orc {command}"),
+                false => format!("`orc {server} {command}"),
+            };
+        }
+        adapted
+    }
+}
+
+/// Returns a message whose commands have the installed style.
+pub(crate) fn adapt(text: &str) -> String {
+    STYLE
+        .get()
+        .map_or_else(|| text.to_owned(), |style| style.adapt(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hints_keep_the_server_and_stay_detached() {
+        let style = Style {
+            server: Some("--context live".to_owned()),
+            is_detached: true,
+        };
+        for (text, expect) in [
+            (
+                "run `orc -p shop stop db`, or `orc engine logs`",
+                "run `orc --context live -p shop stop db`, or `orc --context live engine logs`",
+            ),
+            (
+                "run `orc up --build`",
+                "run `orc --context live up -d --build`",
+            ),
+            ("run `orc up` again", "run `orc --context live up -d` again"),
+        ] {
+            assert_eq!(style.adapt(text), expect);
+            assert_eq!(Style::default().adapt(text), text);
+        }
+        for text in [
+            "run `orc --context other up -d`",
+            "run `orc engine install` there",
+            "an admin can allow it with `orc access grant ci read blog`",
+            "orc has no `orc` image",
+        ] {
+            assert_eq!(style.adapt(text), text);
+        }
+    }
+}
