@@ -87,6 +87,23 @@ fn a_restricted_source_reads_only_its_own_backups() {
     );
     machine.run("-p shop job run store/backup").ok();
     machine.run("status").never_says("repository changed");
+    machine
+        .run("-p shop backup ls")
+        .exits(0)
+        .never_says("previous repository");
+
+    machine
+        .run("git rm infra")
+        .exits(0)
+        .says("stay under `infra/shop/store`");
+    let listing = "backup ls infra/shop/store --target vault";
+    for command in ["backup ls", "backup restore store"] {
+        machine
+            .run(&format!("-p shop {command}"))
+            .exits(0)
+            .says(listing);
+    }
+    machine.run(listing).exits(0).says("infra/shop/store");
 }
 
 #[test]

@@ -9,7 +9,7 @@ pub(crate) mod target;
 
 use client::Client;
 use client::cluster::StackName;
-use client::cluster::jobs::{Call, JobKey, JobView, Overview, RunOptions, VERIFY};
+use client::cluster::jobs::{Call, JobKey, JobView, Overview, RepositoryName, RunOptions, VERIFY};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
 
@@ -253,6 +253,25 @@ fn select<'a>(
     Err(Failure::new(message).hint(
         "run `orc up -d` with a file that has `x-backup: {to: TARGET, schedule: \"@hourly\"}`; `orc backup ls --all` lists the backups of stacks that are down or were renamed",
     ))
+}
+
+/// Says where the newest backup of a service is, if the service has saved nothing in its current repository since.
+fn warn_of_moved_repository(overview: &Overview, view: &JobView, output: &Output) {
+    let Some(location) = &view.moved_from else {
+        return;
+    };
+    let mut names = overview.targets.iter().filter_map(|(target, root)| {
+        let path = location.strip_prefix(root.trim_end_matches('/'))?;
+        Some(RepositoryName::new(target, path.strip_prefix('/')?))
+    });
+    let advice = names
+        .find(|name| name.service().is_some())
+        .map(|name| format!("; see `orc backup ls {name} --target {}`", name.target));
+    output.warning(&format!(
+        "the newest backup of `{}` is in its previous repository, {location}{}",
+        view.key.service.service,
+        advice.unwrap_or_default()
+    ));
 }
 
 async fn start(client: &mut Client, key: &JobKey, options: RunOptions, output: &Output) -> Outcome {

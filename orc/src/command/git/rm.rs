@@ -4,7 +4,7 @@ use client::cluster::{SourceAction, start_order};
 use client::failure::Outcome;
 use client::source::Sources;
 
-use super::{previews, resolve_name, unknown_source};
+use super::{previews, resolve_name, set, unknown_source};
 use crate::command::down;
 use crate::global::Global;
 use crate::output::Output;
@@ -49,6 +49,8 @@ pub(super) async fn run(
         output.warning("this also removes the source's previews; their volumes stay");
     }
     global.confirm_on_terminal(&question)?;
+    let mut client = global.connect().await?;
+    let jobs_before = client.jobs().await.unwrap_or_default();
     sources.change(&view.name, &SourceAction::Unfollow).await?;
     if let Some(preview) = &view.preview {
         output.note(&format!(
@@ -58,6 +60,8 @@ pub(super) async fn run(
         return Ok(());
     }
     if !args.down {
+        let jobs_after = client.jobs().await.unwrap_or_default();
+        set::warn_of_moved_backups(&jobs_before, &jobs_after, output);
         output.note(&format!(
             "removed source `{}`; its stacks keep running",
             view.name

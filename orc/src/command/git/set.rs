@@ -116,7 +116,7 @@ async fn set_previews(
 }
 
 /// A restricted source has a directory of its own in each target.
-fn warn_of_moved_backups(before: &Overview, after: &Overview, output: &Output) {
+pub(super) fn warn_of_moved_backups(before: &Overview, after: &Overview, output: &Output) {
     for view in before
         .jobs
         .iter()
