@@ -49,6 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if watched.as_ref().is_some_and(Watched::builds) {
         options.images.build = BuildPolicy::Always;
     }
+    refuse_followed_before_build(&request.put, global).await?;
     let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
     if global.dry_run {
         let reply = up.client.apply(&request.put, true).await?;
@@ -103,6 +104,16 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         super::watch::follow(watched, up.client.clone(), &to_load, &options, output).await
     };
     first_result(attached, watching).await
+}
+
+/// A user's build would confine a followed stack, although the engine then refuses the deployment.
+async fn refuse_followed_before_build(put: &ApplyStack, global: &Global) -> Outcome {
+    let mut specs = put.spec.services.values();
+    if global.dry_run || specs.all(|spec| spec.compose.build.is_none()) {
+        return Ok(());
+    }
+    let client = global.connect().await?;
+    client.refuse_followed(&put.spec.name.0).await
 }
 
 /// Returns the result of the operation that ends first, and cancels the other one.
