@@ -235,6 +235,9 @@ async fn grant(user: &str, rights: &[String], global: &Global, output: &Output) 
 async fn change(name: &str, action: &Action, global: &Global, output: &Output) -> Outcome {
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
+    if let Action::Grant { rights, .. } = action {
+        stacks::warn_of_unknown_targets(&mut client, &rights.permits, output).await;
+    }
     let before = stacks::of(&mut client).await;
     client
         .change_access(action, "cannot change the rights")

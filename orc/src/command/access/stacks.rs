@@ -38,6 +38,9 @@ pub(super) async fn change(
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
     let (stack, is_lifted) = (StackName(name.to_owned()), change == StackChange::Unconfine);
+    if let StackChange::Grant(permits) = &change {
+        warn_of_unknown_targets(&mut client, permits, output).await;
+    }
     let before = of(&mut client).await;
     let action = Action::Stack {
         stack: stack.clone(),
@@ -59,6 +62,24 @@ pub(super) async fn change(
     after.entry(stack.clone()).or_default();
     report(&before, &after, |name| *name == stack, output);
     Ok(())
+}
+
+/// Warns about permissions for backup targets that do not exist. An admin may add them later.
+pub(super) async fn warn_of_unknown_targets(
+    client: &mut Client,
+    permits: &BTreeSet<Permit>,
+    output: &Output,
+) {
+    for permit in permits.iter().map(Permit::to_string) {
+        if let Some(name) = permit.strip_prefix("target:")
+            && let Ok(overview) = client.jobs().await
+            && !overview.targets.contains_key(name)
+        {
+            output.warning(&format!(
+                "there is no backup target `{name}` now; see `orc backup target ls`"
+            ));
+        }
+    }
 }
 
 /// Returns the rights of all stacks. An earlier release has none, and admins who revoke their own role cannot ask.
