@@ -101,6 +101,9 @@ pub struct PreviewView {
     pub deletes_volumes: bool,
     /// See [`Preview::end`].
     pub end: Option<PreviewEnd>,
+    /// Whether only a suspension keeps it from being removed with its volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deletion_suspended: bool,
 }
 
 impl fmt::Display for PreviewEnd {
@@ -279,6 +282,8 @@ impl State {
             expires_at: branch.and_then(|branch| branch.expires_at(&preview.rule)),
             deletes_volumes: preview.deletes_volumes(),
             end: preview.end,
+            is_deletion_suspended: source
+                .is_some_and(|source| super::preview_plan::is_deletion_due(source, preview)),
         }
     }
 }

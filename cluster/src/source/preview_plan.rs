@@ -28,28 +28,36 @@ pub(crate) struct PreviewPlan {
     /// The new records of the previews that are added, changed or ended.
     pub(crate) changes: Vec<Source>,
     /// The branches that get no preview, by stack and reason.
-    skipped: BTreeMap<(StackName, String), Vec<String>>,
+    skipped: BTreeMap<(StackName, String), Vec<Preview>>,
 }
 
 impl PreviewPlan {
-    /// Explains why branches get no preview of a stack.
-    pub(super) fn skipped(&self, stack: &StackName) -> Vec<String> {
-        let of_stack = self.skipped.iter().filter(|((name, _), _)| name == stack);
-        let describe = |((_, reason), branches): (&(StackName, String), &Vec<String>)| {
-            let named = branches.iter().take(NAMED_BRANCHES);
-            let named = Vec::from_iter(named.map(|name| format!("`{name}`"))).join(", ");
-            let more = match branches.len().saturating_sub(NAMED_BRANCHES) {
+    /// Explains why branches get no preview of a stack. `is_shown` selects them by the name that their preview would have.
+    pub(crate) fn skipped(
+        &self,
+        stack: &StackName,
+        is_shown: impl Fn(&StackName) -> bool,
+    ) -> Vec<String> {
+        let mut texts = Vec::new();
+        for ((_, reason), previews) in self.skipped.iter().filter(|((name, _), _)| name == stack) {
+            let shown = previews.iter().filter(|preview| is_shown(&preview.name()));
+            let branches = Vec::from_iter(shown.map(|preview| format!("`{}`", preview.branch)));
+            let (named, others) = branches.split_at(branches.len().min(NAMED_BRANCHES));
+            let more = match others.len() {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };
-            format!("no preview for {named}{more}: {reason}")
-        };
-        of_stack.map(describe).collect()
+            if !named.is_empty() {
+                let named = named.join(", ");
+                texts.push(format!("no preview for {named}{more}: {reason}"));
+            }
+        }
+        texts
     }
 
     fn skip(&mut self, preview: Preview, reason: String) {
-        let branches = self.skipped.entry((preview.stack, reason)).or_default();
-        branches.push(preview.branch);
+        let key = (preview.stack.clone(), reason);
+        self.skipped.entry(key).or_default().push(preview);
     }
 }
 
@@ -164,6 +172,17 @@ impl State {
             || self.owner_of(name).is_some()
             || sources.any(|source| source.first_name == name.0)
     }
+}
+
+/// Returns whether a preview has not ended, although its rule says to remove it with its volumes.
+pub(super) fn is_deletion_due(source: &Source, preview: &Preview) -> bool {
+    let mut rules = source.preview_rules();
+    let rule = rules.find_map(|(stack, rule)| (*stack == preview.stack).then_some(rule));
+    let due = Preview {
+        end: end_of(source, preview, rule),
+        ..preview.clone()
+    };
+    preview.end.is_none() && due.end.is_some() && due.deletes_volumes()
 }
 
 /// Returns why a preview must not exist.

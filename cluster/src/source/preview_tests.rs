@@ -295,6 +295,21 @@ fn a_suspension_or_an_invalid_commit_keeps_previews() {
 }
 
 #[test]
+fn a_view_says_whether_only_a_suspension_keeps_the_volumes() {
+    for deletes in [false, true] {
+        let mut bench = Bench::new(|rule| rule.deletes_volumes = deletes);
+        bench.list("a1 b1");
+        bench.act("infra", SourceAction::Suspend(None, Suspension::default()));
+        assert_eq!(bench.list("b1"), "ab");
+        let is_kept = ["a", "b"].map(|letter| {
+            let view = bench.state.source_view(&bench.name(letter), bench.now);
+            view.unwrap().preview.unwrap().is_deletion_suspended
+        });
+        assert_eq!(is_kept, [deletes, false]);
+    }
+}
+
+#[test]
 fn a_preview_takes_no_name_that_is_in_use() {
     let mut bench = Bench::new(|rule| rule.deletes_volumes = true);
     bench.list("a1");

@@ -155,7 +155,7 @@ impl State {
                 view.detail += &format!("; take it down with `orc git sync {name} --prune`");
             }
             view.refusal = source.refusal_of_changes(name, stack);
-            view.skipped_previews = previews.skipped(stack);
+            view.skipped_previews = previews.skipped(stack, |_| true);
             if followed.definition.previews.is_some() && source.branches.len() >= PREVIEW_BRANCHES {
                 let text = format!("no preview for new branches: {PREVIEW_BRANCHES} branches match, which is the limit");
                 view.skipped_previews.push(text);

@@ -67,14 +67,15 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     } else {
         Duration::MAX
     };
-    let followed = tokio::time::timeout(patience, client.followed_stacks()).await;
-    for (name, _, followed) in followed.unwrap_or_default() {
-        let stack = stacks.iter_mut().find(|stack| stack.name == name.0);
-        if let Some((stack, suspension)) = stack.zip(followed.suspension) {
-            stack.status += &format!(
-                ", suspended {}",
-                super::git::describe_suspension(&suspension)
-            );
+    let sources = async { global.site()?.sources().await?.list().await };
+    let sources = tokio::time::timeout(patience, sources).await;
+    for source in sources.ok().and_then(Result::ok).unwrap_or_default() {
+        for (name, _) in source.stacks.iter().filter(|(_, stack)| stack.is_owned) {
+            let stack = stacks.iter_mut().find(|stack| stack.name == name.0);
+            let suspension = super::git::describe_suspension(&source, Some(name));
+            if let Some((stack, suspension)) = stack.zip(suspension) {
+                stack.status += &format!(", suspended {suspension}");
+            }
         }
     }
     let object = |stack: &Stack| json!({"Name": stack.name, "Status": stack.status, "ConfigFiles": stack.config_files});

@@ -160,7 +160,7 @@ fn manual_changes_are_refused_or_suspend_the_stack() {
     for listing in ["ls", "git ls", "git ls infra"] {
         orc(&machine, listing)
             .says("suspended")
-            .says("ago, until `orc git resume`: orc scale --override");
+            .says("ago, until `orc git resume infra/shop`: orc scale --override");
     }
     orc(&machine, "git resume").ok();
     assert_eq!(replicas(), 1);

@@ -61,6 +61,7 @@ pub(super) async fn run(
         None => {
             let main = views.iter().filter(|view| view.preview.is_none());
             warn(main.flat_map(|view| &view.stacks), output);
+            previews::warn_of_skipped(&rows, output);
             list_sources(&views, now)
         }
         Some(name) => {
@@ -207,7 +208,7 @@ fn list_stacks(
             "Commit": commit,
             "AppliedAt": since.map(time),
             "State": stack.state.to_string(),
-            "Detail": detail(stack),
+            "Detail": detail(view, name),
             "Warnings": stack.warnings,
             "Data": Vec::from_iter(places.iter().filter(|place| place["Stack"] == name.0)),
             "Watched": is_on_trial(stack),
@@ -221,7 +222,7 @@ fn list_stacks(
             commit.as_deref().map_or("-", short_commit).to_owned(),
             since.map_or_else(|| "-".to_owned(), |at| age(now.ms_since(at) / 1000)),
             with_watch(stack.state.to_string(), is_on_trial(stack)),
-            detail(stack),
+            detail(view, name),
         ]);
     }
     (table, objects)
@@ -244,11 +245,10 @@ fn suspension_object(suspension: &Suspension) -> Value {
 }
 
 /// Returns the reason for the state of a stack.
-pub(super) fn detail(stack: &FollowedView) -> String {
-    stack
-        .suspension
-        .as_ref()
-        .map_or_else(|| stack.detail.clone(), suspend::describe)
+pub(super) fn detail(view: &SourceView, stack: &StackName) -> String {
+    let reason = || Some(view.stacks.get(stack)?.detail.clone());
+    let detail = suspend::describe(view, Some(stack)).or_else(reason);
+    detail.unwrap_or_default()
 }
 
 /// Returns why no stack of a source is updated.
@@ -263,15 +263,11 @@ fn problems(view: &SourceView, now: Timestamp) -> impl Iterator<Item = String> {
 fn summary(view: &SourceView, now: Timestamp) -> String {
     let mut parts: Vec<String> = problems(view, now).collect();
     let mut counts: BTreeMap<SyncState, usize> = BTreeMap::new();
-    parts.extend(
-        view.suspension
-            .iter()
-            .map(|suspension| format!("suspended {}", suspend::describe(suspension))),
-    );
+    parts.extend(suspend::describe(view, None).map(|text| format!("suspended {text}")));
     for (name, stack) in &view.stacks {
         match stack.state {
             SyncState::Suspended if stack.suspension != view.suspension => {
-                parts.push(format!("`{name}` suspended {}", detail(stack)))
+                parts.push(format!("`{name}` suspended {}", detail(view, name)))
             }
             SyncState::Suspended | SyncState::Healthy => {}
             state => *counts.entry(state).or_default() += 1,

@@ -14,6 +14,7 @@ mod sync;
 mod webhook;
 
 use std::convert::Infallible;
+use std::fmt;
 use std::str::FromStr;
 
 use client::cluster::StackName;
@@ -112,18 +113,23 @@ impl Selection {
         }) {
             return Ok(self.clone());
         }
-        let text = match &self.stack {
-            Some(stack) => format!("{}/{stack}", self.source),
-            None => self.source.clone(),
-        };
-        let preview = previews::of_branch(&views, &text)?;
-        Ok(preview.map_or_else(
-            || self.clone(),
-            |source| Self {
+        match previews::of_branch(&views, &self.to_string())? {
+            Some(source) => Ok(Self {
                 source,
                 stack: None,
-            },
-        ))
+            }),
+            None if views.iter().any(|view| view.name == self.source) => Ok(self.clone()),
+            None => Err(unknown_source(&self.to_string())),
+        }
+    }
+}
+
+impl fmt::Display for Selection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.stack {
+            Some(stack) => write!(f, "{}/{stack}", self.source),
+            None => f.write_str(&self.source),
+        }
     }
 }
 
@@ -183,7 +189,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Suspend(args) => {
             suspend::run(args, global.site()?, &mut connect().await?, output).await
         }
-        Command::Resume(args) => suspend::resume(args, &mut connect().await?, output).await,
+        Command::Resume(args) => suspend::resume(args, &mut connect().await?, global, output).await,
         Command::Grant(args) => grant::run(args, true, &mut connect().await?, output).await,
         Command::Revoke(args) => grant::run(args, false, &mut connect().await?, output).await,
         Command::Webhook(args) => webhook::run(args, &mut connect().await?, output).await,
@@ -216,5 +222,10 @@ async fn find_for_previews(sources: &mut Sources, name: &str) -> Outcome<SourceV
 }
 
 fn unknown_source(name: &str) -> Failure {
-    Failure::new(format!("there is no source `{name}`")).hint("see `orc git ls`")
+    // Only a branch can have a slash in its name.
+    let kind = match name.contains('/') {
+        true => "source or preview for",
+        false => "source",
+    };
+    Failure::new(format!("there is no {kind} `{name}`")).hint("see `orc git ls`")
 }

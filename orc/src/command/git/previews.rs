@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use client::cluster::{FollowedView, PreviewView, SyncState, Timestamp, age, short_commit};
+use client::cluster::{
+    FollowedView, PreviewView, StackName, SyncState, Timestamp, age, short_commit,
+};
 use client::failure::{Failure, Outcome};
 use client::source::SourceView;
 use serde_json::{Value, json};
@@ -47,7 +49,10 @@ impl<'a> Row<'a> {
             (None, Some(stack)) if stack.state == SyncState::Healthy => {
                 (stack.state.to_string(), String::new())
             }
-            (None, Some(stack)) => (stack.state.to_string(), ls::detail(stack)),
+            (None, Some(stack)) => {
+                let name = StackName(self.name().clone());
+                (stack.state.to_string(), ls::detail(self.source, &name))
+            }
             (None, None) => ("fetching".to_owned(), String::new()),
         }
     }
@@ -113,6 +118,14 @@ pub(super) fn table(rows: &[Row<'_>], now: Timestamp) -> Table {
     table.without_empty_columns()
 }
 
+/// Says which branches have no preview. Previews carry this only for users who cannot see the stack with the rule.
+pub(super) fn warn_of_skipped(rows: &[Row<'_>], output: &Output) {
+    let stacks = rows.iter().filter_map(|row| row.stack());
+    for text in BTreeSet::from_iter(stacks.flat_map(|stack| &stack.skipped_previews)) {
+        output.warning(text);
+    }
+}
+
 /// Prints the warnings about previews. Those of one stack usually have the same ones, which appear once.
 pub(super) fn warn(rows: &[Row<'_>], output: &Output) {
     let mut texts = BTreeSet::new();
@@ -121,6 +134,7 @@ pub(super) fn warn(rows: &[Row<'_>], output: &Output) {
         texts.extend(warnings.map(|text| format!("preview of `{}`: {text}", row.preview.stack)));
     }
     texts.iter().for_each(|text| output.warning(text));
+    warn_of_skipped(rows, output);
     for row in rows {
         if row
             .stack()

@@ -1,10 +1,10 @@
 //! `orc git suspend`, `orc git resume` and `--override`: times in which users change a followed stack themselves.
 
 use client::Site;
-use client::cluster::{SourceAction, StackName, Suspension, Timestamp};
+use client::cluster::{FollowedView, SourceAction, StackName, Suspension, Timestamp};
 use client::failure::Outcome;
 use client::now_ms;
-use client::source::Sources;
+use client::source::{SourceView, Sources};
 
 use super::options::parse_interval;
 use super::{Selection, sync};
@@ -36,6 +36,8 @@ pub(crate) struct ResumeArgs {
     #[arg(short, long)]
     detach: bool,
     /// Source or stack to resume [default: everything that is suspended]
+    ///
+    /// A preview that would be deleted with its volumes is resumed only if you name it or its source.
     #[arg(value_name = "SOURCE[/STACK]")]
     selection: Option<Selection>,
 }
@@ -47,13 +49,14 @@ pub(super) async fn run(
     sources: &mut Sources,
     output: &Output,
 ) -> Outcome {
-    let Selection { source, stack } = &args.selection.resolve(sources).await?;
+    let selection = args.selection.resolve(sources).await?;
+    let Selection { source, stack } = &selection;
     let suspension = suspension(
         site,
         args.message.clone().unwrap_or_default(),
         args.duration_ms,
     );
-    let end = end(&suspension);
+    let end = end(&suspension, &selection.to_string());
     sources
         .change(source, &SourceAction::Suspend(stack.clone(), suspension))
         .await?;
@@ -65,28 +68,16 @@ pub(super) async fn run(
 }
 
 /// Ends suspensions, and waits until the stacks match their commit.
-pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Output) -> Outcome {
-    let mut selections = Vec::new();
-    if let Some(selection) = &args.selection {
-        selections.push(selection.resolve(sources).await?);
-    } else {
-        let mut views = sources.list().await?;
-        views.retain(|view| {
-            // A preview shares the suspension of its source.
-            if view.preview.is_some() && view.suspension.is_some() {
-                return false;
-            }
-            view.suspension.is_some()
-                || view.stacks.values().any(|stack| stack.suspension.is_some())
-        });
-        selections.extend(views.into_iter().map(|view| Selection {
-            source: view.name,
-            stack: None,
-        }));
-    }
-    if selections.is_empty() {
-        output.note("nothing is suspended");
-    }
+pub(super) async fn resume(
+    args: &ResumeArgs,
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    let selections = match &args.selection {
+        Some(selection) => vec![selection.resolve(sources).await?],
+        None => select_all(sources, global, output).await?,
+    };
     for Selection { source, stack } in &selections {
         sources
             .change(source, &SourceAction::Resume(stack.clone()))
@@ -115,6 +106,47 @@ pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Ou
         .await?;
     }
     Ok(())
+}
+
+/// Returns everything that is suspended, except for the previews that would lose their data. These stay suspended.
+async fn select_all(
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome<Vec<Selection>> {
+    let (kept, mut views): (Vec<_>, Vec<_>) = sources.list().await?.into_iter().partition(|view| {
+        let preview = view.preview.as_ref();
+        preview.is_some_and(|preview| preview.is_deletion_suspended)
+    });
+    views.retain(|view| match &view.suspension {
+        // A preview shares the suspension of its source.
+        Some(_) => view.preview.is_none(),
+        None => view.stacks.values().any(|stack| stack.suspension.is_some()),
+    });
+    if views.len() > 1 {
+        let names = Vec::from_iter(views.iter().map(|view| view.name.as_str()));
+        global.confirm_on_terminal(&format!("Resume all of `{}`?", names.join("`, `")))?;
+    } else if views.is_empty() && kept.is_empty() {
+        output.note("nothing is suspended");
+    }
+    for view in &kept {
+        let has_own = |stack: &FollowedView| stack.suspension != view.suspension;
+        if let Some(inherited) = &view.suspension
+            && !view.stacks.values().any(has_own)
+        {
+            let action = SourceAction::Suspend(None, inherited.clone());
+            sources.change(&view.name, &action).await?;
+        }
+        output.warning(&format!(
+            "preview `{0}` stays suspended, because it would be deleted with its volumes; to delete it, run `orc git resume {0}`",
+            view.name
+        ));
+    }
+    let selections = views.into_iter().map(|view| Selection {
+        source: view.name,
+        stack: None,
+    });
+    Ok(selections.collect())
 }
 
 /// Suspends the stack of a command if it follows a source, and runs the command. A command that fails before it has changed
@@ -166,19 +198,28 @@ fn suspension(site: &Site, reason: String, duration_ms: Option<u64>) -> Suspensi
     }
 }
 
-fn end(suspension: &Suspension) -> String {
+fn end(suspension: &Suspension, selection: &str) -> String {
     suspension
         .until
-        .map_or_else(|| "`orc git resume`".to_owned(), time)
+        .map_or_else(|| format!("`orc git resume {selection}`"), time)
 }
 
-/// Returns the user, the start, the end and the reason of a suspension.
-pub(crate) fn describe(suspension: &Suspension) -> String {
+/// Returns the user, the start, the end and the reason of the suspension of a stack, or with `None` of a whole source.
+pub(crate) fn describe(view: &SourceView, stack: Option<&StackName>) -> Option<String> {
+    let suspension = match stack {
+        Some(stack) => view.stacks.get(stack)?.suspension.as_ref()?,
+        None => view.suspension.as_ref()?,
+    };
+    let selection = match (&view.preview, &view.suspension, stack) {
+        (Some(preview), Some(_), _) => preview.source.clone(),
+        (None, None, Some(stack)) => format!("{}/{stack}", view.name),
+        _ => view.name.clone(),
+    };
     let Suspension { by, at, reason, .. } = suspension;
     let since = age(Timestamp(now_ms()).ms_since(*at) / 1000);
     let colon = if reason.is_empty() { "" } else { ": " };
-    format!(
+    Some(format!(
         "by {by} {since} ago, until {}{colon}{reason}",
-        end(suspension)
-    )
+        end(suspension, &selection)
+    ))
 }

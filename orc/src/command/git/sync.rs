@@ -181,7 +181,7 @@ pub(super) async fn wait(
         shown.extend(selected(&view, only).map(|(name, _)| name.clone()));
         for name in &shown {
             let line = match view.stacks.get(name) {
-                Some(stack) => step(name, stack, is_awaited(stack)),
+                Some(stack) => step(&view, name, stack, is_awaited(stack)),
                 None => Step::done(&name.0, "removed", String::new()),
             };
             renderer.update(&name.0, line);
@@ -214,7 +214,7 @@ fn has_failed(stack: &FollowedView) -> bool {
     }
 }
 
-fn step(name: &StackName, stack: &FollowedView, is_awaited: bool) -> Step {
+fn step(view: &SourceView, name: &StackName, stack: &FollowedView, is_awaited: bool) -> Step {
     let (state, (ready, all)) = (stack.state, stack.replicas);
     let text = match state {
         SyncState::Healthy | SyncState::Updating | SyncState::Unhealthy => {
@@ -222,7 +222,7 @@ fn step(name: &StackName, stack: &FollowedView, is_awaited: bool) -> Step {
         }
         _ => state.to_string(),
     };
-    let mut step = Step::done(&name.0, &text, ls::detail(stack));
+    let mut step = Step::done(&name.0, &text, ls::detail(view, name));
     if is_awaited {
         step.status = Status::Working;
     } else if has_failed(stack) {
@@ -253,7 +253,13 @@ fn verdict(view: &SourceView, only: Option<&StackName>, is_brief: bool) -> Outco
     }
     let failed = selected(view, only).filter(|(_, stack)| has_failed(stack));
     let failed: Vec<String> = failed
-        .map(|(name, stack)| format!("stack `{name}`: {}, {}", stack.state, ls::detail(stack)))
+        .map(|(name, stack)| {
+            format!(
+                "stack `{name}`: {}, {}",
+                stack.state,
+                ls::detail(view, name)
+            )
+        })
         .collect();
     let stacks = match failed.len() {
         0 => return Ok(()),

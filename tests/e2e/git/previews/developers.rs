@@ -1,6 +1,6 @@
 //! What developers do with previews, without a role on production.
 
-use super::{answers, end, exec, file, follow, lacks, preview, previews, push, serves};
+use super::{answers, delete, end, exec, file, follow, lacks, preview, previews, push, serves};
 use crate::support::{Dashboard, GitServer, Machine, eventually};
 
 #[test]
@@ -56,6 +56,49 @@ fn a_developer_debugs_resets_and_removes_a_preview_by_its_branch() {
         .run(&format!("-p {name} access log"))
         .says("git sync")
         .says("git rm");
+    end(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn resuming_everything_keeps_a_preview_that_would_lose_its_volumes() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-resume");
+    let server = GitServer::local(&machine);
+    follow(
+        &machine,
+        &server,
+        "volumes: delete, expire: 24h",
+        "--interval 1s",
+    );
+    let [kept, other] = ["preview/a", "preview/b"].map(|branch| {
+        let commit = push(&machine, branch, &file("branch", ""));
+        serves(&machine, branch, &commit, "branch")
+    });
+    exec(&machine, &kept, "write /data/row draft");
+    for (selection, name) in [("preview/b", other.as_str()), ("infra", "infra")] {
+        machine
+            .run(&format!("git suspend {selection}"))
+            .exits(0)
+            .says(&format!("until `orc git resume {name}`"));
+    }
+    delete(&machine, "preview/a");
+    // The branch of a preview has an expiry as long as the source knows it.
+    eventually("the source has noticed the deletion", || {
+        preview(&machine, "preview/a", "State", "suspended")["ExpiresAt"].is_null()
+    });
+    let hint = format!("run `orc git resume {kept}`");
+    for _ in 0..2 {
+        machine.run("git resume").exits(0).says(&hint);
+    }
+    preview(&machine, "preview/b", "State", "healthy");
+    assert_eq!(exec(&machine, &kept, "cat /data/row"), "draft");
+    machine.run(&format!("git resume {kept}")).ok();
+    eventually("the preview is gone", || previews(&machine).len() == 1);
+    machine
+        .run("git resume preview/a")
+        .exits(1)
+        .says("no source or preview for `preview/a`");
     end(&machine);
 }
 
