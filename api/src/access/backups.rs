@@ -10,6 +10,9 @@ use super::frames::Incoming;
 use crate::control::{self, jobs_client::JobsClient};
 use crate::convert::{from_json, to_json};
 
+/// The action that lists the repositories of a backup target.
+pub(super) const CATALOG: &str = "backup ls --all";
+
 impl Call {
     pub(super) async fn check_jobs_call(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: control::JobsCall = incoming.decode()?;
@@ -27,6 +30,7 @@ impl Call {
                     self.check_target(target.clone()).await?;
                 }
             }
+            JobsCall::Catalog { target } => self.check_target(target.clone()).await?,
             JobsCall::ListRepository { repository } => {
                 self.check_target(repository.target.clone()).await?
             }

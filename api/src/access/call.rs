@@ -146,9 +146,11 @@ impl Call {
                         .map(|number| format!("to r{number}"))
                         .unwrap_or_default()
                 }
-                Target::Any | Target::Cluster | Target::Stack(_) | Target::Image(_) => {
-                    String::new()
-                }
+                Target::Any
+                | Target::Cluster
+                | Target::Stack(_)
+                | Target::StackSettings(_)
+                | Target::Image(_) => String::new(),
             };
             let detail = format!("{object} {}", demand.detail);
             AuditEntry::new(&user, demand.action, stack, detail.trim(), result)

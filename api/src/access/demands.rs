@@ -275,7 +275,7 @@ pub(super) fn jobs_call(bytes: &Bytes, demand: Demand) -> Demanded {
             .stack(plan.request.spec.name.0),
         // A stolen key must not be able to delete the backups, too.
         Call::Remove { repository, .. } => admin("backup rm").repository(&repository),
-        Call::Catalog { .. } => admin("backup ls").recorded_if(false),
+        Call::Catalog { .. } => listing.named(super::backups::CATALOG),
         Call::AddTarget(name, _) => admin("backup target add").detail(name),
         Call::Repair { target } => admin("backup repair").detail(target),
         Call::FetchSite(..) | Call::FetchDrill { .. } => admin("cluster restore"),
@@ -338,7 +338,7 @@ fn permits_text(permits: &std::collections::BTreeSet<cluster::Permit>) -> String
 pub(super) fn prepare_stack(bytes: &Bytes, demand: Demand) -> Demanded {
     let request: crate::access_control::PrepareRequest = decode(bytes)?;
     let query: access::StackQuery = from_json(&request.query_json, "the query")?;
-    Ok(demand.stack(query.stack))
+    Ok(demand.on(Target::StackSettings(StackName(query.stack))))
 }
 
 pub(super) fn link(bytes: &Bytes, demand: Demand) -> Demanded {

@@ -262,10 +262,23 @@ pub(super) fn findings(audience: &Audience, bytes: &Bytes) -> Filtered {
     })
 }
 
+/// Limits the repositories of a target to the caller's stacks. Other calls name their stack, so their answers pass.
+pub(super) fn catalog(audience: &Audience, bytes: &Bytes) -> Filtered {
+    match audience.demand.action == super::backups::CATALOG {
+        true => edit(bytes, |reply: &mut control::JobsAnswer| {
+            audience.narrow::<Vec<jobs::RepositoryName>>(&mut reply.data)
+        }),
+        false => Ok(Some(bytes.clone())),
+    }
+}
+
 pub(super) fn sources(audience: &Audience, bytes: &Bytes) -> Filtered {
     edit(bytes, |reply: &mut sources::ListReply| {
         edit_json(&mut reply.sources_json, |views: &mut Vec<SourceView>| {
             views.retain_mut(|view| audience.caller.filter_source(view));
+            for view in views {
+                audience.visible.add_skipped_previews(view);
+            }
         })
     })
 }
@@ -371,6 +384,18 @@ pub(super) fn remember_blob(audience: &Audience, bytes: &Bytes) -> Filtered {
     audience
         .memory
         .remember_upload(decode::<control::BlobReply>(bytes)?.digest);
+    Ok(Some(bytes.clone()))
+}
+
+/// Lets a user deploy the result of their build even if another build takes its name first.
+pub(super) fn remember_build(audience: &Audience, bytes: &Bytes) -> Filtered {
+    let progress = decode::<node::BuildProgress>(bytes)?;
+    if let Some(node::build_progress::Kind::Result(result)) = progress.kind {
+        for name in audience.demand.detail.split(' ') {
+            let built = super::images::built_as(name, &result.id);
+            audience.memory.remember_upload(built);
+        }
+    }
     Ok(Some(bytes.clone()))
 }
 

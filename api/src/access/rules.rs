@@ -130,13 +130,14 @@ pub(super) fn of(path: &str) -> Option<Rule> {
     }
 }
 
+// Many commands share a call such as `List`, so its action is not the name of one of them.
 fn of_control(method: &str) -> Option<Rule> {
     Some(match method {
         "Version" => query(Read, "version").probe(),
-        "List" => query(Read, "ps")
+        "List" => query(Read, "read stack")
             .about(demands::list)
             .filtered(filters::list),
-        "Watch" => query(Read, "watch")
+        "Watch" => query(Read, "read stack")
             .about(demands::watch)
             .filtered(filters::watch),
         "GetHistory" => query(Read, "history")
@@ -230,7 +231,8 @@ fn of_images(method: &str) -> Option<Rule> {
             .filtered(filters::remember_context),
         "ImageBuild" => change(Deploy, "build")
             .about(demands::build)
-            .checked(Check::Build),
+            .checked(Check::Build)
+            .filtered(filters::remember_build),
         "RestrictedBuild" => change(Admin, "build"),
         "OpenContext" | "NewerFiles" => query(Admin, "read context"),
         "ImageFromDocker" | "ImageLoad" => change(Admin, "image load"),
@@ -267,17 +269,22 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
         ("control.v1.Monitor", "Problems") => query(Read, "status").narrowed(filters::problems),
         ("control.v1.Monitor", "Routes") => query(Read, "route ls").narrowed(filters::routes),
         ("control.v1.Monitor", "AwaitCopies") => {
-            query(Deploy, "up").about(field!(control::AwaitCopiesRequest, stack))
+            query(Deploy, "await image copies").about(field!(control::AwaitCopiesRequest, stack))
         }
         ("control.v1.Monitor", "TestReceiver") => change(Admin, "notify test"),
 
-        ("control.v1.Jobs", "ListJobs") => query(Read, "job ls").filtered(filters::jobs),
+        ("control.v1.Jobs", "ListJobs") => {
+            query(Read, "list jobs").narrowed_by(State::visible_targets, filters::jobs)
+        }
         ("control.v1.Jobs", "FollowRun") => query(Operate, "job run").about(demands::follow_run),
         ("control.v1.Jobs", "Call") => change(Admin, "")
             .about(demands::jobs_call)
-            .checked(Check::JobsCall),
+            .checked(Check::JobsCall)
+            .filtered(filters::catalog),
 
-        ("sources.v1.Sources", "List") => query(Read, "git ls").filtered(filters::sources),
+        ("sources.v1.Sources", "List") => {
+            query(Read, "list sources").narrowed_by(State::visible_previews, filters::sources)
+        }
         ("sources.v1.Sources", "Sync") => change(Operate, "git sync")
             .about(demands::sync)
             .filtered(filters::source),
@@ -288,7 +295,7 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
         ("sources.v1.Sources", "Announce") => query(Admin, "git webhook"),
 
         ("membership.v1.Membership", "Describe" | "Diagnose") => query(Read, "doctor"),
-        ("membership.v1.Membership", "CheckHost") => query(Deploy, "up")
+        ("membership.v1.Membership", "CheckHost") => query(Deploy, "check host")
             .about(demands::unchanged)
             .checked(Check::Host)
             .probe(),
@@ -302,7 +309,9 @@ fn of_other_services(service: &str, method: &str) -> Option<Rule> {
 
         // The service itself limits these to the caller's own entries.
         ("access.v1.Access", "Identify" | "SignIn") => query(Read, "sign in").probe(),
-        ("access.v1.Access", "PrepareStack") => query(Deploy, "up").about(demands::prepare_stack),
+        ("access.v1.Access", "PrepareStack") => {
+            query(Deploy, "prepare stack").about(demands::prepare_stack)
+        }
         ("access.v1.Access", "ListUsers" | "ListStacks") => query(Read, "access ls"),
         ("access.v1.Access", "ReadLog") => query(Read, "access log"),
         ("access.v1.Access", "SignOut") => query(Read, "sign out"),

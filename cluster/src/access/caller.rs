@@ -67,6 +67,9 @@ pub enum Target {
     Cluster,
     /// A stack, which need not exist.
     Stack(StackName),
+    /// The settings that a client asks for before it builds or deploys a stack. A privileged stack has them, too, so that
+    /// the request that follows gets the refusal that names the privilege.
+    StackSettings(StackName),
     /// A container, by the id of its task.
     Task(String),
     /// A volume.
@@ -258,7 +261,7 @@ impl State {
     #[must_use]
     pub fn stack_of_target<'a>(&'a self, target: &'a Target) -> Option<&'a StackName> {
         match target {
-            Target::Stack(stack) => Some(stack),
+            Target::Stack(stack) | Target::StackSettings(stack) => Some(stack),
             Target::Task(id) => Some(&self.task_with_id(id)?.service.stack),
             Target::Volume(name) => Some(self.owner_of_volume(self.volumes.get(name)?)),
             Target::Network(name) => Some(&self.networks.get(name)?.stack),
@@ -306,6 +309,11 @@ impl State {
                 .require(role, None)
                 .and(Err(Refusal::NotFound { object })),
         };
+        // A user must not remove or replace what only an admin could deploy again.
+        let check_deployable = |()| match owner.filter(|_| role == Role::Deploy) {
+            Some(stack) => self.check_deployable(caller, user, stack),
+            None => Ok(()),
+        };
         match target {
             Target::Any | Target::Image(_) => caller.require(role, None),
             Target::Cluster => caller.require(Role::Admin, None),
@@ -315,14 +323,17 @@ impl State {
             {
                 caller.require(role, None)
             }
-            Target::Stack(stack) => caller.require(role, Some(stack)),
+            Target::Stack(stack) => caller.require(role, Some(stack)).and_then(check_deployable),
+            Target::StackSettings(stack) => caller.require(role, Some(stack)),
             Target::Task(id) => {
                 on_owner(format!("container `{}`", id.escape_debug()))?;
                 let entered = owner.filter(|_| role == Role::Deploy);
                 entered.map_or(Ok(()), |stack| self.check_stack_unprivileged(caller, stack))
             }
-            Target::Volume(name) => on_owner(format!("volume `{name}`")),
-            Target::Network(name) => on_owner(format!("network `{name}`")),
+            Target::Volume(name) => on_owner(format!("volume `{name}`")).and_then(check_deployable),
+            Target::Network(name) => {
+                on_owner(format!("network `{name}`")).and_then(check_deployable)
+            }
             Target::File(key) => self.check_file_change(caller, user, key),
             Target::Preview(_) if owner.is_none() => caller.require(Role::Admin, None),
             Target::Preview(stack) => caller.require(role, Some(stack)),

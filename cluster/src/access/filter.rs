@@ -1,12 +1,10 @@
 //! Removes from responses and messages whatever a caller must not see.
 
 use super::{Caller, Role, Visible};
-use crate::Permit;
 use crate::jobs;
 use crate::load::LoadView;
 use crate::problems::{Problem, Subject};
 use crate::routes::{self, ProxyStatus};
-use crate::source::permit::Kind;
 use crate::view::{
     ClusterView, Move, Object, Outlook, Resources, Rules, ServiceView, StackView, TaskView,
 };
@@ -308,20 +306,23 @@ impl View for ProxyStatus {
 }
 
 impl View for jobs::Overview {
-    fn narrow(&mut self, caller: &Caller, _: &Visible) {
+    fn narrow(&mut self, caller: &Caller, visible: &Visible) {
         self.recovery = None;
         self.jobs
             .retain(|view| caller.sees(&view.key.service.stack));
-        self.targets.retain(|name, _| {
-            let permit = Permit::new(Kind::Target, name);
-            caller.limited().is_some_and(|user| user.has(&permit))
-                || self
-                    .jobs
-                    .iter()
-                    .any(|view| view.target.as_ref() == Some(name))
-        });
+        self.targets
+            .retain(|name, _| visible.targets.contains(name));
         if let Some(rollbacks) = &mut self.rollbacks {
             rollbacks.retain(|stack, _| caller.sees(stack));
         }
+    }
+}
+
+impl View for Vec<jobs::RepositoryName> {
+    fn narrow(&mut self, caller: &Caller, _: &Visible) {
+        self.retain(|name| {
+            name.service()
+                .is_some_and(|key| caller.can(Role::Operate, Some(&key.stack)))
+        });
     }
 }

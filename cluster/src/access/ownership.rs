@@ -10,6 +10,9 @@ use crate::{
     VolumeName, pinned,
 };
 
+/// The label that names the stack whose restore has replaced the data in a volume.
+const REPLACED_IN: &str = "orc.replaced-in";
+
 impl ServiceSpec {
     /// Returns the keys of the external secrets and configs, before or after their lookup.
     pub(crate) fn external_keys(&self) -> impl Iterator<Item = &str> {
@@ -19,6 +22,14 @@ impl ServiceSpec {
         unresolved
             .filter(|key| key.contains('/'))
             .chain(resolved.map(|(_, key)| key.as_str()))
+    }
+}
+
+impl Volume {
+    /// Returns the start of the name, if the rest says that a restore has replaced this data.
+    fn restored_name(&self) -> Option<&str> {
+        let (name, _) = self.spec.name.0.rsplit_once("-before-")?;
+        self.tracking.is_undeclared.then_some(name)
     }
 }
 
@@ -106,16 +117,50 @@ impl State {
             .last()
     }
 
+    /// Returns whether a secret or config is named after one of the user's stacks. A stack that a role names counts
+    /// before its first deployment, which may need the secret.
+    fn is_file_named_after_stack(&self, user: &User, name: &str) -> bool {
+        let patterns = || self.users.values().flat_map(|user| user.roles.keys());
+        let granted = prefixes(name, &['_'])
+            .filter(|stack| patterns().any(|pattern| pattern.trim_end_matches('*') == stack.0));
+        let stacks = granted.chain(self.stack_named_in(user, name, &['_']));
+        let longest = stacks.max_by_key(|stack| stack.0.len());
+        longest.is_some_and(|stack| user.deploys(&stack))
+    }
+
+    /// Records the stack of a volume that a node has found, if a restore has left it. The volume then stays the stack's
+    /// when `down -v` removes the restored one.
+    pub(crate) fn label_replaced_data(&self, mut volume: Volume) -> Volume {
+        let Some(name) = volume.restored_name().filter(|_| self.has_stack_rights()) else {
+            return volume;
+        };
+        // The restore of a dump names the volume after the service.
+        let keys = self.services().map(|(key, _)| key);
+        let keys = keys.filter(|key| format!("{}_{}", key.stack, key.service) == name);
+        let stack = match (self.owner_of_volume(&volume), &Vec::from_iter(keys)[..]) {
+            (stack, _) if !stack.is_standalone() => stack.0.clone(),
+            (_, [key]) => key.stack.0.clone(),
+            _ => return volume,
+        };
+        let labels = &mut volume.spec.compose.labels;
+        labels.insert(REPLACED_IN.to_owned(), stack);
+        volume
+    }
+
     /// Returns the stack of a volume. The data that a restore has replaced belongs to the stack of the restored volume.
     pub(crate) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
-        let replaced = volume
-            .spec
-            .name
-            .0
-            .rsplit_once("-before-")
-            .filter(|_| volume.tracking.is_undeclared);
-        let restored =
-            replaced.and_then(|(name, _)| self.volumes.get(&VolumeName(name.to_owned())));
+        let replaced = volume.restored_name();
+        let label = replaced.and(volume.spec.compose.labels.get(REPLACED_IN));
+        // The rights of a stack outlive it.
+        let mut stacks = self
+            .stacks
+            .keys()
+            .chain(self.histories.keys())
+            .chain(self.rights.keys());
+        if let Some(stack) = label.and_then(|label| stacks.find(|stack| stack.0 == *label)) {
+            return stack;
+        }
+        let restored = replaced.and_then(|name| self.volumes.get(&VolumeName(name.to_owned())));
         // A later volume with that name may be someone else's.
         let restored = restored.filter(|restored| restored.created_at <= volume.created_at);
         let volume = restored.unwrap_or(volume);
@@ -159,7 +204,7 @@ impl State {
         let deploys = |stack: &&StackName| user.deploys(stack);
         let all = self.stacks_using(|spec| spec.external_keys().any(|used| used == key));
         let running = self.stacks_running_file(key);
-        if self.is_named_after_stack(user, name, &['_']) {
+        if self.is_file_named_after_stack(user, name) {
             // If only others have used it, the name is a coincidence.
             return running.iter().all(deploys) && (all.is_empty() || all.iter().any(deploys));
         }
@@ -201,7 +246,7 @@ impl State {
         caller.require(Role::Deploy, None)?;
         let (kind, name) = key.split_once('/').unwrap_or_default();
         if !super::well_formed::is_plain_name(name) || !self.owns_file(user, key) {
-            let hint = match self.is_named_after_stack(user, name, &['_']) {
+            let hint = match self.is_file_named_after_stack(user, name) {
                 true => "another stack uses it, so ask an admin",
                 false => "start its name with the name of your stack and `_`, or ask an admin",
             };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::{Caller, StackRights};
+use super::{Caller, StackRights, User};
 use crate::apply::conflict_with_hint;
 use crate::attributes::{self, permitted, user_namespace};
 use crate::source::permit::Kind;
@@ -164,6 +164,18 @@ impl State {
         stack: &StackName,
     ) -> Result<(), Refusal> {
         self.check_stack_unprivileged_despite(self.rights_of(stack), caller, stack)
+    }
+
+    /// Refuses a stack that stays privileged even with the permissions that the user could give to it.
+    pub(super) fn check_deployable(
+        &self,
+        caller: &Caller,
+        user: &User,
+        stack: &StackName,
+    ) -> Result<(), Refusal> {
+        let rights = self.handover(stack, &user.permits);
+        let rights = rights.map_err(|privilege| privilege.refuse_user(&caller.name))?;
+        self.check_stack_unprivileged_despite(&rights, caller, stack)
     }
 
     pub(super) fn check_stack_unprivileged_despite(

@@ -1,10 +1,10 @@
 //! Lists the objects of a caller's stacks, for responses that do not say which stack each belongs to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Caller, Role};
 use crate::trust::repository;
-use crate::{Permit, ServiceSpec, StackName, State, TaskId};
+use crate::{Permit, ServiceSpec, SourceView, StackName, State, TaskId};
 
 /// The objects that a caller may know of. Each function that creates this fills only some of the sets.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,10 @@ pub struct Visible {
     pub(super) routes: BTreeSet<String>,
     /// The keys of the secrets and configs that belong to them.
     pub(super) files: BTreeSet<String>,
+    /// The backup targets that they use, or may use.
+    pub(super) targets: BTreeSet<String>,
+    /// Why branches have no preview, by the stack with the rule, if the caller would see only the previews.
+    skipped_previews: BTreeMap<StackName, Vec<String>>,
     /// The repositories and ids of their images.
     images: BTreeSet<String>,
     /// The repositories of those in the stacks that the caller deploys.
@@ -26,6 +30,17 @@ pub struct Visible {
 }
 
 impl Visible {
+    /// Lets a preview say why other branches have none, for a caller who cannot see the stack that would say so.
+    #[doc(hidden)]
+    pub fn add_skipped_previews(&self, view: &mut SourceView) {
+        let preview = view.preview.as_ref();
+        if let Some(texts) = preview.and_then(|preview| self.skipped_previews.get(&preview.stack)) {
+            for stack in view.stacks.values_mut() {
+                stack.skipped_previews.clone_from(texts);
+            }
+        }
+    }
+
     /// Returns whether an image with this name or id belongs to the caller's stacks.
     #[must_use]
     pub fn has_image(&self, name: &str) -> bool {
@@ -83,6 +98,32 @@ impl State {
             files: self.files.keys().filter(is_own).cloned().collect(),
             ..self.visible_objects(caller)
         }
+    }
+
+    /// Returns the backup targets of a caller's stacks.
+    #[must_use]
+    pub fn visible_targets(&self, caller: &Caller) -> Visible {
+        let names = self.targets.keys();
+        let usable = names.filter(|name| self.check_backup_target(caller, name).is_ok());
+        Visible {
+            targets: usable.cloned().collect(),
+            ..Visible::default()
+        }
+    }
+
+    /// Returns the reasons why previews that a caller would see do not exist.
+    #[must_use]
+    pub fn visible_previews(&self, caller: &Caller) -> Visible {
+        let mut visible = Visible::default();
+        for (name, source) in &self.sources {
+            let stacks = source.preview_rules().map(|(stack, _)| stack);
+            for stack in stacks.filter(|stack| !caller.sees(stack)) {
+                let plan = self.plan_previews(name, source);
+                let texts = plan.skipped(stack, |preview| caller.sees(preview));
+                visible.skipped_previews.insert(stack.clone(), texts);
+            }
+        }
+        visible
     }
 
     /// Returns the images of a caller's stacks.

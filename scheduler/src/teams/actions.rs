@@ -262,6 +262,14 @@ impl World {
 
     pub(super) fn down(&mut self, actor: Actor, stack: &str) -> Done {
         self.authorize(actor, stack)?;
+        let services = self.bench.state.services();
+        let is_privileged = { services }
+            .any(|(key, service)| key.stack.0 == stack && service.spec.compose.privileged);
+        assert!(
+            actor == Actor::Admin || !is_privileged,
+            "{actor:?} may remove the privileged stack {stack}\n{}",
+            self.log.join("\n")
+        );
         self.change(ChangeKind::RemoveStack {
             stack: name(stack),
             volumes: false,

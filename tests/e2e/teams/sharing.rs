@@ -1,7 +1,7 @@
 //! An admin and several users take turns on one stack.
 
 use super::entries;
-use crate::support::Machine;
+use crate::support::{GitServer, Machine, eventually_some};
 
 const SHOP: &str = "services:
   web:
@@ -117,4 +117,138 @@ fn staging_and_production_build_the_same_file_into_separate_images() {
         .run_as("staging", "image build -t shop.app:1 app")
         .exits(1)
         .says("cannot deploy");
+}
+
+#[test]
+#[ignore = "slow"]
+fn scale_and_run_on_a_server_keep_the_deployed_configuration() {
+    let machine = Machine::new("other-checkout");
+    let service =
+        "image: orc/demo, command: demo sleep, stop_grace_period: 0s, environment: [MODE=$MODE]";
+    machine.compose(&format!(
+        "name: shop\nservices: {{web: {{{service}, depends_on: [db]}}, db: {{{service}}}}}"
+    ));
+    machine.file(".env", "MODE=live").run("up -d --wait").ok();
+    machine.run("access grant dev deploy shop").ok();
+    machine.file(".env", "MODE=dev");
+    let modes = || {
+        ["db", "web", "--index 2 web"].map(|name| {
+            let command = format!("exec -T {name} demo env MODE");
+            machine.run(&command).ok().to_owned()
+        })
+    };
+    for command in ["scale web=2", "run --rm -T web demo exit 0"] {
+        machine
+            .run_as("dev", command)
+            .exits(0)
+            .says("keeping the deployed configuration of `db`")
+            .says("`orc -H ssh://server");
+        assert_eq!(modes(), ["live"; 3], "{command}");
+    }
+    machine.run("scale web=2").ok();
+    assert_eq!(modes(), ["dev"; 3]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_user_can_stop_a_privileged_stack_but_not_remove_it() {
+    let machine = Machine::new("privileged-removal");
+    machine.compose(
+        "name: shop
+services: {web: {image: orc/demo, command: demo sleep, stop_grace_period: 0s, pid: host, volumes: ['data:/data']}}
+volumes: {data: }",
+    );
+    machine.run("up -d --wait").ok();
+    machine.run("access grant ci deploy shop").ok();
+    machine.run_as("ci", "scale web=2").ok();
+    for command in ["down", "down -v", "rm -sf web"] {
+        machine
+            .run_as("ci", command)
+            .exits(1)
+            .says("needs the role `admin`");
+    }
+    machine.run_as("ci", "restart").ok();
+    machine.run_as("ci", "-p blog logs").exits(1);
+    let log = entries(&machine.run("access log --format json"));
+    for entry in ["ci down shop refused", "ci read stack blog refused"] {
+        assert!(log.iter().any(|found| found == entry), "{entry}: {log:#?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_user_finds_the_backups_and_the_replaced_data_of_a_removed_stack() {
+    let machine = Machine::new("removed-data");
+    crate::jobs::add_directory(&machine, "vault");
+    machine.compose(
+        "services: {db: {image: orc/demo, command: demo sleep, stop_grace_period: 0s, volumes: ['data:/data'], x-backup: {to: vault, schedule: '@yearly'}}}
+volumes: {data: }",
+    );
+    for stack in ["shop", "blog"] {
+        for command in [
+            "up -d --wait",
+            "exec -T db demo write /data/row a",
+            "backup run",
+        ] {
+            machine.run(&format!("-p {stack} {command}")).ok();
+        }
+    }
+    for (user, stack) in [("ci", "shop"), ("other", "wiki")] {
+        machine
+            .run(&format!("access grant {user} deploy {stack}"))
+            .ok();
+    }
+    let ci = |command: &str| machine.run_as("ci", command);
+    ci("-p shop backup restore db").ok();
+    let replaced = eventually_some("the replaced data is listed", || {
+        let names = ci("volume ls -q").ok().to_owned();
+        let name = names.lines().find(|name| name.contains("-before-"));
+        name.map(str::to_owned)
+    });
+    ci("-p shop down -v").ok();
+    assert_eq!(ci("volume ls -q").ok(), replaced);
+    ci("backup ls --all")
+        .exits(0)
+        .says("shop/db")
+        .never_says("blog");
+    machine
+        .run_as("other", "backup ls --all")
+        .exits(1)
+        .says("no backup target");
+    let removal = format!("volume rm {replaced}");
+    machine.run_as("other", &removal).exits(1);
+    ci(&removal).ok();
+    machine
+        .run("access grant --stack shop target:valut")
+        .exits(0)
+        .says("no backup target `valut`");
+    machine
+        .run("access grant --stack shop target:vault")
+        .exits(0)
+        .never_says("no backup target");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_refused_deployment_leaves_a_git_managed_stack_unconfined() {
+    let machine = Machine::new("refused-build");
+    let file =
+        "name: shop\nservices: {web: {build: app, command: demo sleep, stop_grace_period: 0s}}";
+    let git = GitServer::local(&machine);
+    machine.file("source/app/Dockerfile", "FROM orc/demo");
+    git.push(file, "Start");
+    machine.run(&format!("git add {}", git.url)).ok();
+    machine.run("access grant ci deploy shop").ok();
+    release(machine.compose(file), "1");
+    let is_confined = || {
+        let stacks = machine.run("access ls --stacks --format json");
+        stacks.exits(0).json()[0]["Confined"] == true
+    };
+    machine
+        .run_as("ci", "up -d --build")
+        .exits(1)
+        .says("managed by source");
+    assert!(!is_confined());
+    machine.run_as("ci", "up -d --build --override").ok();
+    assert!(is_confined());
 }

@@ -197,6 +197,43 @@ fn a_user_plants_no_volume_or_image_for_another_stack() {
 }
 
 #[test]
+fn a_user_only_operates_a_stack_while_it_is_privileged() {
+    let volume = Target::Volume(crate::VolumeName("blog_data".into()));
+    let stack = Target::Stack(StackName("blog".into()));
+    for is_privileged in [false, true] {
+        let mut state = site();
+        let web = json!({"volumes": mount("data"), "privileged": is_privileged});
+        up(&mut state, blog(web, json!({"volumes": {"data": {}}}))).unwrap();
+        change(&mut state, grant("ci", Role::Deploy, "blog")).unwrap();
+        let ci = caller(&state, "ci");
+        for target in [&stack, &volume] {
+            let result = state.authorize(&ci, Role::Deploy, target);
+            assert_eq!(result.is_err(), is_privileged, "{target:?}: {result:?}");
+        }
+        assert_eq!(state.authorize(&ci, Role::Operate, &stack), Ok(()));
+    }
+}
+
+#[test]
+fn a_secret_belongs_to_the_longest_stack_name_even_before_its_first_deployment() {
+    let mut state = site();
+    change(&mut state, grant("ann", Role::Deploy, "shop")).unwrap();
+    change(&mut state, grant("bob", Role::Deploy, "shop_admin")).unwrap();
+    change(&mut state, grant("eve", Role::Deploy, "*_api")).unwrap();
+    for (name, owner) in [
+        ("shop_key", "ann"),
+        ("shop_api_key", "ann"),
+        ("shop_admin_key", "bob"),
+    ] {
+        let target = Target::File(format!("secret/{name}"));
+        for user in ["ann", "bob", "eve"] {
+            let result = state.authorize(&caller(&state, user), Role::Deploy, &target);
+            assert_eq!(result.is_ok(), user == owner, "{user} {name}: {result:?}");
+        }
+    }
+}
+
+#[test]
 fn roles_need_the_new_version_on_all_nodes() {
     let kind = ChangeKind::Access(Box::new(grant("ci", Role::Read, "*")));
     assert_eq!(kind.needed_version(), ClusterVersion::ROLES);

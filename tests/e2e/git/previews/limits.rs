@@ -85,6 +85,15 @@ fn a_second_branch_waits_for_the_end_of(machine: &Machine, first_preview: &str) 
     push(machine, "preview/b", &file("branch", ""));
     let skipped = "no preview for `preview/b`: `max` is 1";
     machine.run("git sync infra").exits(0).says(skipped);
+    machine.run("access grant dev read shop-preview-*").ok();
+    machine
+        .run(&format!("access grant guest read {first_preview}"))
+        .ok();
+    machine.run_as("dev", "git ls infra").exits(0).says(skipped);
+    machine
+        .run_as("guest", "git ls infra")
+        .exits(0)
+        .never_says("preview/b");
     eventually("the limit is a problem", || {
         machine.run("status").stdout.contains(skipped) && receiver.all().contains("preview_skipped")
     });
