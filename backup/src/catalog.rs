@@ -16,7 +16,7 @@ impl Restic {
     /// Adds the repository at a path to the catalog of a target.
     pub async fn add_to_catalog(&self, marker: &Repository, path: &str) -> Result {
         let catalog = self.at(marker);
-        let entries = catalog.list().await?;
+        let entries = catalog.list_readable().await?.snapshots;
         if entries.iter().any(|entry| entry.notes == [path]) {
             return Ok(());
         }
@@ -40,7 +40,11 @@ impl Restic {
 
     /// Returns the paths of the repositories in the target that this one is. They are not checked.
     pub async fn catalog(&self) -> Result<BTreeSet<String>> {
-        let entries = self.at(&self.repository.marker()).list().await?;
+        let entries = self
+            .at(&self.repository.marker())
+            .list_readable()
+            .await?
+            .snapshots;
         let mut paths = BTreeSet::from_iter(entries.into_iter().flat_map(|entry| entry.notes));
         // Release 0.3 has kept no catalog.
         let location = Path::new(&self.repository.location);

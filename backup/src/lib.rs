@@ -5,7 +5,7 @@
 //!
 //! Invariant: only the series that wrote a backup removes it, and only after a newer one is complete and checked.
 //!
-//! orc reads the tag `complete` back to confirm it.
+//! restic exits with 0 if it cannot tag or remove a snapshot, so a new listing confirms both.
 //!
 //! A cluster that was restored from a backup is a different installation, so its retention leaves the original's
 //! backups alone.
@@ -17,6 +17,7 @@ mod catalog;
 mod files;
 mod labels;
 mod limits;
+mod listing;
 mod maintenance;
 mod program;
 mod retention;
@@ -32,6 +33,7 @@ use serde_json::Value;
 
 pub use labels::name_of_mount;
 pub use limits::OLDEST_RESTIC;
+pub use listing::Listing;
 pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};
 pub use retention::{begins_day, expired, kept_until, leftovers};
@@ -136,31 +138,20 @@ impl Restic {
 
     /// Creates the repository.
     pub async fn create(&self) -> Result {
-        self.run(&["init"]).await.map(drop)
+        match self.run(&["init"]).await {
+            Err(error) if error.to_string().contains("repository already contains") => {
+                Err(Error::new(format!(
+                    "{} has lost its `config` file, so none of its backups can be read; put the missing files back, or move the remaining ones away to start again; an S3 expiration rule can cause this",
+                    self.repository.location
+                )))
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Removes all locks. Call it only when their holders are known to be gone.
     pub async fn break_locks(&self) -> Result {
         self.run(&["unlock", "--remove-all"]).await.map(drop)
-    }
-
-    /// Returns all snapshots, the oldest first.
-    pub async fn list(&self) -> Result<Vec<Snapshot>> {
-        self.check_version(OLDEST_RESTIC).await?;
-        let reply = self.run(&["snapshots", "--no-lock"]).await?;
-        let entries = reply.iter().filter_map(Value::as_array).flatten();
-        let mut all = Vec::from_iter(entries.map(labels::read));
-        all.sort_by_key(|own| own.at);
-        Ok(all)
-    }
-
-    /// Returns all snapshots, or `None` if the repository does not exist. The marker of its target must exist, or else an
-    /// unmounted disk would be taken for an empty one.
-    pub async fn list_if_exists(&self, marker: &Repository) -> Result<Option<Vec<Snapshot>>> {
-        match self.list().await {
-            Err(error) if error.is_missing() => self.at(marker).check().await.map(|()| None),
-            listed => listed.map(Some),
-        }
     }
 
     /// Returns the access to another repository.
@@ -231,13 +222,22 @@ impl Restic {
 
     /// Removes snapshots. With `prune`, also the data that no other snapshot has.
     pub async fn forget(&self, ids: &[&str], prune: bool) -> Result {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        // With `--prune`, restic would also remove the data of a snapshot that it has failed to remove.
         for some in ids.chunks(limits::FORGOTTEN_AT_ONCE) {
-            let flags = if prune {
-                &["forget", "--prune"][..]
-            } else {
-                &["forget"]
-            };
-            self.run_alone(&[flags, some].concat()).await?;
+            self.run_alone(&[&["forget"], some].concat()).await?;
+        }
+        let remaining = self.list_readable().await?;
+        if let Some(id) = ids.iter().find(|id| remaining.contains(id)) {
+            return Err(Error::new(format!(
+                "cannot remove {}; check that the target allows deleting files",
+                self.snapshot_file(id)
+            )));
+        }
+        if prune {
+            self.run_alone(&["prune"]).await?;
         }
         Ok(())
     }

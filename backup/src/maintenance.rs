@@ -7,7 +7,7 @@ use cluster::jobs::{Mark, Snapshot};
 use serde_json::Value;
 
 use crate::limits::CHECKED_PARTS;
-use crate::{Restic, Result, labels, leftovers};
+use crate::{Error, Restic, Result, labels, leftovers};
 
 /// The series of the snapshot that records a failed check. It stays until a check of all data has passed.
 const DAMAGE_SERIES: &str = "damage";
@@ -54,8 +54,13 @@ impl Restic {
     /// Like [`Restic::verify`], but remembers damage in the repository. Only reading shows corrupt data, so without that
     /// record, backups would build on it and the next day's check would pass.
     pub async fn verify_and_record(&self, data: ReadData) -> Result {
-        let all = self.list().await?;
-        let records = Vec::from_iter(all.iter().filter(|snapshot| is_damage_record(snapshot)));
+        let listing = self.list_uncached().await?;
+        let records = Vec::from_iter(
+            listing
+                .snapshots
+                .iter()
+                .filter(|snapshot| is_damage_record(snapshot)),
+        );
         let data = if records.is_empty() {
             data
         } else {
@@ -72,11 +77,9 @@ impl Restic {
         }
         match result {
             Ok(()) => {
-                self.forget(
-                    &Vec::from_iter(records.iter().map(|record| &*record.id)),
-                    false,
-                )
-                .await
+                let ids = Vec::from_iter(records.iter().map(|record| &*record.id));
+                self.forget(&ids, false).await?;
+                listing.require_whole()
             }
             Err(error) if error.is_damaged() && records.is_empty() => {
                 // A target that cannot be written gets no backups either.
@@ -87,7 +90,7 @@ impl Restic {
         }
     }
 
-    /// Checks that all snapshots can be restored. It takes no lock, so it neither writes nor blocks a backup.
+    /// Checks that all readable snapshots can be restored. It takes no lock, so it neither writes nor blocks a backup.
     pub async fn verify(&self, data: ReadData) -> Result {
         let flag = match data {
             ReadData::Nothing => "--with-cache".to_owned(),
@@ -110,6 +113,7 @@ impl Restic {
         if self.find_damage().await?.is_none() {
             return Ok(false);
         }
+        self.list_uncached().await?.require_whole()?;
         // Missing files may be back.
         self.repair_index().await?;
         let Some(corrupt_files) = self.find_damage().await? else {
@@ -152,11 +156,17 @@ impl Restic {
     /// Reads all data. Returns the corrupt files if anything is damaged.
     async fn find_damage(&self) -> Result<Option<Vec<String>>> {
         let check = self.start(&["check", "--no-lock", "--read-data"], None);
-        match check.await?.end().await? {
-            (_, None) => Ok(None),
-            (_, Some(error)) if !error.is_damaged() => Err(error),
-            (replies, Some(_)) => {
-                let packs = replies
+        let ended = check.await?.end().await?;
+        match (ended.failure, ended.complaints.refusal) {
+            (None, _) => Ok(None),
+            (Some(error), _) if !error.is_damaged() => Err(error),
+            // A repair would take the file for lost, and cut its data out of the backups.
+            (Some(_), Some(refusal)) => Err(Error::new(format!(
+                "the target refuses to send a file that may be intact; fix its permissions first: {refusal}"
+            ))),
+            (Some(_), None) => {
+                let packs = ended
+                    .replies
                     .iter()
                     .filter_map(|reply| reply["broken_packs"].as_array());
                 let ids = packs.flatten().filter_map(Value::as_str);

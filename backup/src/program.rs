@@ -1,6 +1,7 @@
 //! Calls `restic` with a cleared environment, and reads its answers. The program never outlives its caller.
 #![allow(unsafe_code)] // A signal at the death of the parent can be requested only between fork and exec.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::process::Stdio;
 use std::sync::mpsc;
@@ -14,6 +15,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
 
 use crate::limits::{LINE_BYTES, REPLIES};
+use crate::listing::unreadable_snapshot;
 use crate::{Restic, Result, View, Written};
 
 const UNREAD_FILES: i32 = 3;
@@ -24,7 +26,36 @@ const LOCKED: i32 = 11;
 const WRONG_KEY: i32 = 12;
 /// The last complaint of a check that has found damage.
 const CHECK_FAILED: &str = "Fatal: repository contains errors";
+/// Precedes that complaint, whatever the check has found.
+const CHECK_ADVICE: &str = "The repository is damaged and must be repaired";
 const DAMAGED: &str = "the repository is damaged";
+/// How servers say that a file exists, but may not be read.
+const REFUSALS: [&str; 4] = [
+    "permission denied",
+    "access denied",
+    "not authorized",
+    "forbidden",
+];
+
+/// What a call has printed to its standard error.
+#[derive(Default)]
+pub(crate) struct Complaints {
+    /// The line that explains a failure best.
+    text: String,
+    /// Why snapshot files could not be loaded, by their IDs. A listing skips them, and still exits with 0.
+    pub(crate) unreadable: BTreeMap<String, String>,
+    /// Whether a check has failed only because of such files.
+    is_rest_intact: bool,
+    /// The first answer of a server that refuses to send a file.
+    pub(crate) refusal: Option<String>,
+}
+
+/// A call that has ended.
+pub(crate) struct Ended {
+    pub(crate) replies: Vec<Value>,
+    pub(crate) complaints: Complaints,
+    pub(crate) failure: Option<Error>,
+}
 
 /// A failed call.
 #[derive(Debug)]
@@ -67,7 +98,7 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.code {
-            Some(NO_REPOSITORY) => "the target does not exist; a directory target must be mounted at the same path on every node",
+            Some(NO_REPOSITORY) => "the target does not exist, or has lost its `config` file; a directory target must be mounted at the same path on every node",
             Some(LOCKED) => "another process has locked the repository; a lock held by a lost node expires after 30 minutes",
             Some(WRONG_KEY) => "the key does not match the backups in the target",
             _ => &self.text,
@@ -176,13 +207,17 @@ impl Running {
 
     /// Waits for the end of the call. Returns its answers.
     pub async fn finish(self) -> Result<Vec<Value>> {
-        let (replies, failure) = self.end().await?;
+        let Ended {
+            replies, failure, ..
+        } = self.end().await?;
         failure.map_or(Ok(replies), Err)
     }
 
     /// Waits for the end of a backup. It has a snapshot even if some files could not be read.
     pub async fn written(self) -> Result<Written> {
-        let (replies, failure) = self.end().await?;
+        let Ended {
+            replies, failure, ..
+        } = self.end().await?;
         let summary = replies
             .into_iter()
             .rfind(|own| own["snapshot_id"].is_string());
@@ -207,9 +242,11 @@ impl Running {
         }
     }
 
-    pub(crate) async fn end(mut self) -> Result<(Vec<Value>, Option<Error>)> {
+    pub(crate) async fn end(mut self) -> Result<Ended> {
         self.child.stdin = None;
-        let (mut replies, mut text, restic) = (Vec::new(), String::new(), &self.restic);
+        let restic = &self.restic;
+        let mut replies = Vec::new();
+        let mut complaints = Complaints::default();
         let answers = each_line(self.child.stdout.take(), |line| {
             let reply: Value = serde_json::from_str(line).unwrap_or_default();
             let number = |key: &str| reply[key].as_u64().unwrap_or_default();
@@ -224,26 +261,28 @@ impl Running {
             }
             Ok(())
         });
-        let complaints = each_line(self.child.stderr.take(), |line| {
-            read_complaint(line, restic, &mut text)
+        let messages = each_line(self.child.stderr.take(), |line| {
+            read_complaint(line, restic, &mut complaints)
         });
-        tokio::try_join!(answers, complaints)?;
+        tokio::try_join!(answers, messages)?;
         let status = self.child.wait().await?;
-        let text = Some(text)
+        let text = Some(complaints.text.clone())
             .filter(|own| !own.is_empty())
             .unwrap_or_else(|| format!("`restic` has ended with {status}"));
-        Ok((
+        let failure = (!status.success() && !complaints.is_rest_intact).then_some(Error {
+            code: status.code(),
+            text,
+        });
+        Ok(Ended {
             replies,
-            (!status.success()).then_some(Error {
-                code: status.code(),
-                text,
-            }),
-        ))
+            complaints,
+            failure,
+        })
     }
 }
 
-/// Keeps the line that explains a failure best. Fails once a server has been away for too long.
-fn read_complaint(line: &str, restic: &Restic, text: &mut String) -> Result {
+/// Sorts a line into the complaints. Fails once a server has been away for too long.
+fn read_complaint(line: &str, restic: &Restic, complaints: &mut Complaints) -> Result {
     if let Some((pause, reason)) = line
         .split_once("retrying after ")
         .and_then(|(_, rest)| rest.split_once(": "))
@@ -280,7 +319,26 @@ fn read_complaint(line: &str, restic: &Restic, text: &mut String) -> Result {
         .next()
         .unwrap_or_default()
         .trim();
+    if first.starts_with("Load(<")
+        && REFUSALS
+            .iter()
+            .any(|words| first.to_lowercase().contains(words))
+    {
+        complaints.refusal.get_or_insert_with(|| first.to_owned());
+    }
+    if let Some((id, reason)) = unreadable_snapshot(first) {
+        complaints
+            .unreadable
+            .insert(id.to_owned(), reason.to_owned());
+        return Ok(());
+    }
+    // Another line has the same information.
+    if first.starts_with("Load(<snapshot/") || first.starts_with(CHECK_ADVICE) {
+        return Ok(());
+    }
+    let text = &mut complaints.text;
     if first == CHECK_FAILED {
+        complaints.is_rest_intact = text.is_empty() && !complaints.unreadable.is_empty();
         *text = format!("{DAMAGED} ({})", text.trim_end_matches(':'));
         return Ok(());
     }

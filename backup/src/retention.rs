@@ -30,6 +30,8 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     let continued = Vec::from_iter(continued);
     kept.extend(kept_by_policy(&continued, keep));
     kept.extend(irreplaceable(good(), new));
+    let ids = good().map(|snapshot| &snapshot.id);
+    kept.extend(ids.filter(|id| new.kept_ids().any(|kept| kept == *id)));
     if new.has(Mark::Shrunk) {
         kept.extend(whole().map(|snapshot| &snapshot.id));
     }
@@ -68,7 +70,10 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
 fn kept_by_policy<'a>(backups: &[&'a Snapshot], keep: Keep) -> BTreeSet<&'a String> {
     let mut kept = Vec::from_iter(backups.iter().take(keep.last as usize));
     let before_updates = backups.iter().filter(|backup| backup.is_before_update);
-    kept.extend(before_updates.take(BEFORE_UPDATES));
+    kept.extend(before_updates.clone().take(BEFORE_UPDATES));
+    // Each attempt to fix a failed release saves the data that it may have damaged.
+    let before_failures = before_updates.filter(|backup| !backup.is_after_failed_release());
+    kept.extend(before_failures.take(1));
     for (count, format) in periods(keep) {
         let mut seen = BTreeSet::new();
         let newest = backups
@@ -173,6 +178,7 @@ mod tests {
     /// `f` for a failing service, `d` for damaged, and `A` or `B` for its volume. `B` was created in hour 10.
     /// `s` is for shrunk, `t` for a team with non-admins, and `k` for a policy that kept it for three hours.
     /// `w` is for a policy of two days under a schedule that expected a later backup.
+    /// `r` is for after a failed release.
     fn snapshot(text: &str) -> Snapshot {
         let hours: f64 = text.trim_end_matches(char::is_alphabetic).parse().unwrap();
         let mut snapshot = Snapshot {
@@ -191,6 +197,7 @@ mod tests {
             match flag {
                 'f' => snapshot.mark(Mark::Failing),
                 'd' => snapshot.mark(Mark::Damaged),
+                'r' => snapshot.set_after_failed_release(),
                 's' => snapshot.mark(Mark::Shrunk),
                 't' => snapshot.mark(Mark::Delegated),
                 'k' => snapshot.set_retention(Keep::default(), snapshot.at.plus_ms(3 * HOUR_MS)),
@@ -262,6 +269,13 @@ mod tests {
             (r#"{"last": 2}"#, "1 2p 3p", "4", "3p 2p"),
             (r#"{"daily": 1}"#, "1u 2 3o 4po", "5", "2"),
             (r#"{"last": 1}"#, "1u 2u 3u 4u 5u", "6u", "1u"),
+            (
+                r#"{"last": 1}"#,
+                "0u 1u 2ur 3ur 4ur 5ur 6ur",
+                "7ur",
+                "2ur 0u",
+            ),
+            (r#"{"last": 1}"#, "1u 3ur 4ur 5ur 6ur 7ur", "8u", "3ur 1u"),
             (r#"{"last": 1}"#, "1A 2A 3A 4A 11B", "12B", "11B 1A"),
             (r#"{"last": 1}"#, "1A 11B 12A", "13A", "12A 1A"),
             (r#"{"last": 3}"#, "1A 2A 3A 11B 12B 13B", "14A", "1A"),

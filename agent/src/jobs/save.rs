@@ -1,6 +1,6 @@
 //! Backs up the data of a container: it uploads the data, checks the repository, and then removes old backups.
 
-use backup::{Parent, ReadData, Restic, View, Written};
+use backup::{Listing, Parent, ReadData, Restic, View, Written};
 use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
 use cluster::jobs::{Mark, SHRUNK_NOTE, Save, Snapshot};
@@ -55,7 +55,8 @@ impl Work {
         if listed.is_none() {
             restic.create().await?;
         }
-        let old = listed.unwrap_or_default();
+        let listing = listed.unwrap_or_default();
+        let old = &listing.snapshots;
         let last = old.iter().rfind(|snapshot| snapshot.is_complete);
         if order.is_health_unknown && last.is_some_and(|last| last.has(Mark::Failing)) {
             data.labels.mark(Mark::Failing);
@@ -64,9 +65,10 @@ impl Work {
             let end = block_in_place(|| backup::kept_until(api::now(), order.keep, schedule));
             data.labels.set_retention(order.keep, end);
         }
+        let reset = block_in_place(|| self.number(order, old, &mut data.labels));
         let series = &data.labels.series;
         let completed = match self
-            .attempt(order, &restic, &data, &old, parent(&old, series))
+            .attempt(order, &restic, &data, old, parent(&listing, series))
             .await
         {
             Err(Failure(_, reason)) if backup::is_out_of_space(&reason) => {
@@ -76,7 +78,7 @@ impl Work {
                         "{reason}; cannot remove unused data: {error}"
                     )));
                 }
-                self.attempt(order, &restic, &data, &old, Parent::Latest)
+                self.attempt(order, &restic, &data, old, Parent::Latest)
                     .await?
             }
             result => result?,
@@ -97,7 +99,10 @@ impl Work {
                 order.repository.location
             )));
         }
-        let summary = self.remove_expired(order, &restic, &old, &completed).await;
+        let mut summary = self
+            .remove_expired(order, &restic, &listing, &completed)
+            .await;
+        summary.extend(block_in_place(|| reset.map(|reset| reset.acknowledge())));
         let backup = &completed.backup;
         // Files are saved as they are, but such a dump may not allow a rollback.
         if backup.has(Mark::Shrunk) && backup.is_dump() && backup.is_before_update {
@@ -124,10 +129,12 @@ impl Work {
         if damage.is_some() || upload.unread().is_some_and(backup::is_parent_damaged) {
             // restic does not upload data that its index lists, even if the files with that data are gone.
             restic.repair_index().await?;
-            let all = restic.list().await?;
-            let leftovers = backup::leftovers(&all, &data.labels.series);
-            let ids = Vec::from_iter(leftovers.iter().map(|snapshot| &*snapshot.id));
-            restic.forget(&ids, false).await?;
+            if let Ok(all) = restic.list().await {
+                let leftovers = backup::leftovers(&all, &data.labels.series);
+                let ids = Vec::from_iter(leftovers.iter().map(|snapshot| &*snapshot.id));
+                // The new backup matters more, and the next check reports a damaged leftover.
+                let _ = restic.forget(&ids, false).await;
+            }
             upload = self.upload(order, restic, data, Parent::None).await?;
         }
         if let Some(reason) = upload.unread() {
@@ -221,16 +228,21 @@ impl Work {
         &self,
         order: &Save,
         restic: &Restic,
-        old: &[Snapshot],
+        listing: &Listing,
         completed: &Completed,
     ) -> String {
         self.show("removing old backups".to_owned());
         let Completed { backup, upload, .. } = completed;
+        let old = &listing.snapshots;
         let expired = backup::expired(old, backup, order.keep);
         let expired = expired.iter().map(|snapshot| snapshot.id.as_str());
         let ids = Vec::from_iter(expired.chain(upload.superseded.as_deref()));
         let mut note = upload.note.clone();
-        if let Err(error) = restic.forget(&ids, backup::begins_day(old, backup)).await {
+        let removal = async {
+            listing.require_whole()?;
+            restic.forget(&ids, backup::begins_day(old, backup)).await
+        };
+        if let Err(error) = removal.await {
             note += &format!("; old backups stay: {error}");
         }
         let volume_was_replaced = old
@@ -268,13 +280,16 @@ fn size(done_bytes: u64) -> Transfer {
 }
 
 /// Returns the newest snapshot that was made from the live files, which restic compares by inode and change time.
-fn parent<'a>(snapshots: &'a [Snapshot], series: &str) -> Parent<'a> {
-    let newest = snapshots.iter().rfind(|snapshot| {
+fn parent<'a>(listing: &'a Listing, series: &str) -> Parent<'a> {
+    let newest = listing.snapshots.iter().rfind(|snapshot| {
         snapshot.series == series && !snapshot.is_dump() && !snapshot.has(Mark::Staged)
     });
-    newest.map_or(Parent::Latest, |snapshot| Parent::Snapshot {
-        id: &snapshot.id,
-    })
+    match newest {
+        Some(snapshot) => Parent::Snapshot { id: &snapshot.id },
+        None if listing.require_whole().is_ok() => Parent::Latest,
+        // restic's own search for the latest one fails at an unreadable file.
+        None => Parent::None,
+    }
 }
 
 async fn upload_files(

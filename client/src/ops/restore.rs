@@ -28,6 +28,10 @@ pub fn notes(backup: &Snapshot, overview: &Overview) -> String {
         (backup.has(Mark::Shrunk), "shrunk"),
         (backup.has(Mark::EarlierVolume), "earlier volume"),
         (backup.has(Mark::Failing), "service was failing"),
+        (
+            backup.listing_gap().is_some(),
+            "another backup is unreadable",
+        ),
         (backup.is_before_update, "before an update"),
         (backup.is_dump(), "dump"),
         (backup.has(Mark::OriginalSite), "from the original site"),

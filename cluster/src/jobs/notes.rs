@@ -10,6 +10,7 @@ use crate::{Timestamp, stable_hash};
 const DATA_ID: &str = "data=";
 const FILES: &str = "files=";
 const KEPT_UNTIL: &str = "kept-until=";
+const LISTING_GAP: &str = "listing-gap=";
 const MIGRATED: &str = "migrated=";
 const POLICY: &str = "keep=";
 const REPOSITORY: &str = "repository=";
@@ -208,6 +209,19 @@ impl Snapshot {
         let time = revisions.last().map_or(0, |newest| newest.at.0);
         self.notes
             .push(format!("{MIGRATED}{}@{time}", numbers.join("+")));
+    }
+
+    /// Only in listings: returns why another backup of its repository, which may be newer, cannot be listed.
+    #[doc(hidden)] // Only for orc's front ends.
+    #[must_use]
+    pub fn listing_gap(&self) -> Option<&str> {
+        self.values(LISTING_GAP).next()
+    }
+
+    /// Records that reason.
+    #[doc(hidden)]
+    pub fn set_listing_gap(&mut self, problem: &str) {
+        self.notes.push(format!("{LISTING_GAP}{problem}"));
     }
 
     /// Returns the repository that it is in, if that is not the one of the service to restore.

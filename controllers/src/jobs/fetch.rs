@@ -46,13 +46,26 @@ impl Jobs {
             }
         };
         restic.check().await.map_err(explain)?;
-        let mut all = restic.list().await.map_err(explain)?;
+        let listing = restic.list_readable().await.map_err(explain)?;
+        let unreadable = listing.require_whole().err();
+        let mut all = listing.snapshots;
         all.retain(|snapshot| !snapshot.has(Mark::Damaged));
         let state = all
             .iter()
             .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
-            .max_by_key(|entry| entry.at <= now().plus_ms(cluster::limits::BACKUP_CLOCK_ERROR_MS))
-            .ok_or_else(missing)?;
+            .max_by_key(|entry| entry.at <= now().plus_ms(cluster::limits::BACKUP_CLOCK_ERROR_MS));
+        let Some(state) = state else {
+            return Err(unreadable.map_or_else(missing, refuse));
+        };
+        // No flag takes the ID of a state, so its exact time names it.
+        if let Some(problem) = unreadable
+            && at.is_none_or(|at| at.0 / 1_000 != state.at.0 / 1_000)
+        {
+            return Err(refuse(format!(
+                "cannot tell which state is the newest: {problem}; to restore the last readable one, use `--at {}`",
+                client::docker::rfc3339(state.at)
+            )));
+        }
         if !is_drill {
             // The old leader may have died during a backup. A restore needs no right to write.
             let _ = restic.break_locks().await;

@@ -105,18 +105,35 @@ impl Jobs {
             .restic(repository)
             .list_if_exists(&target.marker())
             .await;
-        let snapshots = listed.map_err(refuse)?.unwrap_or_default();
+        let listing = listed.map_err(refuse)?.unwrap_or_default();
+        let unreadable = listing.require_whole().err().map(String::from);
         let rank = move |state: &State| {
             let service = name.service();
             let writer = service.filter(|key| state.repository_name(key).as_ref() == Some(&name));
-            state.rank_backups(writer.as_ref(), &snapshots, api::now())
+            state.rank_backups(writer.as_ref(), &listing.snapshots, api::now())
         };
-        self.context.state.read(rank).await
+        let mut backups = self.context.state.read(rank).await?;
+        if let Some(problem) = unreadable {
+            if backups.is_empty() {
+                return Err(refuse(problem));
+            }
+            for backup in &mut backups {
+                backup.set_listing_gap(&problem);
+            }
+        }
+        Ok(backups)
     }
 
     pub(super) async fn newest_backup(&self, service: &ServiceKey) -> Outcome {
         let mut backups = self.backups(service).await?;
         let best = backups.pop();
+        if let Some(problem) = best.as_ref().and_then(Snapshot::listing_gap) {
+            return Err(format!(
+                "cannot tell which backup of `{}` is the newest: {problem}",
+                service.service
+            )
+            .into());
+        }
         let is_newer = |backup: &Snapshot| {
             best.as_ref()
                 .is_some_and(|best| backup.at > best.at && backup.series == best.series)

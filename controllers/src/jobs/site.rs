@@ -40,12 +40,13 @@ impl Jobs {
         let name = &job.service.service;
         let target = self.target(name).await?;
         let restic = self.restic(target.site());
-        let snapshots = restic.list_if_exists(&target.marker()).await?;
-        if snapshots.is_none() {
+        let listing = restic.list_if_exists(&target.marker()).await?;
+        if listing.is_none() {
             restic.create().await?;
         }
+        let listing = listing.unwrap_or_default();
         let (states, images): (Vec<_>, Vec<_>) =
-            snapshots.into_iter().flatten().partition(is_state);
+            listing.snapshots.iter().cloned().partition(is_state);
         let (new, missing) = self.upload_site(job, &restic, &states, &images).await?;
         match restic.verify(ReadData::Nothing).await {
             Err(error) if error.is_damaged() => {
@@ -59,7 +60,11 @@ impl Jobs {
         if images.iter().any(backup::is_damage_record) {
             return Err("a check has found damage in the saved state, which the new one may share; run `orc backup check --repair`, and back up again".to_owned().into());
         }
-        let note = forget_old(&restic, &states, &images, &new)
+        let removal = async {
+            listing.require_whole()?;
+            forget_old(&restic, &states, &images, &new).await
+        };
+        let note = removal
             .await
             .err()
             .map(|error| format!("; old backups stay: {error}"));

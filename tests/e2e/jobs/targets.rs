@@ -42,6 +42,13 @@ fn damage_is_reported_and_no_new_backup_builds_on_it() {
     );
     machine.run("job run box/backup").ok();
 
+    machine
+        .shell(&format!("rm -r {REPOSITORY}/config {REPOSITORY}/keys"))
+        .ok();
+    machine
+        .run("job run box/backup")
+        .exits(1)
+        .says("has lost its `config` file");
     machine.shell(&format!("rm -r {REPOSITORY}")).ok();
     machine.run("backup check").exits(1).says("has disappeared");
     machine
@@ -93,6 +100,154 @@ fn corrupt_data_stops_retention_until_it_is_repaired() {
     let sum = in_box(&machine, "md5sum /data/rows");
     machine.run("backup restore box").ok();
     assert_eq!(in_box(&machine, "md5sum /data/rows"), sum);
+}
+
+/// Backs up a value, and returns the ID of the backup.
+fn back_up(machine: &Machine, value: &str) -> String {
+    in_box(machine, &format!("echo {value} >/data/rows"));
+    machine.run("backup run").ok();
+    let ids = machine.run("backup ls --format {{.ID}}");
+    ids.ok().lines().next().expect("a backup").to_owned()
+}
+
+/// Truncates a file, and removes its copy in restic's cache.
+fn corrupt(machine: &Machine, file: &str) {
+    let cache = machine.data().join("restic");
+    machine
+        .shell(&format!(
+            "truncate -s 100 {file}; rm -rf {}/*",
+            cache.display()
+        ))
+        .ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_unreadable_snapshot_file_stops_only_retention_and_the_choice_of_the_newest() {
+    let machine = Machine::new("snapshot-corrupt");
+    add_directory(&machine, "vault");
+    start_box(&machine, "", ", keep: {last: 2}, consistency: live");
+    let first = back_up(&machine, "first");
+    let second = back_up(&machine, "second");
+    let file = format!("{REPOSITORY}/snapshots/{second}");
+    let problem = format!("{file} is corrupt");
+    corrupt(&machine, &file);
+
+    machine.run("backup ls").exits(0).says(&problem);
+    machine
+        .run("backup restore box")
+        .exits(1)
+        .says(&problem)
+        .says(&first[..8]);
+    for command in [
+        "backup verify",
+        "backup check --repair",
+        &format!("backup rm box {first}"),
+        &format!("backup rm box {second}"),
+    ] {
+        machine.run(command).exits(1).says(&problem);
+    }
+    machine.run(&format!("backup restore box {first}")).ok();
+    assert_eq!(in_box(&machine, "cat /data/rows"), "first");
+    // No readable snapshot is left to compare the files with.
+    corrupt(&machine, &format!("{REPOSITORY}/snapshots/{first}"));
+    machine.run("backup ls").exits(1).says("2 snapshot files");
+    machine
+        .run("job run box/backup")
+        .exits(1)
+        .says("a new backup was saved");
+    for _ in 0..2 {
+        machine
+            .run("job run box/backup")
+            .exits(0)
+            .says("old backups stay");
+    }
+    assert_eq!(
+        machine
+            .run("backup ls --format {{.ID}}")
+            .ok()
+            .lines()
+            .count(),
+        3
+    );
+
+    machine
+        .shell(&format!("rm {file} {REPOSITORY}/snapshots/{first}"))
+        .ok();
+    machine.run("backup check").ok();
+    machine.run("backup restore box").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_site_with_an_unreadable_state_is_restored_only_from_a_named_time() {
+    crate::support::skip_own_setup();
+    let old = Machine::new("state-corrupt-old");
+    let key = add_directory(&old, "vault");
+    start_box(&old, "", ", consistency: live");
+    back_up(&old, "first");
+    back_up(&old, "second");
+    corrupt(&old, "$(ls -t vault/cluster/snapshots/* | head -1)");
+
+    let new = Machine::new("state-corrupt-new");
+    new.install_restic();
+    let vault = old.work().join("vault");
+    let line = format!(
+        "cluster restore --no-install --from {} --key {key}",
+        vault.display()
+    );
+    let refusal = new.run(&line);
+    refusal.exits(1).says("is corrupt");
+    let flag = refusal
+        .stderr
+        .split('`')
+        .find(|part| part.starts_with("--at"));
+    new.run(&format!("{line} {}", flag.expect("a hint"))).ok();
+    assert_eq!(new.run("-p shop exec -T box cat /data/rows").ok(), "first");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_target_that_refuses_reads_or_deletions_loses_no_data() {
+    let machine = Machine::new("target-refusing");
+    add_directory(&machine, "vault");
+    // Root would ignore the permissions.
+    let wrapper =
+        "#!/bin/sh\nexec setpriv --bounding-set -dac_override,-dac_read_search $0.real \"$@\"";
+    machine
+        .file("wrapper", wrapper)
+        .shell("mv /usr/local/sbin/restic /usr/local/sbin/restic.real; install wrapper /usr/local/sbin/restic")
+        .ok();
+    start_box(&machine, "", ", consistency: live");
+    let id = back_up(&machine, "first");
+    let chmod = |mode: &str, path: &str| {
+        machine
+            .shell(&format!("chmod {mode} {REPOSITORY}/{path}"))
+            .ok();
+    };
+
+    chmod("0", "data/*/*");
+    machine
+        .run("backup check --repair")
+        .exits(1)
+        .says("fix its permissions");
+    chmod("400", "data/*/*");
+    chmod("500", "snapshots");
+    let remove = format!("backup rm box {id}");
+    machine
+        .run(&remove)
+        .exits(1)
+        .says("allows deleting")
+        .never_says("deleted");
+    assert_eq!(machine.run("backup extract box /data/rows").ok(), "first");
+    chmod("700", "snapshots");
+    machine.run(&remove).exits(0).says("deleted");
+    assert_eq!(
+        machine
+            .shell(&format!("find {REPOSITORY}/data -type f"))
+            .ok(),
+        ""
+    );
 }
 
 #[test]

@@ -54,6 +54,7 @@ impl Backups {
         }
         let stack = client::cluster::StackName(project::existing_stack(global, output).await?.name);
         let view = select(&overview, &stack, &[name.to_owned()])?[0];
+        super::warn_of_moved_repository(&overview, view, output);
         match (target, &view.repository) {
             (Some(_), Some(repository)) => {
                 Self::of_any_service(client, &overview, &repository.to_string(), target).await
@@ -116,10 +117,11 @@ impl Backups {
                 Ok(backups) if backups.all.is_empty() => {}
                 result if is_current => return result,
                 // A target that does not answer may have the newer backups.
-                result => found
-                    .push(result.map_err(|failure| {
-                        failure.hint("choose another target with `--target`")
-                    })?),
+                Err(Failure::Problem(problem)) if problem.hint.is_none() => {
+                    let failure = Failure::Problem(problem);
+                    return Err(failure.hint("choose another target with `--target`"));
+                }
+                result => found.push(result?),
             }
         }
         if found.len() > 1 {
@@ -145,12 +147,34 @@ impl Backups {
         })
     }
 
+    /// Returns why a backup is missing from the list.
+    pub(super) fn gap(&self) -> Option<&str> {
+        self.all.first()?.listing_gap()
+    }
+
+    /// Fails if orc may not choose a backup, because an unreadable one may be the right one.
+    pub(super) fn require_whole(&self) -> Outcome {
+        self.gap().map_or(Ok(()), |problem| {
+            Err(Failure::new(format!(
+                "cannot tell which backup of `{}` is the newest: {problem}",
+                self.name
+            )))
+        })
+    }
+
     /// Returns the best backup among those that fit. `wanted` describes them for the error.
     fn best(&self, wanted: &str, fits: impl Fn(&Snapshot) -> bool) -> Outcome<&Snapshot> {
-        self.all.iter().rfind(|backup| fits(backup)).ok_or_else(|| {
-            Failure::new(format!("`{}` has no backup{wanted}", self.name))
-                .hint("`orc backup ls --all` lists all backups")
-        })
+        self.all
+            .iter()
+            .rfind(|backup| fits(backup))
+            .ok_or_else(|| match self.gap() {
+                Some(problem) => Failure::new(format!(
+                    "`{}` has no readable backup{wanted}: {problem}",
+                    self.name
+                )),
+                None => Failure::new(format!("`{}` has no backup{wanted}", self.name))
+                    .hint("`orc backup ls --all` lists all backups"),
+            })
     }
 
     /// Returns the best backup, or with a time the last one before it, whichever volume that has.
@@ -173,7 +197,16 @@ impl Backups {
         let peers = self.all.iter().filter(|backup| {
             at.is_some() && is_candidate(backup) && origin(backup) == origin(best)
         });
-        Ok(peers.max_by_key(|backup| backup.at).unwrap_or(best))
+        let chosen = peers.max_by_key(|backup| backup.at).unwrap_or(best);
+        self.require_whole().map_err(|failure| {
+            failure.hint(format!(
+                "to use the last readable one, from {}, pass its ID `{}`{}",
+                ago(chosen.at),
+                chosen.short_id(),
+                at.map_or("", |_| " instead of `--at`")
+            ))
+        })?;
+        Ok(chosen)
     }
 
     /// Returns the backup whose id begins with a text.

@@ -55,6 +55,7 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         targets(&overview, target)?;
         for view in select(&overview, &stack, &[])? {
             if target.is_none_or(|target| view.target.as_deref() == Some(target)) {
+                super::warn_of_moved_repository(&overview, view, output);
                 found.push(Ok(Backups::of_job(&mut client, view).await?));
             }
         }
@@ -76,6 +77,14 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         match result {
             Ok(backups) => lists.push(backups),
             Err(failure) => failures.push(failure),
+        }
+    }
+    for backups in &lists {
+        if let Some(problem) = backups.gap() {
+            output.warning(&format!(
+                "not all backups of `{}` are listed: {problem}",
+                backups.name
+            ));
         }
     }
     let is_empty = lists.iter().all(|backups| backups.all.is_empty());

@@ -183,10 +183,13 @@ impl RevisionData {
                 Failure::new(format!("`{}` has no backup of the data of r{}", key.service, revision.number))
                     .hint("run `orc rollback` alone, and then `orc backup restore` with one from `orc backup ls`; `before_update: true` makes one before each update")
             };
-            let all = Backups::of_job(client, view).await?.all;
+            let backups = Backups::of_job(client, view).await?;
+            backups.require_whole().map_err(|failure| {
+                failure.hint("run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`")
+            })?;
             found.push((
                 key.clone(),
-                all.into_iter().rfind(fits).ok_or_else(missing)?,
+                backups.all.into_iter().rfind(fits).ok_or_else(missing)?,
             ));
         }
         Ok(Self(found))
