@@ -13,7 +13,7 @@ pub const OUTPUT_BYTES: u64 = 64 << 20;
 /// Bytes of messages that one call may print.
 const MESSAGES_BYTES: u64 = 64 << 10;
 /// The variables of the engine that `git` and other programs get.
-pub const INHERITED: [&str; 8] = [
+pub const INHERITED: [&str; 9] = [
     "PATH",
     "http_proxy",
     "https_proxy",
@@ -22,6 +22,7 @@ pub const INHERITED: [&str; 8] = [
     "HTTPS_PROXY",
     "NO_PROXY",
     "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
 ];
 
 /// A failed call.
@@ -45,6 +46,12 @@ pub fn command(directory: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("git");
     command.args(args).current_dir(directory).env_clear();
     command.envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|own| name == own)));
+    for name in ["no_proxy", "NO_PROXY"] {
+        if let Ok(exceptions) = std::env::var(name) {
+            // libcurl knows no wildcards, but a leading dot covers the subdomains too.
+            command.env(name, exceptions.replace("*.", "."));
+        }
+    }
     command.env("GIT_TERMINAL_PROMPT", "0").env("LC_ALL", "C");
     command.stdin(Stdio::null()).stderr(Stdio::null());
     command.stdout(Stdio::piped());

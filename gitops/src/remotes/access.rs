@@ -79,8 +79,9 @@ impl Access {
                     "GIT_ALLOW_PROTOCOL",
                     if is_encrypted { "https" } else { "http:https" },
                 );
-                if let Some(ca) = content(sources, &credentials.ca).await? {
-                    access.set("GIT_SSL_CAINFO", access.write("ca", &ca)?);
+                match content(sources, &credentials.ca).await? {
+                    Some(ca) => access.set("GIT_SSL_CAINFO", access.write("ca", &ca)?),
+                    None => access.use_engine_certificates(),
                 }
                 if let Some(token) = content(sources, &credentials.token).await? {
                     access.use_token(origin, token);
@@ -96,6 +97,20 @@ impl Access {
             }
         }
         Ok(access)
+    }
+
+    /// Passes on the certificate authorities in the engine's environment, which libcurl may ignore.
+    fn use_engine_certificates(&mut self) {
+        let variable = |name| std::env::var_os(name).unwrap_or_default();
+        let file = PathBuf::from(variable("SSL_CERT_FILE"));
+        if file.is_file() {
+            self.set("GIT_SSL_CAINFO", file);
+        }
+        // With GnuTLS, libcurl takes only one directory.
+        let directories = variable("SSL_CERT_DIR");
+        if let Some(directory) = std::env::split_paths(&directories).find(|path| path.is_dir()) {
+            self.set("GIT_SSL_CAPATH", directory);
+        }
     }
 
     /// Offers the token only to this server, even if it redirects to another.

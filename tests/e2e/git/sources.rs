@@ -65,6 +65,33 @@ fn a_private_repository_is_followed_over_https() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn git_follows_the_engines_certificate_and_proxy_variables() {
+    let machine = Machine::new("git-variables");
+    GitServer::local(&machine).push(&file("red"), "Start in red");
+    create_certificate(&machine, "127.0.0.1");
+    machine
+        .shell("mkdir certs; cp ca.pem certs; openssl rehash certs")
+        .ok();
+    let _server = GitDaemon::http(&machine, &["127.0.0.1:3443", "server.pem", "dev:token"]);
+    let add = |variables: &str, host: &str| {
+        machine.run("engine stop").ok();
+        let orc = machine.orc_path();
+        machine.shell(&format!(
+            "{variables} {orc} git add --dry-run https://dev:token@{host}:3443/infra.git"
+        ))
+    };
+    add("SSL_CERT_FILE=$PWD/ca.pem", "127.0.0.1").ok();
+    add("SSL_CERT_DIR=$PWD/none:$PWD/certs", "127.0.0.1").ok();
+    // Only a direct connection gets as far as the certificate.
+    let proxy = "HTTPS_PROXY=http://127.0.0.1:9";
+    add(proxy, "git.localhost").exits(1).never_says("--ca FILE");
+    add(&format!("{proxy} NO_PROXY='*.localhost'"), "git.localhost")
+        .exits(1)
+        .says("--ca FILE");
+}
+
+#[test]
 #[ignore = "downloads an SSH server"]
 fn a_repository_is_followed_over_one_ssh_connection() {
     let machine = Machine::new("git-ssh");
