@@ -279,17 +279,26 @@ pub(crate) const FORWARDING_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const FORWARDING_SILENCE: Duration = Duration::from_secs(15);
 /// How long a new connection is watched for a refusal.
 pub(crate) const FORWARDING_REFUSAL_WAIT: Duration = Duration::from_millis(100);
-/// How long a connection must stay open before the lines on it count as delivered. HAProxy tries to reach a stopped
-/// backend for 3 seconds, and idle timeouts are rarely shorter than 5 seconds.
+/// How long a connection must stay open after a write before those lines count as delivered.
 pub(crate) const FORWARDING_CONFIRMATION: Duration = Duration::from_secs(4);
+/// A peer that closes a connection within this time is reacting to it or to its lines, rather than to a timeout.
+pub(crate) const FORWARDING_REACTION: Duration = Duration::from_millis(500);
+/// The shortest time for which the connection after a broken one stays unused. Envoy tries to reach its backend for 5
+/// seconds.
+pub(crate) const FORWARDING_FIRST_PROBE: Duration = Duration::from_secs(6);
+/// How much a peer's timeout may vary.
+pub(crate) const FORWARDING_TIMER_TOLERANCE: Duration = Duration::from_secs(2);
+/// How often an HTTP request must fail in a row before its lines are suspected.
+pub(crate) const FORWARDING_ATTEMPTS: u32 = 8;
 /// The bytes that are kept for sending them again. A peer that has taken more is reading them.
 pub(crate) const FORWARDING_UNCONFIRMED_BYTES: usize = 1 << 20;
-/// If a connection in use breaks at a younger age, a load balancer may have been waiting for its backend all along.
-pub(crate) const FORWARDING_SHORT_CONNECTION: Duration = Duration::from_secs(30);
+/// Below this age, a connection may lead to a load balancer that is still waiting for its backend. HAProxy waits for 20
+/// seconds.
+pub(crate) const FORWARDING_NEW_CONNECTION: Duration = Duration::from_secs(30);
 /// How long a collector may be unavailable before users get a warning.
 pub(crate) const FORWARDING_PATIENCE: Duration = Duration::from_secs(5);
-/// How long the warning about lost lines stays.
-pub(crate) const FORWARDING_LOSS_SHOWN: Duration = Duration::from_secs(3_600);
+/// How often a growing number of lost lines is reported.
+pub(crate) const FORWARDING_LOSS_REPORT: Duration = Duration::from_secs(60);
 /// How long an unused connection to a collector stays open.
 pub(crate) const FORWARDING_IDLE: Duration = Duration::from_secs(60);
 /// How long the report of a container's exit waits for its last lines to reach a working collector.

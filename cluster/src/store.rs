@@ -41,6 +41,9 @@ pub struct Store {
     /// On a server whose engine would not start at boot, the command that changes that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_command: Option<String>,
+    /// The services whose output may have missed its log collector recently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub log_losses: Vec<crate::problems::LogLoss>,
 }
 
 /// A process that the kernel has killed for lack of memory.

@@ -1,9 +1,11 @@
 //! Log collectors that fail, hide behind a load balancer, or refuse lines.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use crate::support::{Machine, eventually, syslog_servers};
 
@@ -116,27 +118,19 @@ fn an_outage_behind_a_load_balancer_is_reported_and_loses_no_line() {
 }
 
 /// Collects GELF messages, and closes the connection at each one that contains `poison`.
-fn picky_collector(listener: TcpListener) -> Arc<Mutex<String>> {
-    let received = Arc::<Mutex<String>>::default();
-    let shared = received.clone();
-    // The thread stops with the test process.
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let frames = BufReader::new(stream).split(0).map_while(Result::ok);
-            let texts = frames.map(|frame| String::from_utf8_lossy(&frame).into_owned());
-            for text in texts.take_while(|text| !text.contains(r#""short_message":"poison"#)) {
-                shared.lock().expect("no panic").push_str(&text);
-            }
-        }
-    });
-    received
+fn serve_picky(stream: TcpStream, received: &Mutex<String>) {
+    let frames = BufReader::new(stream).split(0).map_while(Result::ok);
+    let texts = frames.map(|frame| String::from_utf8_lossy(&frame).into_owned());
+    for text in texts.take_while(|text| !text.contains(r#""short_message":"poison"#)) {
+        received.lock().expect("no panic").push_str(&text);
+    }
 }
 
 #[test]
 #[ignore = "waits for several connections to be confirmed"]
 fn a_line_that_the_collector_always_refuses_is_skipped_and_counted() {
     let machine = Machine::new("log-poison");
-    let received = picky_collector(machine.listen("127.0.0.1:12201"));
+    let count = collector(machine.listen("127.0.0.1:12201"), serve_picky);
     machine.with_box().compose(
         "services: {box: {build: box, command: [sh, -c, 'echo before; echo poison; echo after; exec sleep 999'], \
          logging: {driver: gelf, options: {gelf-address: 'tcp://127.0.0.1:12201'}}}}",
@@ -148,11 +142,154 @@ fn a_line_that_the_collector_always_refuses_is_skipped_and_counted() {
         "after",
     ] {
         let field = format!(r#""short_message":"{text}"#);
-        eventually(text, || received.lock().expect("no panic").contains(&field));
+        eventually(text, || count(&field) > 0);
     }
     eventually("the loss is counted", || {
         has_problem(&machine, "1 line may have been lost")
     });
+    machine.leaves_nothing();
+}
+
+/// Serves each connection on its own thread, and returns a function that counts a text in what `serve` has collected.
+fn collector(
+    listener: TcpListener,
+    serve: impl Fn(TcpStream, &Mutex<String>) + Clone + Send + 'static,
+) -> impl Fn(&str) -> usize {
+    let received = Arc::<Mutex<String>>::default();
+    let shared = received.clone();
+    // The threads stop with the test process.
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (serve, shared) = (serve.clone(), shared.clone());
+            std::thread::spawn(move || serve(stream, &shared));
+        }
+    });
+    move |text| received.lock().expect("no panic").matches(text).count()
+}
+
+/// Collects text until the connection has been idle for so long.
+fn read_until_idle(stream: TcpStream, idle: Duration, received: &Mutex<String>) {
+    stream.set_read_timeout(Some(idle)).expect("a socket");
+    for line in BufReader::new(stream).lines().map_while(Result::ok) {
+        received.lock().expect("no panic").push_str(&line);
+    }
+}
+
+/// Starts a service that prints only what [`print`] tells it to.
+fn start_quiet_service(machine: &Machine, logging: &str) {
+    machine.with_box().compose(&format!(
+        "services: {{box: {{build: box, command: [sleep, '999'], stop_signal: KILL, logging: {logging}}}}}"
+    ));
+    machine.run("up -d").ok();
+}
+
+fn print(machine: &Machine, text: &str) {
+    let script = format!("printf '{text}\\n' >/proc/1/fd/1");
+    machine
+        .orc(&["exec", "-T", "box", "sh", "-c", &script])
+        .ok();
+}
+
+const SYSLOG: &str = "{driver: syslog, options: {syslog-address: 'tcp://127.0.0.1:1514'}}";
+
+#[test]
+#[ignore = "slow"]
+fn a_quiet_service_loses_no_line_while_a_load_balancer_waits_for_its_backend() {
+    let machine = Machine::new("log-patient-balancer");
+    let has_backend = Arc::new(AtomicBool::new(false));
+    let backend = has_backend.clone();
+    let count = collector(machine.listen("127.0.0.1:1514"), move |mut stream, text| {
+        if backend.load(Ordering::Relaxed) {
+            return read_until_idle(stream, Duration::from_secs(600), text);
+        }
+        let opened_at = Instant::now();
+        let step = Duration::from_millis(50);
+        stream.set_read_timeout(Some(step)).expect("a socket");
+        while opened_at.elapsed().as_secs() < 9 && !matches!(stream.read(&mut [0; 256]), Ok(0)) {}
+    });
+    start_quiet_service(&machine, SYSLOG);
+    print(&machine, "during");
+    eventually("the outage is reported", || {
+        has_problem(&machine, "cannot send")
+    });
+    has_backend.store(true, Ordering::Relaxed);
+    eventually("the problem ends", || !has_problem(&machine, ""));
+    assert_eq!((count("during"), count("orc:")), (1, 0));
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_short_idle_timeout_neither_blocks_lines_nor_keeps_repeating_them() {
+    let machine = Machine::new("log-idle-timeout");
+    let count = collector(machine.listen("127.0.0.1:1514"), |stream, text| {
+        read_until_idle(stream, Duration::from_secs(3), text);
+        text.lock().expect("no panic").push_str("<closed>");
+    });
+    start_quiet_service(&machine, SYSLOG);
+    for word in ["first", "second", "third"] {
+        print(&machine, word);
+        eventually(word, || count(&format!("{word}<closed>")) > 0);
+    }
+    assert_eq!((count("second"), count("third"), count("orc:")), (1, 1, 0));
+    assert!(!has_problem(&machine, ""));
+    machine.leaves_nothing();
+}
+
+/// Imitates Loki. It always fails for `poison`, and three times for `unlucky`.
+fn serve_loki(stream: TcpStream, received: &Mutex<String>) {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let head = (&mut stream).lines().map_while(Result::ok);
+        let head = Vec::from_iter(head.take_while(|line| !line.is_empty()));
+        let length = |line: &String| line.strip_prefix("content-length: ")?.parse().ok();
+        let Some(length) = head.iter().find_map(length) else {
+            return;
+        };
+        let mut body = vec![0; length];
+        stream.read_exact(&mut body).expect("a body");
+        let body = snap::raw::Decoder::new().decompress_vec(&body);
+        let body = String::from_utf8_lossy(&body.expect("a Snappy block")).into_owned();
+        let mut received = received.lock().expect("no panic");
+        let is_unlucky = body.contains("unlucky") && received.matches("<failed>").count() < 3;
+        let (status, text) = match is_unlucky || body.contains("poison") {
+            true => (500, "<failed>"),
+            false => (204, body.as_str()),
+        };
+        received.push_str(text);
+        let response = format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n");
+        let _ = stream.get_mut().write_all(response.as_bytes());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_line_that_makes_loki_fail_is_skipped_and_its_loss_outlives_the_container() {
+    let machine = Machine::new("log-loki-poison");
+    let count = collector(machine.listen("127.0.0.1:3100"), serve_loki);
+    start_quiet_service(
+        &machine,
+        "{driver: loki, options: {loki-url: 'http://127.0.0.1:3100/push', loki-max-backoff: 100ms}}",
+    );
+    print(&machine, "unlucky");
+    eventually("a passing failure skips nothing", || count("unlucky") == 1);
+    assert!(count("orc:") == 0 && !has_problem(&machine, ""));
+
+    print(&machine, "before\\npoison\\nafter");
+    eventually("the next line arrives", || count("after") == 1);
+    assert_eq!((count("before"), count("orc: the collector")), (1, 1));
+    let loss = "1 line may have been lost";
+    eventually("the loss is counted", || has_problem(&machine, loss));
+    for command in ["stop", "up -d --force-recreate", "engine restart"] {
+        machine.run(command).ok();
+        assert!(has_problem(&machine, loss), "{command}");
+        let why = machine.run("why box");
+        assert!((why.stdout + &why.stderr).contains(loss), "{command}");
+    }
+    machine.run("down").ok();
+    assert!(has_problem(&machine, loss));
+    machine.run("down -v").ok();
+    eventually("the loss is forgotten", || !has_problem(&machine, ""));
     machine.leaves_nothing();
 }
 

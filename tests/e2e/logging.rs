@@ -172,13 +172,17 @@ fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_contai
     });
     machine.kill_engine();
     machine.run("stop").ok();
+    eventually("the lines of a stopped container still wait", || {
+        let why = machine.run("why box");
+        (why.stdout + &why.stderr).contains("cannot forward all of its logs")
+    });
     let written = machine.run("logs --no-log-prefix").ok().to_owned();
     machine.run("down").ok();
     machine.kill_engine();
     let listener = machine.listen("127.0.0.1:1514");
     machine.run("up --no-start").ok();
-    // The engine closes the connection when it has sent the whole log.
-    let received = accept(&listener).lines().map(|line| {
+    let received = accept(&listener).lines().take(written.lines().count());
+    let received = received.map(|line| {
         let line = line.expect("a line");
         format!("{}\n", line.rsplit(' ').next().unwrap_or_default())
     });

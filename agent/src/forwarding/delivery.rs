@@ -1,9 +1,11 @@
 //! Decides when lines count as delivered, and what to do with lines that the collector refuses.
 //!
 //! Most protocols have no acknowledgments, and a load balancer accepts lines even if its backend is down. Lines on such a
-//! connection are therefore kept until it has stayed open for a few seconds, and are sent again if it breaks earlier.
+//! connection are therefore kept until it is too old for that, and are sent again if it breaks earlier. The next connection
+//! first stays unused. If that one is closed too, the lines are not the reason, and `timing` tells an outage from an idle
+//! timeout.
 //!
-//! If a batch keeps breaking new connections, it is split until one line remains. That line is skipped only if the
+//! If a batch keeps being refused, it is split until one line remains. That line is skipped only if the
 //! collector refuses it right after it has accepted another one, so an outage never causes a skip.
 
 use std::collections::VecDeque;
@@ -12,16 +14,17 @@ use std::time::Duration;
 use cluster::compose_spec::log_forwarding::Forwarding;
 use runtime::{LogLine, Stream};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::encode::{Batch, Encoder};
 use super::reporter::Reporter;
 use super::store::{Cursor, JobDirectory};
-use super::transport::{ConnectionHistory, NO_RESPONSE, SendError, Transport};
+use super::timing::{PeerTimeout, Timing};
+use super::transport::{NO_RESPONSE, SendError, Transport};
 use super::worker::Progress;
 use crate::limits::{
-    FORWARDING_CONFIRMATION, FORWARDING_PATIENCE, FORWARDING_REFUSAL_WAIT,
-    FORWARDING_SHORT_CONNECTION, FORWARDING_UNCONFIRMED_BYTES,
+    FORWARDING_ATTEMPTS, FORWARDING_CONFIRMATION, FORWARDING_NEW_CONNECTION, FORWARDING_PATIENCE,
+    FORWARDING_REACTION, FORWARDING_REFUSAL_WAIT, FORWARDING_UNCONFIRMED_BYTES,
 };
 
 pub(super) struct Delivery {
@@ -34,8 +37,8 @@ pub(super) struct Delivery {
     unconfirmed: VecDeque<Sent>,
     /// When lines were first held up, and the number of failed attempts since then.
     outage: Option<(Instant, u32)>,
-    /// When the last connection broke if it was short, and its confirmed lines that have not been counted as lost.
-    short_connection: Option<(Instant, usize)>,
+    /// Set once the peer has shown that it closes idle connections.
+    idle_timeout: Option<PeerTimeout>,
 }
 
 /// A batch that may still have to be sent again.
@@ -43,7 +46,8 @@ struct Sent {
     batch: Batch,
     /// The cursor before its first line.
     start: Cursor,
-    at: Instant,
+    /// When it counts as delivered if its connection is still open.
+    confirmed_at: Instant,
 }
 
 impl Delivery {
@@ -62,7 +66,7 @@ impl Delivery {
             progress,
             unconfirmed: VecDeque::new(),
             outage: None,
-            short_connection: None,
+            idle_timeout: None,
         }
     }
 
@@ -70,18 +74,30 @@ impl Delivery {
     pub(super) async fn deliver(&mut self, mut batch: Batch, start: Cursor) {
         self.forget_confirmed();
         if self.transport.is_connected() {
-            let history = self.transport.stream_history();
             let Err(error) = self.attempt(&mut batch, Duration::ZERO).await else {
                 return self.keep_until_confirmed(batch, start);
             };
-            if let Some(mut earlier) = self.take_unconfirmed(&error, history).await {
-                earlier.extend(batch.messages);
-                return self.deliver_in_parts(earlier).await;
+            let timing = self.transport.timing();
+            let unconfirmed = std::mem::take(&mut self.unconfirmed);
+            if let Some(start) = unconfirmed.front().map(|sent| sent.start)
+                && !self.has_read_all(&error, timing).await
+            {
+                let _ = self.directory.save(start);
+                let mut all = Batch::default();
+                all.extend(unconfirmed.into_iter().flat_map(|sent| sent.batch.messages));
+                all.extend(batch.messages);
+                return self
+                    .send_again(all, start, probe_time(&error, timing))
+                    .await;
             }
         }
-        match self.send(&mut batch, FORWARDING_REFUSAL_WAIT).await {
+        let sending = self.send(&mut batch, FORWARDING_REFUSAL_WAIT, FORWARDING_ATTEMPTS);
+        match sending.await {
             Ok(()) => self.keep_until_confirmed(batch, start),
-            Err(_) => self.deliver_in_parts(batch).await,
+            Err(error) => {
+                let wait = probe_time(&error, self.transport.timing());
+                self.send_again(batch, start, wait).await;
+            }
         }
     }
 
@@ -105,19 +121,22 @@ impl Delivery {
     /// Returns when all lines so far count as delivered, or when their connection has broken.
     pub(super) async fn wait_for_confirmation(&mut self) {
         if let Some(newest) = self.unconfirmed.back() {
-            let rest = FORWARDING_CONFIRMATION.saturating_sub(newest.at.elapsed());
-            let _ = timeout(rest, self.transport.closed()).await;
+            let _ = timeout_at(newest.confirmed_at, self.transport.closed()).await;
         }
     }
 
     fn needs_confirmation(&self) -> bool {
-        self.transport.stream_history().is_some() && !self.encoder.wants_ack()
+        self.transport.is_stream() && !self.encoder.wants_ack()
     }
 
     fn keep_until_confirmed(&mut self, batch: Batch, start: Cursor) {
         if self.needs_confirmation() && !batch.messages.is_empty() {
-            let at = Instant::now();
-            self.unconfirmed.push_back(Sent { batch, start, at });
+            let rest = FORWARDING_NEW_CONNECTION.saturating_sub(self.transport.timing().age);
+            self.unconfirmed.push_back(Sent {
+                batch,
+                start,
+                confirmed_at: Instant::now() + rest.max(FORWARDING_CONFIRMATION),
+            });
         }
     }
 
@@ -125,73 +144,38 @@ impl Delivery {
         let mut newer_bytes: usize = self.unconfirmed.iter().map(|sent| sent.batch.bytes).sum();
         while let Some(oldest) = self.unconfirmed.front() {
             newer_bytes -= oldest.batch.bytes;
-            if oldest.at.elapsed() < FORWARDING_CONFIRMATION
-                && newer_bytes < FORWARDING_UNCONFIRMED_BYTES
-            {
+            if Instant::now() < oldest.confirmed_at && newer_bytes < FORWARDING_UNCONFIRMED_BYTES {
                 break;
             }
             self.unconfirmed.pop_front();
         }
     }
 
-    /// Returns the lines that must be sent again after their connection has failed, and moves the cursor back to them.
-    async fn take_unconfirmed(
-        &mut self,
-        error: &SendError,
-        history: Option<ConnectionHistory>,
-    ) -> Option<Batch> {
-        let unconfirmed = std::mem::take(&mut self.unconfirmed);
-        let start = unconfirmed.front()?.start;
-        if self.has_read_all(error).await {
-            return None;
-        }
-        let _ = self.directory.save(start);
-        let mut batch = Batch::default();
-        batch.extend(unconfirmed.into_iter().flat_map(|sent| sent.batch.messages));
-        if let Some(history) = history {
-            self.count_doubtful(history, batch.messages.len()).await;
-        }
-        Some(batch)
+    /// Returns whether the collector had read all lines when it closed a connection, because it was idle or has stopped.
+    async fn has_read_all(&self, error: &SendError, timing: Timing) -> bool {
+        let SendError::Refused { is_orderly, .. } = *error else {
+            return false;
+        };
+        self.idle_timeout
+            .is_some_and(|timeout| timeout.matches(timing.idle))
+            || is_orderly && self.transport.has_stopped().await
     }
 
-    /// Counts the confirmed lines of a short connection as possibly lost if the one before it was short too. A single one
-    /// usually means that the collector has restarted.
-    async fn count_doubtful(&mut self, history: ConnectionHistory, resent: usize) {
-        let earlier = self.short_connection.take();
-        if history.opened_at.elapsed() >= FORWARDING_SHORT_CONNECTION {
-            return;
-        }
-        let mut lines = history.messages.saturating_sub(resent);
-        if let Some((ended_at, uncounted)) = earlier
-            && history.opened_at < ended_at + FORWARDING_SHORT_CONNECTION
-            && lines > 0
-        {
-            let address = self.transport.address();
-            let reason = format!("the connections to `{address}` keep breaking");
-            let total = uncounted + std::mem::take(&mut lines);
-            self.reporter.lose(total as u64, reason, "").await;
-        }
-        self.short_connection = Some((Instant::now(), lines));
-    }
-
-    /// Returns whether a connection has failed only because the collector has stopped, after it had read all lines.
-    async fn has_read_all(&self, error: &SendError) -> bool {
-        matches!(
-            error,
-            SendError::Refused {
-                is_orderly: true,
-                ..
-            }
-        ) && self.transport.has_stopped().await
-    }
-
-    /// Sends lines that have been refused once, and returns when each has been delivered or skipped.
-    async fn deliver_in_parts(&mut self, batch: Batch) {
+    /// Sends lines that have failed once, and returns when each has been accepted or skipped.
+    async fn send_again(&mut self, batch: Batch, start: Cursor, mut wait: Duration) {
         self.progress
             .send_modify(|progress| progress.is_failing = true);
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
-            let Err(reason) = self.send_and_confirm(&mut part).await else {
+            if part.messages.is_empty() {
+                continue;
+            }
+            let sent = self
+                .send_and_watch(&mut part, wait, FORWARDING_ATTEMPTS)
+                .await;
+            wait = FORWARDING_CONFIRMATION;
+            let Err(reason) = sent else {
+                self.keep_until_confirmed(part, start);
                 continue;
             };
             let address = self.transport.address().to_string();
@@ -200,7 +184,7 @@ impl Delivery {
                 parts.extend(part.split().into_iter().rev());
                 continue;
             }
-            self.deliver_or_skip(part, reason).await;
+            self.deliver_or_skip(part, start, reason).await;
             // The cause has been found, so the rest can go together.
             let mut rest = Batch::default();
             rest.extend(parts.drain(..).rev().flat_map(|part| part.messages));
@@ -209,15 +193,19 @@ impl Delivery {
     }
 
     /// Sends a line that was just refused and a notice about it in turns, until the collector accepts one of them.
-    async fn deliver_or_skip(&mut self, mut line: Batch, mut reason: String) {
+    async fn deliver_or_skip(&mut self, mut line: Batch, start: Cursor, mut reason: String) {
+        let wait = FORWARDING_CONFIRMATION;
         loop {
             let mut notice = self.notice(&line);
-            let accepts_others = self.send_and_confirm(&mut notice).await.is_ok();
+            let accepts_others = self.send_and_watch(&mut notice, wait, 1).await.is_ok();
             if !accepts_others {
                 self.back_off(&reason).await;
             }
-            match self.send_and_confirm(&mut line).await {
-                Ok(()) => return,
+            match self
+                .send_and_watch(&mut line, wait, FORWARDING_ATTEMPTS)
+                .await
+            {
+                Ok(()) => return self.keep_until_confirmed(line, start),
                 Err(latest) => reason = latest,
             }
             if accepts_others {
@@ -226,7 +214,7 @@ impl Delivery {
                     "`{address}` refuses a message of {} bytes: {reason}",
                     line.bytes
                 );
-                return self.reporter.lose(1, reason, "").await;
+                return self.reporter.lose(1, reason, "");
             }
         }
     }
@@ -236,9 +224,11 @@ impl Delivery {
             "orc: the collector has refused a message of {} bytes; see `orc logs`",
             line.bytes
         );
+        let message = line.messages.front();
         let notice = LogLine {
-            at_ms: line.messages.front().map_or(0, |message| message.at_ms),
-            stream: Stream::Stderr,
+            at_ms: message.map_or(0, |message| message.at_ms),
+            // Loki can fail for one stream only.
+            stream: message.map_or(Stream::Stderr, |message| message.stream),
             bytes: text.into_bytes(),
             seq: 0,
             partial: false,
@@ -248,26 +238,79 @@ impl Delivery {
         batch
     }
 
-    /// Like [`Delivery::send`], but also waits until the lines count as delivered.
-    async fn send_and_confirm(&mut self, batch: &mut Batch) -> Result<(), String> {
-        // A load balancer without a backend closes an empty connection too, so the long wait keeps lines from being blamed.
-        self.send(batch, FORWARDING_CONFIRMATION).await?;
-        if self.needs_confirmation() && !batch.messages.is_empty() {
-            let _ = timeout(FORWARDING_CONFIRMATION, self.transport.closed()).await;
-        }
-        match self.transport.take_close_error() {
-            Err(error) if !self.has_read_all(&error).await => Err(error.into_reason()),
-            _ => Ok(()),
+    /// Like [`Delivery::send`], but also watches whether the connection survives the lines. Returns the reason if the lines
+    /// may have caused a failure.
+    async fn send_and_watch(
+        &mut self,
+        batch: &mut Batch,
+        mut wait: Duration,
+        attempts: u32,
+    ) -> Result<(), String> {
+        let mut peer_timeout: Option<PeerTimeout> = None;
+        loop {
+            let sent = self.send(batch, wait, attempts).await;
+            let is_sent = sent.is_ok();
+            if is_sent && self.needs_confirmation() {
+                let time = peer_timeout.map_or(Duration::ZERO, PeerTimeout::latest);
+                let _ = timeout(time.max(FORWARDING_CONFIRMATION), self.transport.closed()).await;
+            }
+            let Err(error) = sent.and_then(|()| self.transport.take_close_error()) else {
+                return Ok(());
+            };
+            let timing = self.transport.timing();
+            if let SendError::ClosedUnused(_) = error {
+                wait = peer_timeout.insert(PeerTimeout(timing.age)).write_delay();
+            }
+            let is_outage = peer_timeout.is_some_and(|timeout| timeout.matches(timing.age));
+            if is_sent && !is_outage {
+                let idle_timeout = peer_timeout.filter(|timeout| timeout.matches(timing.idle));
+                self.idle_timeout = idle_timeout.or(self.idle_timeout);
+                if self.has_read_all(&error, timing).await {
+                    self.unconfirmed.clear();
+                    return Ok(());
+                }
+            }
+            self.give_up_earlier_parts(timing);
+            match is_outage {
+                true => self.back_off(&error.into_reason()).await,
+                false => return Err(error.into_reason()),
+            }
         }
     }
 
-    /// Sends a batch as soon as the collector is available. Returns the reason if the collector refuses it.
-    async fn send(&mut self, batch: &mut Batch, wait_before_write: Duration) -> Result<(), String> {
+    /// Drops the accepted parts of a split batch after their connection has broken, because sending them again might never
+    /// end. They have arrived if the peer was reacting to a later line.
+    fn give_up_earlier_parts(&mut self, timing: Timing) {
+        self.forget_confirmed();
+        let parts = self.unconfirmed.drain(..);
+        let lines: usize = parts.map(|sent| sent.batch.messages.len()).sum();
+        if timing.idle >= FORWARDING_REACTION {
+            let address = self.transport.address();
+            let reason = format!("the connections to `{address}` keep breaking");
+            self.reporter.lose(lines as u64, reason, "");
+        }
+    }
+
+    /// Sends a batch as soon as the collector is available. A new stream must first stay open for `wait`, and an HTTP request
+    /// gets so many `attempts`.
+    async fn send(
+        &mut self,
+        batch: &mut Batch,
+        mut wait: Duration,
+        mut attempts: u32,
+    ) -> Result<(), SendError> {
         loop {
-            match self.attempt(batch, wait_before_write).await {
-                Err(SendError::Unavailable(reason)) => self.back_off(&reason).await,
-                result => return result.map_err(SendError::into_reason),
-            }
+            let reason = match self.attempt(batch, wait).await {
+                Err(SendError::Unavailable(reason)) => reason,
+                Err(SendError::Failed(reason)) if attempts > 1 => {
+                    attempts -= 1;
+                    reason
+                }
+                result => return result,
+            };
+            self.back_off(&reason).await;
+            // A long wait is only needed to find an outage that the peer hides.
+            wait = wait.min(FORWARDING_CONFIRMATION);
         }
     }
 
@@ -306,8 +349,7 @@ impl Delivery {
             return result;
         };
         self.reporter
-            .lose(lines as u64, format!("`{address}` {reason}"), &detail)
-            .await;
+            .lose(lines as u64, format!("`{address}` {reason}"), &detail);
         Ok(())
     }
 
@@ -323,6 +365,14 @@ impl Delivery {
             self.reporter.fail(cannot_send(&address, reason)).await;
         }
         sleep(delay).await;
+    }
+}
+
+/// Returns how long the connection after a failed one stays unused.
+fn probe_time(error: &SendError, timing: Timing) -> Duration {
+    match error {
+        SendError::Refused { .. } => timing.probe_time(),
+        _ => FORWARDING_CONFIRMATION,
     }
 }
 

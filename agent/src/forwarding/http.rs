@@ -36,7 +36,8 @@ impl Connection {
         let request = self.request(body).map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
         let response = self.sender.send_request(request).await;
-        let (head, mut body) = response.map_err(io::Error::other)?.into_parts();
+        let response = response.map_err(|error| SendError::failed(&io::Error::other(error)))?;
+        let (head, mut body) = response.into_parts();
         let mut text: Vec<u8> = Vec::new();
         while text.len() < FORWARDING_RESPONSE_BYTES
             && let Some(Ok(frame)) = body.frame().await
@@ -62,7 +63,9 @@ impl Connection {
                 reason: status,
                 is_orderly: false,
             }),
-            _ => Err(SendError::Unavailable(status)),
+            // Under a rate limit, a short notice may pass where lines do not.
+            StatusCode::TOO_MANY_REQUESTS => Err(SendError::Unavailable(status)),
+            _ => Err(SendError::Failed(status)),
         }
     }
 

@@ -19,6 +19,8 @@ type Fields = BTreeMap<String, String>;
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Job {
     pub(super) stack: String,
+    /// orc 0.4 did not store it.
+    pub(super) service: Option<String>,
     pub(super) container: String,
     pub(super) logging: Logging,
     pub(super) tag: String,
@@ -39,11 +41,10 @@ impl Job {
         let Some(settings) = logging.forwarding().map_err(|error| error.to_string())? else {
             return Ok(None);
         };
-        let origin = Origin::from_labels(&config.labels).ok();
+        let key = service_of(config);
         let mut job = Self {
-            stack: origin
-                .map(|origin| origin.service.stack.0)
-                .unwrap_or_default(),
+            service: key.as_ref().map(|key| key.service.clone()),
+            stack: key.map(|key| key.stack.0).unwrap_or_default(),
             container: config.name.clone(),
             logging,
             ..Self::default()
@@ -102,6 +103,10 @@ impl Job {
         let settings = settings.map_err(|error| error.to_string())?;
         settings.ok_or_else(|| format!("unknown log driver `{}`", self.logging.driver_name()))
     }
+}
+
+pub(super) fn service_of(config: &ContainerConfig) -> Option<cluster::ServiceKey> {
+    Some(Origin::from_labels(&config.labels).ok()?.service)
 }
 
 pub(super) fn hostname() -> String {

@@ -17,10 +17,12 @@ mod delivery;
 mod encode;
 mod http;
 mod job;
+mod losses;
 mod reader;
 mod reporter;
 mod store;
 mod stream;
+mod timing;
 mod transport;
 mod worker;
 
@@ -34,6 +36,7 @@ use tokio::task::JoinHandle;
 
 use self::delivery::Delivery;
 use self::job::Job;
+use self::losses::Losses;
 use self::reporter::Reporter;
 use self::store::{Cursor, JobDirectory};
 use self::worker::{Progress, Worker};
@@ -50,6 +53,7 @@ struct Shared {
     directory: PathBuf,
     runtime: Runtime,
     events: mpsc::Sender<Event>,
+    losses: Losses,
     /// By container ID.
     workers: Mutex<BTreeMap<String, WorkerHandle>>,
 }
@@ -75,6 +79,7 @@ impl Forwarders {
         let ids =
             Vec::from_iter(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()));
         let forwarders = Self(Arc::new(Shared {
+            losses: Losses::open(directory.with_file_name("lost-logs.json")),
             directory,
             runtime,
             events,
@@ -102,7 +107,11 @@ impl Forwarders {
             return;
         }
         if let Err(error) = self.create(id).await {
-            let mut reporter = Reporter::new(id, id, self.0.events.clone());
+            let job = Job {
+                container: id.to_owned(),
+                ..Job::default()
+            };
+            let mut reporter = self.reporter(id, &job);
             reporter.fail(format!("cannot begin: {error}")).await;
         }
     }
@@ -141,7 +150,12 @@ impl Forwarders {
             false => Err("too many removed containers wait for a collector".to_owned()),
         };
         if let Err(error) = linked {
-            tracing::warn!("cannot forward the rest of the log of container {id}: {error}");
+            if let Ok(Some((job, cursor))) = self.directory(id).load() {
+                let last = self.0.runtime.last_log_number(id).await.unwrap_or(0);
+                let reason = format!("cannot keep the log of a removed container: {error}");
+                let unsent = last.saturating_sub(cursor.oldest());
+                self.reporter(id, &job).lose(unsent, reason, "");
+            }
             return self.discard(id).await;
         }
         if let Some(worker) = self.workers().get(id) {
@@ -150,10 +164,15 @@ impl Forwarders {
         }
     }
 
-    /// Deletes the unsent lines of a stack's removed containers.
+    /// Deletes the unsent lines of a stack's removed containers, and forgets its losses.
     pub(crate) async fn remove_stack(&self, stack: &str) {
         self.discard_removed(|_, worker| worker.stack == stack)
             .await;
+        self.0.losses.remove_stack(stack);
+    }
+
+    pub(crate) fn losses(&self) -> &Losses {
+        &self.0.losses
     }
 
     pub(crate) fn is_forwarding(&self, id: &str) -> bool {
@@ -201,10 +220,15 @@ impl Forwarders {
 
     async fn resume(&self, id: &str) -> Result<(), String> {
         let directory = self.directory(id);
-        let Some((job, mut cursor)) = directory.load().map_err(|error| chain(&error))? else {
+        let Some((mut job, mut cursor)) = directory.load().map_err(|error| chain(&error))? else {
             directory.remove();
             return Ok(());
         };
+        if job.service.is_none()
+            && let Ok(Some(config)) = self.0.runtime.config(id).await
+        {
+            job.service = job::service_of(&config).map(|key| key.service);
+        }
         if !directory.has_log() {
             // A power failure can cut off the end of the log, whose numbers are then used again.
             let last = self.0.runtime.last_log_number(id).await;
@@ -231,7 +255,7 @@ impl Forwarders {
             is_removed: is_removed.subscribe(),
         };
         let reader = reader::Reader::new(source, cursor, encoder.longest_line());
-        let reporter = Reporter::new(id, &job.container, self.0.events.clone());
+        let reporter = self.reporter(id, &job);
         let worker = Worker {
             reader,
             delivery: Delivery::new(settings, encoder, reporter, directory, progress_sender),
@@ -266,6 +290,10 @@ impl Forwarders {
             let _ = worker.task.await;
         }
         self.directory(id).remove();
+    }
+
+    fn reporter(&self, id: &str, job: &Job) -> Reporter {
+        Reporter::new(id, job, self.0.events.clone(), self.0.losses.clone())
     }
 
     fn directory(&self, id: &str) -> JobDirectory {

@@ -5,7 +5,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::PathBuf;
 
-use runtime::{LogCopy, Runtime};
+use futures_util::StreamExt;
+use runtime::{LogCopy, LogQuery, Runtime};
 
 use super::job::Job;
 use crate::chain;
@@ -81,9 +82,27 @@ impl JobDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
+        Ok(Some((job, self.cursor())))
+    }
+
+    /// Returns the number of linked records that follow the cursor.
+    pub(super) async fn unsent_records(&self) -> u64 {
+        let query = LogQuery {
+            tail: Some(1),
+            ..LogQuery::default()
+        };
+        let mut records = self.log().lines(query, None);
+        let mut last = 0;
+        while let Some(Ok(record)) = records.next().await {
+            last = record.seq;
+        }
+        last.saturating_sub(self.cursor().oldest())
+    }
+
+    fn cursor(&self) -> Cursor {
         // If a power failure has damaged the cursor, duplicates are better than missing lines.
         let text = fs::read_to_string(self.path.join(CURSOR)).unwrap_or_default();
-        Ok(Some((job, Cursor::parse(&text).unwrap_or_default())))
+        Cursor::parse(&text).unwrap_or_default()
     }
 
     /// Overwrites the cursor in place, which is atomic for a killed process and also works on a full disk.

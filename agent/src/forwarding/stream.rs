@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::transport::{Io, NO_RESPONSE};
 use crate::limits::{
@@ -78,10 +78,9 @@ impl ByteStream {
         }
     }
 
-    /// Fails if a new connection breaks within `time`. A load balancer accepts connections before its backend does, and a
-    /// TLS server rejects a client certificate only after the handshake.
-    pub(super) async fn wait_for_refusal(&mut self, time: Duration) -> io::Result<()> {
-        let _ = timeout(time, self.closed()).await;
+    /// Fails if [`ByteStream::closed`] has seen a new connection break. A load balancer accepts connections before its
+    /// backend does, and a TLS server rejects a client certificate only after the handshake.
+    pub(super) async fn check_for_refusal(&mut self) -> io::Result<()> {
         // Simple servers such as `nc` close their own direction, but keep reading. The first write shows that.
         self.is_half_closed = self
             .error

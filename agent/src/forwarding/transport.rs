@@ -15,10 +15,12 @@ use super::connect::connect;
 use super::encode::{Batch, Encoder};
 use super::http;
 use super::stream::{ByteStream, is_orderly_close};
+use super::timing::Timing;
 use crate::limits::{
     FORWARDING_BATCH_BYTES, FORWARDING_CONFIRMATION, FORWARDING_DATAGRAM_BURST, FORWARDING_FLUSH,
     FORWARDING_IDLE, FORWARDING_LOKI_BATCH_BYTES, FORWARDING_LOKI_BATCH_WAIT,
-    FORWARDING_REFUSAL_WAIT, FORWARDING_RETRY, FORWARDING_TIMEOUT,
+    FORWARDING_NEW_CONNECTION, FORWARDING_REACTION, FORWARDING_REFUSAL_WAIT, FORWARDING_RETRY,
+    FORWARDING_TIMEOUT,
 };
 
 pub(super) const NO_RESPONSE: &str = "it does not respond";
@@ -26,6 +28,10 @@ pub(super) const NO_RESPONSE: &str = "it does not respond";
 pub(super) enum SendError {
     /// The collector takes no lines at the moment.
     Unavailable(String),
+    /// The peer has closed a new connection after a timeout, before anything was sent.
+    ClosedUnused(String),
+    /// An HTTP request has failed. Usually the collector is unavailable, but one of the lines may be the reason.
+    Failed(String),
     /// The collector has closed the connection, or has refused the batch. One of the lines may be the reason.
     Refused {
         reason: String,
@@ -52,9 +58,15 @@ impl SendError {
     pub(super) fn into_reason(self) -> String {
         match self {
             Self::Unavailable(reason)
+            | Self::ClosedUnused(reason)
+            | Self::Failed(reason)
             | Self::Refused { reason, .. }
             | Self::Rejected { reason, .. } => reason,
         }
+    }
+
+    pub(super) fn failed(error: &io::Error) -> Self {
+        Self::Failed(reason_of(error))
     }
 
     /// Classifies an error that has followed a write.
@@ -94,13 +106,11 @@ pub(super) enum Datagrams {
 
 pub(super) struct Transport {
     settings: Forwarding,
-    connection: Option<(Connection, ConnectionHistory)>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct ConnectionHistory {
-    pub(super) opened_at: Instant,
-    pub(super) messages: usize,
+    connection: Option<Connection>,
+    /// When the latest connection was opened, even if it has been closed since.
+    opened_at: Instant,
+    /// When the latest write has ended or failed.
+    written_at: Instant,
 }
 
 impl Transport {
@@ -108,6 +118,8 @@ impl Transport {
         Self {
             settings,
             connection: None,
+            opened_at: Instant::now(),
+            written_at: Instant::now(),
         }
     }
 
@@ -119,11 +131,16 @@ impl Transport {
         self.connection.is_some()
     }
 
-    /// Returns the history of the connection if it is a stream, on which a write does not show that lines have arrived.
-    pub(super) fn stream_history(&self) -> Option<ConnectionHistory> {
-        match self.connection {
-            Some((Connection::Stream(_), history)) => Some(history),
-            _ => None,
+    /// Returns whether the connection is a stream, on which a write does not show that lines have arrived.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.connection, Some(Connection::Stream(_)))
+    }
+
+    /// Returns the times of the latest connection.
+    pub(super) fn timing(&self) -> Timing {
+        Timing {
+            age: self.opened_at.elapsed(),
+            idle: self.written_at.elapsed(),
         }
     }
 
@@ -161,19 +178,15 @@ impl Transport {
         backoff.delay(failures)
     }
 
-    fn take_young_connection(&mut self) -> Option<(Connection, ConnectionHistory)> {
+    fn take_young_connection(&mut self) -> Option<Connection> {
         let settings = &self.settings;
         // Nothing else would show that a name has a new address, or that a port leads to a new container.
         let udp_max_age = matches!(settings.address, Address::Udp(_)).then_some(FORWARDING_IDLE);
         let longest_age = settings.tuning.connection_age.or(udp_max_age);
         // A younger connection could not show that a load balancer has no backend.
-        let longest_age = longest_age.map(|age| age.max(FORWARDING_CONFIRMATION));
-        let is_young = |history: &ConnectionHistory| {
-            longest_age.is_none_or(|age| history.opened_at.elapsed() < age)
-        };
-        self.connection
-            .take()
-            .filter(|(_, history)| is_young(history))
+        let longest_age = longest_age.map(|age| age.max(FORWARDING_NEW_CONNECTION));
+        let is_young = longest_age.is_none_or(|age| self.opened_at.elapsed() < age);
+        self.connection.take().filter(|_| is_young)
     }
 
     /// Makes one attempt, after which `batch` has the messages that must be sent again. A failure closes the connection.
@@ -186,26 +199,12 @@ impl Transport {
         wait_before_write: Duration,
     ) -> Result<(), SendError> {
         let kept = self.take_young_connection();
-        let settings = &self.settings;
-        let (mut connection, mut history) = match kept {
+        let is_new = kept.is_none();
+        let mut connection = match kept {
             Some(kept) => kept,
-            None => {
-                let mut connection = self.connect(failures).await?;
-                if let Connection::Stream(stream) = &mut connection {
-                    stream.wait_for_refusal(wait_before_write).await?;
-                }
-                let opened_at = Instant::now();
-                (
-                    connection,
-                    ConnectionHistory {
-                        opened_at,
-                        messages: 0,
-                    },
-                )
-            }
+            None => self.open(failures, wait_before_write).await?,
         };
-        let is_new = history.messages == 0;
-        history.messages += batch.messages.len();
+        let settings = &self.settings;
         // A stream to a slow collector is not given up, because each new connection would repeat the batch's beginning.
         let default_limit = match connection {
             Connection::Stream(_) => Duration::MAX,
@@ -240,8 +239,10 @@ impl Transport {
             }
         };
         let limit = settings.tuning.timeout.unwrap_or(default_limit);
-        timeout(limit, sending).await.map_err(no_response)??;
-        self.connection = Some((connection, history));
+        let sent = timeout(limit, sending).await;
+        self.written_at = Instant::now();
+        sent.map_err(no_response)??;
+        self.connection = Some(connection);
         match missing {
             0 => Ok(()),
             lines => Err(SendError::Rejected {
@@ -255,14 +256,14 @@ impl Transport {
     /// Returns when the collector has closed a stream. Cancel safe.
     pub(super) async fn closed(&mut self) {
         match &mut self.connection {
-            Some((Connection::Stream(stream), _)) => stream.closed().await,
+            Some(Connection::Stream(stream)) => stream.closed().await,
             _ => std::future::pending().await,
         }
     }
 
     /// Fails, and drops the connection, if [`Transport::closed`] has returned.
     pub(super) fn take_close_error(&mut self) -> Result<(), SendError> {
-        if let Some((Connection::Stream(stream), _)) = &mut self.connection
+        if let Some(Connection::Stream(stream)) = &mut self.connection
             && let Some(error) = stream.error.take()
         {
             self.connection = None;
@@ -280,13 +281,24 @@ impl Transport {
         matches!(attempt, Ok(Err(error)) if closed.contains(&error.kind()))
     }
 
-    async fn connect(&self, failures: u32) -> Result<Connection, SendError> {
+    /// Connects, and fails if the peer closes a stream within `wait`.
+    async fn open(&mut self, failures: u32, wait: Duration) -> Result<Connection, SendError> {
         let connecting = timeout(CONNECT_TIMEOUT, connect(&self.settings, failures));
-        Ok(connecting.await.map_err(no_response)??)
+        let mut connection = connecting.await.map_err(no_response)??;
+        self.opened_at = Instant::now();
+        if let Connection::Stream(stream) = &mut connection {
+            let _ = timeout(wait, stream.closed()).await;
+            let is_timeout = self.opened_at.elapsed() >= FORWARDING_REACTION;
+            if let Some(error) = stream.error.take_if(|_| is_timeout) {
+                return Err(SendError::ClosedUnused(reason_of(&error)));
+            }
+            stream.check_for_refusal().await?;
+        }
+        Ok(connection)
     }
 
     pub(super) async fn close(&mut self) {
-        if let Some((Connection::Stream(mut stream), _)) = self.connection.take() {
+        if let Some(Connection::Stream(mut stream)) = self.connection.take() {
             // Servers log an error if TLS ends without a notice.
             let _ = timeout(FORWARDING_FLUSH, stream.io.shutdown()).await;
         }

@@ -40,11 +40,10 @@ impl Worker {
             () = expiry => false,
         };
         if !is_complete {
-            tracing::warn!(
-                "gave up forwarding the rest of the log of the removed container {} to `{}`",
-                self.delivery.reporter.container,
-                self.delivery.transport.address()
-            );
+            let unsent = self.delivery.directory.unsent_records().await;
+            let address = self.delivery.transport.address();
+            let reason = format!("gave up sending the log of a removed container to `{address}`");
+            self.delivery.reporter.lose(unsent, reason, "");
         }
         self.delivery.directory.remove();
         self.delivery.transport.close().await;
@@ -75,8 +74,7 @@ impl Worker {
         {
             let now = Instant::now();
             let is_urgent = due_at.is_some_and(|(first, _)| first <= *self.flush_to.borrow());
-            let needs_idle_timer =
-                self.delivery.transport.is_connected() || self.delivery.reporter.has_loss();
+            let needs_idle_timer = self.delivery.transport.is_connected();
             let wake_at = match due_at {
                 Some(_) if is_urgent => Some(now),
                 Some((_, at)) => Some(at),
@@ -105,10 +103,7 @@ impl Worker {
                     if missing > 0 {
                         let reason =
                             "log rotation removed lines before they were sent; raise `max-size`";
-                        self.delivery
-                            .reporter
-                            .lose(missing, reason.to_owned(), "")
-                            .await;
+                        self.delivery.reporter.lose(missing, reason.to_owned(), "");
                     }
                 }
                 Ok(None) => self.reader.joiner.finish(&mut lines),

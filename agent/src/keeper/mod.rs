@@ -52,6 +52,7 @@ impl Keeper {
         let store = Store {
             is_full: node.space().is_full(false),
             boot_command: (config.boot_command)(),
+            log_losses: node.log_forwarders.losses().list(),
             ..Store::default()
         };
         Self(Arc::new(Shared {
@@ -96,6 +97,7 @@ impl Keeper {
             () = keeper.watch_disk() => {}
             () = keeper.watch_network() => {}
             () = keeper.watch_memory() => {}
+            () = keeper.watch_log_losses() => {}
             () = keeper.clean() => {}
             () = keeper.node.record_usage() => {}
             _ = stopped.wait_for(|stopped| *stopped) => {}
@@ -112,6 +114,16 @@ fn kept(orders: &ImageOrders) -> Vec<String> {
 }
 
 impl Shared {
+    async fn watch_log_losses(&self) {
+        let report = |losses| {
+            self.store.send_if_modified(|store| {
+                let earlier = std::mem::replace(&mut store.log_losses, losses);
+                earlier != store.log_losses
+            });
+        };
+        self.node.log_forwarders.losses().follow(report).await;
+    }
+
     /// Keeps the report about images up to date. A single machine has no other node that could use it.
     async fn report(&self) {
         if self.file.is_none() {

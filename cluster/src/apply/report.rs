@@ -177,12 +177,19 @@ impl Step<'_> {
         if !self.state.tracks_data() {
             status.drop_tracking();
         }
+        let accepts_losses = self.state.cluster_version >= crate::ClusterVersion::HOSTS;
         let task = self.state.tasks.get_mut(&id)?;
         let generation =
             |status: &TaskStatus| status.container.as_ref().map_or(0, |c| c.generation);
+        // After a machine was reset to a disk snapshot, a node may lack the container and be unable to create it again.
+        let has_lost_container = accepts_losses
+            && task.is_wanted()
+            && status.problem.is_some()
+            && status.at > task.status.at;
         let is_late = status.phase < task.status.phase
             || (status.phase == task.status.phase
-                && generation(&status) < generation(&task.status));
+                && generation(&status) < generation(&task.status)
+                && !has_lost_container);
         status.shorten();
         if is_late || task.status == status {
             return None;
@@ -297,6 +304,12 @@ impl Store {
         let largest = largest.filter(|(name, _)| name.len() <= limits::REPORTED_TEXT);
         self.largest = largest.take(limits::REPORTED_USERS).collect();
         self.oom_kills.truncate(limits::REPORTED_USERS);
+        self.log_losses.truncate(limits::REPORTED_USERS);
+        self.log_losses.retain_mut(|loss| {
+            cut(&mut loss.reason);
+            version >= crate::ClusterVersion::HOSTS
+                && loss.service.to_string().len() <= limits::REPORTED_TEXT
+        });
         match &mut self.network_fault {
             Some(crate::NetworkFault::Broken { cause }) => cut(cause),
             Some(crate::NetworkFault::Firewall { name, command }) => {

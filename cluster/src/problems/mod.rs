@@ -13,6 +13,7 @@
 mod data;
 mod jobs;
 mod kind;
+mod logs;
 mod memory;
 mod nodes;
 mod routes;
@@ -26,6 +27,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::kind::{Alert, Kind};
+pub use self::logs::LogLoss;
 pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;
 pub use self::state::Observations;

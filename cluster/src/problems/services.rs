@@ -67,21 +67,6 @@ impl<'a> Replicas<'a> {
         self.service.pending.values().chain(task_waits)
     }
 
-    /// Describes a replica whose output does not reach its log collector.
-    fn log_fault(&self) -> Option<Fault> {
-        self.reporting().find_map(|replica| {
-            let status = &replica.task.status;
-            let predicate = "cannot forward all of its logs";
-            let reason = status.log_warning()?;
-            Some(Fault::new(
-                Kind::LogsNotForwarded,
-                status.at,
-                predicate,
-                reason,
-            ))
-        })
-    }
-
     /// Returns a wait that will not end without help.
     fn blocker(&self) -> Option<&Wait> {
         self.waits().find(|wait| wait.permanent || wait.needs_node)
@@ -124,8 +109,7 @@ impl Survey {
         let worst = faults
             .into_iter()
             .min_by_key(|fault| (fault.kind, fault.since));
-        let worst = worst.or_else(|| self.shortage(&replicas));
-        let Some(fault) = worst.or_else(|| replicas.log_fault()) else {
+        let Some(fault) = worst.or_else(|| self.shortage(&replicas)) else {
             return;
         };
         let (name, hint) = match key.is_proxy() {

@@ -65,6 +65,8 @@ impl Survey {
             self.check_rollback(stack, &rollback.status);
         }
         self.check_routes(&state.routes_overview(), &observed.proxies);
+        // This follows the routes, which would take it as the reason why a service is not running.
+        self.check_logs(state);
         for name in state.sources.keys() {
             if let Some(mut source) = state.source_view(name, self.now) {
                 source.check = observed.sources.get(name).cloned().unwrap_or_default();
@@ -136,7 +138,6 @@ fn is_clearly_healthy(service: &Service, replicas: &Replicas<'_>, now: Timestamp
             replica.condition(now).works()
                 && !replica.has_slow_restart()
                 && task.problem().is_none()
-                && task.status.log_warning().is_none()
                 && service.is_current(task)
         })
 }

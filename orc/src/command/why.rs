@@ -207,7 +207,10 @@ async fn relevant_problems(
 /// Returns whether the stages of a replica show a problem in more detail than its message.
 fn explains(replica: &Explanation, problem: &Problem, view: &StackView) -> bool {
     let key = ServiceKey::new(&view.name, replica.service(view));
-    !replica.is_ok() && problem.subject == Subject::Service { key }
+    // The stages know nothing about lost lines, or about the lines of a stopped container.
+    let is_shown = problem.kind != Kind::LogsNotForwarded
+        || (replica.stages.iter()).any(|stage| stage.text == problem.detail);
+    is_shown && !replica.is_ok() && problem.subject == Subject::Service { key }
 }
 
 /// Sums up a stack in which no replica needs an explanation.

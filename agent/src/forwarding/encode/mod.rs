@@ -56,7 +56,7 @@ impl Batch {
 
 /// A datagram, a framed message, or an entry of a Loki stream.
 pub(super) struct Message {
-    stream: Stream,
+    pub(super) stream: Stream,
     /// The time of its line.
     pub(super) at_ms: u64,
     pub(super) bytes: Vec<u8>,
