@@ -124,6 +124,27 @@ fn an_update_of_any_service_waits_until_a_backup_has_succeeded() {
 }
 
 #[test]
+fn a_plan_lists_only_the_backups_that_its_own_stack_waits_for() {
+    let mut bench = shop("web:1");
+    update(&mut bench, "web:2");
+    for (name, is_listed) in [("hello", true), ("blog", false)] {
+        let request = stack(json!({"name": name, "services": {"cms": {"image": "cms"}}}));
+        let kind = ChangeKind::ApplyStack(Box::new(request));
+        let plan = crate::dry_run(
+            &bench.state,
+            cluster::Change {
+                at: bench.now,
+                kind,
+            },
+        );
+        assert_eq!(
+            plan.unwrap().to_string().contains("backup of db"),
+            is_listed
+        );
+    }
+}
+
+#[test]
 fn the_copy_that_tests_backups_reaches_nothing_and_leaves_nothing() {
     let (mut bench, job) = (shop("web:1"), JobKey::new(&key("db"), VERIFY));
     let (copy, before) = (

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use cluster::State;
 use cluster::jobs::{RESTORE, VERIFY};
+use cluster::{StackName, State};
 
 use super::{Step, StepKind};
 
-/// Returns the steps between the jobs of two states. The backups that an update waits for count as done afterwards.
-pub(super) fn steps(before: &State, after: &mut State) -> Vec<Step> {
+/// Returns the steps between the jobs of two states. The backups that the planned stack waits for count as done
+/// afterwards.
+pub(super) fn steps(before: &State, after: &mut State, stack: Option<&StackName>) -> Vec<Step> {
     let mut steps = Vec::new();
     for key in BTreeSet::from_iter(before.jobs.keys().chain(after.jobs.keys())) {
         let (old, new) = (before.work_of(key), after.work_of(key));
@@ -37,7 +38,8 @@ pub(super) fn steps(before: &State, after: &mut State) -> Vec<Step> {
             cause,
         });
     }
-    for (key, job) in after.jobs.select_mut(|job| job.update.is_some()) {
+    let awaited = after.jobs.select_mut(|job| job.update.is_some());
+    for (key, job) in awaited.filter(|(key, _)| Some(&key.service.stack) == stack) {
         job.update = None;
         let (object, cause) = (
             format!("backup of {}", key.service.service),

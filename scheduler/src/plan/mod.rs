@@ -123,7 +123,7 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
     planner
         .plan
         .steps
-        .extend(jobs::steps(state, &mut planner.state));
+        .extend(jobs::steps(state, &mut planner.state, stack.as_ref()));
     for _ in 0..PLANNED_ROUNDS {
         let touched = planner.state.take_touched();
         let mut decision = decide(&planner.state, &touched, now);
