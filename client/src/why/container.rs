@@ -7,6 +7,9 @@ use super::StageState::{self, Failed, Waiting};
 use super::{Stage, stage};
 use crate::task_text::{restarts_so_far, span};
 
+/// Begins the text about the last exit of a container that runs again.
+pub(super) const EARLIER_EXIT: &str = "before that, ";
+
 /// Returns what the container has done since its start.
 pub(super) fn stages(
     replica: &Replica<'_>,
@@ -43,7 +46,16 @@ pub(super) fn stages(
         let text = format!("{exit}, {} ago", ago(exit.at));
         stages.push(match replica.exit_note() {
             _ if container.is_alive() => {
-                stage("exited", StageState::Ok, format!("before that, {text}"))
+                let is_recent_crash = container.restarts > 0
+                    && exit.code != 0
+                    && exit.error.is_none()
+                    && now.ms_since(exit.at) < cluster::limits::WATCH_MS;
+                // A present fault has its own stage, which must remain the first to be marked.
+                let state = match is_recent_crash && !condition.is_failing() {
+                    true => Waiting,
+                    false => StageState::Ok,
+                };
+                stage("exited", state, format!("{EARLIER_EXIT}{text}"))
             }
             _ if condition.works() => stage("completed", StageState::Ok, text),
             note if note.is_empty() || error.is_some() => stage("exited", exit_state, text),

@@ -70,6 +70,9 @@ impl Explanation {
             ("started", StageState::Failed) => "cannot start",
             ("started", _) => "has not started yet",
             ("crashes", _) => "keeps crashing",
+            ("exited", _) if blocker.text.starts_with(super::container::EARLIER_EXIT) => {
+                "has crashed recently"
+            }
             ("exited", _) => "has exited",
             ("health", StageState::Failed) => "is unhealthy",
             ("health", _) => "is not healthy yet",

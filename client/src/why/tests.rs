@@ -122,6 +122,30 @@ fn the_stages_end_with_the_state_of_the_container() {
 }
 
 #[test]
+fn a_running_container_is_marked_only_after_a_recent_crash() {
+    for (code, restarts, at, summary) in [
+        (1, 1, 59_000, "has crashed recently"),
+        (1, 1, 500, "is running"),
+        (0, 1, 59_000, "is running"),
+        // A user has restarted it.
+        (143, 0, 59_000, "is running"),
+    ] {
+        let task = container(ContainerState::Running, |container| {
+            container.restarts = restarts;
+            container.exit = exit(code, None).map(|exit| Exit {
+                at: Timestamp(at),
+                ..exit
+            });
+        });
+        let view = stack(vec![("web", service(1, vec![task]))]);
+        assert_eq!(
+            explain(&view, "web", &Pulls::default(), NOW)[0].summary(),
+            summary
+        );
+    }
+}
+
+#[test]
 fn a_failed_preparation_shows_when_it_is_retried() {
     let mut view = task(1, None);
     view.task.status.problem = Some(Problem {
