@@ -13,6 +13,7 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::project;
+use client::Client;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::history::{self, ServiceChange};
@@ -63,17 +64,14 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.restart_if_outdated(output).await?;
     let found = client.history(&stack).await?;
     let found = found.ok_or_else(|| no_history(&stack))?;
-    let target = target_of(args, &found, &stack)?;
+    let waiting = waiting_services(&mut client, &stack).await?;
+    let target = target_of(args, &found, &stack, !waiting.is_empty())?;
     let mut watch = StackWatch::open(&mut client, &stack).await?;
     let note = client
         .site()
         .note(RevisionOrigin::Rollback, args.message.as_deref());
     let mut put = history::restore(&found, target, watch.view(), &stack, note);
     put.stop_options = client::ops::grace(args.timeout);
-    let changes = history::compare(
-        &history::running_services(Some(&found)),
-        &history::services_of(&found, target),
-    );
     let data = match args.with_data {
         true => Some(RevisionData::find(&mut client, &stack, target).await?),
         false => None,
@@ -88,10 +86,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         return Ok(());
     }
-    let changed = changes
-        .into_iter()
-        .filter(|(name, change)| *change != ServiceChange::Removed && put.selects(name));
-    let mut changed: BTreeSet<String> = changed.map(|(name, _)| name).collect();
+    let mut changed = changed_services(&found, target, &waiting);
+    changed.retain(|name| put.selects(name));
     let request = StackRequest::restoring(put);
     request.check_ports(&mut client, output).await?;
     if let Some(data) = data {
@@ -114,6 +110,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let reply = client.apply(&request.put, false).await?;
         watch.wait_for_version(reply.version).await?;
     }
+    (client.warn_of_moved_data(&found, &request.put, output)).await?;
     for name in skipped_migrations(&request.put, watch.view()) {
         changed.remove(name);
         output.note(&skipped_note(name, target.number));
@@ -126,8 +123,40 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 
     let new = client.history(&stack).await?;
     let newest = new.as_ref().and_then(|history| history.newest());
-    let newest = newest.filter(|new| found.newest().is_none_or(|old| old.number != new.number));
+    // A waiting revision with the target's content takes effect now.
+    let old = found.newest().filter(|_| waiting.is_empty());
+    let newest = newest.filter(|new| old.is_none_or(|old| old.number != new.number));
     show_result(args, &stack, newest, target, output)
+}
+
+/// Returns the services of a revision that get new containers when it is restored.
+fn changed_services(
+    found: &History,
+    target: &Revision,
+    waiting: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let changes = history::compare(
+        &history::running_services(Some(found)),
+        &history::services_of(found, target),
+    );
+    let changed = changes
+        .into_iter()
+        .filter(|(_, change)| *change != ServiceChange::Removed);
+    let waiting = waiting
+        .iter()
+        .filter(|name| target.services.contains_key(*name));
+    changed
+        .map(|(name, _)| name)
+        .chain(waiting.cloned())
+        .collect()
+}
+
+/// Returns the services that do not run the newest revision yet, because it waits for a backup.
+async fn waiting_services(client: &mut Client, stack: &str) -> Outcome<BTreeSet<String>> {
+    let jobs = client.jobs().await?.jobs.into_iter();
+    let own = jobs.filter(|view| view.key.service.stack.0 == stack);
+    let updates = own.filter_map(|view| view.job.update);
+    Ok(updates.flat_map(|update| update.services).collect())
 }
 
 fn is_newest(history: &History, revision: &Revision) -> bool {
@@ -170,13 +199,35 @@ fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<
     services.keys().filter(is_skipped).collect()
 }
 
-/// Returns the revision to restore.
-fn target_of<'a>(args: &Args, found: &'a History, stack: &str) -> Outcome<&'a Revision> {
+/// Returns the revision to restore. `is_waiting` means that the newest one has not been applied yet.
+fn target_of<'a>(
+    args: &Args,
+    found: &'a History,
+    stack: &str,
+    is_waiting: bool,
+) -> Outcome<&'a Revision> {
     if let Some(name) = &args.revision {
         return history::find(found, stack, name);
     }
-    let restored = restored_after_failure(found).filter(|_| args.with_data);
-    restored.or(found.rollback_target()).ok_or_else(|| {
+    match restored_after_failures(found)[..] {
+        _ if !args.with_data => {}
+        [] => {}
+        [only] => return Ok(only),
+        // The first may lose much good data, and the last may have the damage of an earlier failure.
+        [last, .., first] => {
+            let command = format!("orc -p {stack} rollback --with-data");
+            let (first, last) = (first.number, last.number);
+            return Err(Failure::new(format!(
+                "several releases of stack `{stack}` have failed in a row, and each may have changed the data"
+            ))
+            .hint(format!(
+                "run `{command} r{first}` for the data from before the first failure, or `{command} r{last}` for the data from before the last"
+            )));
+        }
+    }
+    let newest = found.newest().filter(|_| is_waiting);
+    let last_good = newest.and_then(|newest| found.last_success_before(newest.number));
+    last_good.or(found.rollback_target()).ok_or_else(|| {
         Failure::new(format!(
             "stack `{stack}` has no other revision that succeeded"
         ))
@@ -184,18 +235,22 @@ fn target_of<'a>(args: &Args, found: &'a History, stack: &str) -> Outcome<&'a Re
     })
 }
 
-/// Returns the revision to which the stack was rolled back after a failed release, if that was its last change. The
-/// data still has the failed release's changes then.
-fn restored_after_failure(history: &History) -> Option<&Revision> {
-    let [earlier @ .., failed, newest] = &history.revisions[..] else {
-        return None;
-    };
-    if newest.note.origin != RevisionOrigin::Rollback || failed.rollout == Rollout::Succeeded {
-        return None;
+/// Returns the revisions that ran before each of the failed releases that the history ends with, the newest first, if
+/// the stack was rolled back to them. The data still has the changes of those releases.
+fn restored_after_failures(history: &History) -> Vec<&Revision> {
+    let mut found = Vec::new();
+    let mut revisions = &history.revisions[..];
+    while let [earlier @ .., failed, rollback] = revisions
+        && rollback.note.origin == RevisionOrigin::Rollback
+        && failed.rollout != Rollout::Succeeded
+        && let Some(index) = earlier.iter().rposition(|revision| {
+            revision.rollout == Rollout::Succeeded && history.has_same_content(revision, rollback)
+        })
+    {
+        found.push(&earlier[index]);
+        revisions = &earlier[..=index];
     }
-    earlier.iter().rfind(|revision| {
-        revision.rollout == Rollout::Succeeded && history.has_same_content(revision, newest)
-    })
+    found
 }
 
 /// Prints the new revision, and says that volumes keep their data. Without a new revision, nothing has changed.
@@ -206,7 +261,7 @@ fn show_result(
     target: &Revision,
     output: &Output,
 ) -> Outcome {
-    let volumes = history::volumes_of(target);
+    let volumes = history::volumes_of(new.unwrap_or(target));
     let volumes = volumes.into_iter().filter(|_| !args.with_data);
     let volumes: Vec<String> = volumes.map(|name| name.0).collect();
     let old = format!("r{}", target.number);
