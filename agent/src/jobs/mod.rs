@@ -9,12 +9,14 @@
 //!   reversal-<service> says how to put the previous data back
 //!   revert-<service>   tells whether that is done
 //! <data_dir>/path-ids/<id>        the id that a restored directory of the host has inherited from its backup
+//! <data_dir>/backup-serials/<id>  the number of this node's last backup in a repository
 //! ```
 
 mod command;
 mod data;
 mod freeze;
 mod kept_dump;
+mod lineage;
 mod output;
 mod restore;
 mod save;
@@ -26,7 +28,8 @@ use std::time::Duration;
 
 use api::node::WorkProgress;
 use backup::Restic;
-use cluster::jobs::{JobKey, Order, Repository, Step, Verdict};
+use cluster::compose_spec::Consistency;
+use cluster::jobs::{FAILED_DUMP_NOTE, JobKey, Order, Repository, Save, Step, Verdict};
 use futures_util::Stream;
 use images::volume::Replacement;
 use tokio::sync::watch;
@@ -174,7 +177,7 @@ impl Work {
                 let command = self.start_command(task, command, false).await?;
                 self.finish_command(command, None).await?;
             }
-            Step::Save(save) => return self.save(&save).await,
+            Step::Save(save) => return self.save_with_fallback(*save).await,
             Step::Fetch(fetch) => self.fetch(*fetch).await?,
             Step::Switch(service) => return self.switch(&service).await,
             Step::KeepDump {
@@ -193,6 +196,27 @@ impl Work {
             }
         }
         Ok(String::new())
+    }
+
+    /// Saves the files if the order allows that, and the dump command has failed rather than the target.
+    async fn save_with_fallback(&self, mut order: Save) -> Done {
+        let is_dump = matches!(order.consistency, Consistency::Dump { .. });
+        match (self.save(&order).await, order.fallback.take()) {
+            (Err(Failure(_, reason)), Some(fallback))
+                if is_dump && reason.starts_with("its command ") =>
+            {
+                order.consistency = fallback;
+                let summary = self.save(&order).await;
+                let summary = summary.map_err(|Failure(verdict, second)| {
+                    Failure(
+                        verdict,
+                        format!("{reason}; cannot save the files instead: {second}"),
+                    )
+                })?;
+                Ok(format!("{summary}{FAILED_DUMP_NOTE}{reason}"))
+            }
+            (result, _) => result,
+        }
     }
 
     async fn end_run(&self, is_meant: impl Fn(&Run) -> bool) -> Done<()> {

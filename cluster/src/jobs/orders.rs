@@ -146,6 +146,12 @@ pub struct Save {
     /// Whether any replica could have made the backup, so that the IDs of its volumes say nothing about the data.
     #[serde(default)]
     pub is_replicated: bool,
+    /// The node that makes the backup; `None` from a leader before 0.5.
+    #[serde(default)]
+    pub node: Option<crate::NodeId>,
+    /// The way to save the files if the dump command fails.
+    #[serde(default)]
+    pub fallback: Option<Consistency>,
 }
 
 /// The details of a restore.

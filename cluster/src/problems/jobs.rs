@@ -1,9 +1,17 @@
 //! The problems of jobs, backups and rollbacks with data.
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::jobs::{Cause, Job, JobKey, RollbackStatus, SHRUNK_NOTE, Verdict};
+use crate::jobs::{
+    Cause, FAILED_DUMP_NOTE, Job, JobKey, RESET_NOTE, RESTORE, RollbackStatus, Run, SHRUNK_NOTE,
+    Verdict,
+};
 use crate::limits::HARMLESS_FAILURE_MS;
 use crate::{RevisionOrigin, ServiceKey, StackName, State};
+
+/// Returns the text that follows a note in the result of a run.
+fn text_after<'a>(run: &'a Run, note: &str) -> Option<&'a str> {
+    run.detail.split_once(note)?.1.split(';').next()
+}
 
 impl Survey {
     /// Checks the last run of a job.
@@ -51,8 +59,7 @@ impl Survey {
 
     fn check_backup_size(&mut self, key: &JobKey, job: &Job) {
         let Some(run) = &job.last_success else { return };
-        if let Some((_, rest)) = run.detail.split_once(SHRUNK_NOTE) {
-            let sizes = rest.split(';').next().unwrap_or(rest);
+        if let Some(sizes) = text_after(run, SHRUNK_NOTE) {
             let message = format!("the backup of {} has shrunk from {sizes}", key.service);
             let subject = Subject::Service {
                 key: key.service.clone(),
@@ -60,6 +67,54 @@ impl Survey {
             let problem = Problem::new(Kind::BackupShrunk, subject, run.began_at, message);
             self.add(problem.hint(key.shrunk_advice()));
         }
+    }
+
+    /// Checks whether the last backup has the files of a database, because its dump had failed.
+    fn check_dump(&mut self, key: &JobKey, job: &Job) {
+        let run = job
+            .last_success
+            .as_ref()
+            .filter(|_| job.failure().is_none());
+        if let Some((run, reason)) =
+            run.and_then(|run| Some((run, text_after(run, FAILED_DUMP_NOTE)?)))
+        {
+            let ServiceKey { stack, service } = &key.service;
+            let message = format!(
+                "the dump of {} failed before an update, so its files were saved instead: {reason}",
+                key.service
+            );
+            let subject = Subject::Job { key: key.clone() };
+            let problem = Problem::new(Kind::JobFailed, subject, run.began_at, message);
+            let hint = format!("try the dump again with `orc -p {stack} backup run {service}`");
+            self.add(problem.hint(hint).only_warn_if(true));
+        }
+    }
+
+    /// Checks whether a recent backup has found that its node's disk was reset, and nobody has restored the data since.
+    fn check_reset(&mut self, state: &State, key: &JobKey, job: &Job) {
+        let mut runs = job.history.iter().rev();
+        let Some((run, id)) = runs.find_map(|run| Some((run, text_after(run, RESET_NOTE)?))) else {
+            return;
+        };
+        let restore = state.jobs.get(&JobKey::new(&key.service, RESTORE));
+        let restored_at = restore.and_then(|job| Some(job.last_success.as_ref()?.began_at));
+        if restored_at > Some(run.began_at)
+            || self.has_passed(run.began_at.plus_ms(HARMLESS_FAILURE_MS))
+        {
+            return;
+        }
+        let ServiceKey { stack, service } = &key.service;
+        let message = format!(
+            "backup {id} may have newer data than service {}, whose node's disk was reset to an earlier state",
+            key.service
+        );
+        let subject = Subject::Service {
+            key: key.service.clone(),
+        };
+        let problem = Problem::new(Kind::VolumeDiverged, subject, run.began_at, message);
+        self.add(problem.hint(format!(
+            "to bring that data back, run `orc -p {stack} backup restore {service} {id}`"
+        )));
     }
 
     /// Checks for services whose backups have ended or moved without a failure that would show it.
@@ -73,6 +128,8 @@ impl Survey {
         }
         for (key, job) in &state.jobs {
             self.check_backup_size(key, job);
+            self.check_dump(key, job);
+            self.check_reset(state, key, job);
             if let Some((former, run)) = state
                 .former_repository(key, job)
                 .zip(job.last_success.as_ref())

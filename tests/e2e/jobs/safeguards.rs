@@ -47,7 +47,17 @@ fn a_rollback_with_data_after_an_automatic_one_undoes_only_the_failed_release() 
         .exits(0)
         .says(" of r2,")
         .never_says("nothing to do");
-    machine.run("rollback --with-data -y").ok();
+
+    // Each further attempt saves the damaged data.
+    for _ in 0..5 {
+        machine.run("up -d --wait --rollback").exits(1);
+    }
+    machine
+        .run("rollback --with-data -y")
+        .exits(1)
+        .says("--with-data r2`")
+        .says("--with-data r12`");
+    machine.run("rollback --with-data r2 -y").ok();
     assert_eq!(in_box(&machine, "cat /data/rows"), "second");
 }
 
@@ -72,6 +82,76 @@ fn an_update_saves_files_instead_of_a_dump_only_if_the_database_is_unhealthy() {
         "false\ntrue"
     );
     assert_eq!(machine.run("backup extract box /data/large").ok(), "rows");
+}
+
+#[test]
+#[ignore = "slow"]
+fn neither_a_failing_dump_nor_a_missing_target_blocks_the_way_back() {
+    let machine = Machine::new("failing-dump");
+    add_directory(&machine, "vault");
+    let options = ", before_update: true, consistency: {dump: [sh, -c, 'test -z \"$$WRONG\" && echo rows'], load: [cat], covers: /data}";
+    let good = start_box(&machine, "", options);
+    machine.run("up -d --wait").ok();
+    let wrong = format!("{good}    environment: [WRONG=1]\n");
+    machine.compose(&wrong).run("up -d --wait").ok();
+    machine.compose(&good).run("up -d --wait").ok();
+    assert_eq!(
+        machine.run("backup ls --format {{.Dump}}").ok(),
+        "false\ntrue"
+    );
+    let retry = "-p shop backup run box";
+    machine
+        .run("status")
+        .says("files were saved instead")
+        .says(retry);
+    machine.run(retry).ok();
+    assert_eq!(problem_kinds(&machine), "");
+
+    // The waiting revision has the content of the last good one.
+    let unhealthy =
+        format!("{wrong}    healthcheck: {{test: 'false', interval: 1s, retries: 1}}\n");
+    machine.compose(&unhealthy).run("up -d --wait").exits(1);
+    machine.shell("mv vault unmounted").ok();
+    machine.compose(&good).run("up -d --wait").exits(1);
+    machine.run("rollback").exits(0).says("restores r3");
+    assert_eq!(in_box(&machine, "echo ${WRONG:-right}"), "right");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_backup_that_a_reset_disk_has_forgotten_is_kept_and_reported() {
+    let machine = Machine::new("reset-disk");
+    add_directory(&machine, "vault");
+    start_box(&machine, "", ", keep: {last: 1}");
+    let back_up = |rows: &str| {
+        in_box(&machine, &format!("echo {rows} >/data/rows"));
+        machine.run("job run box/backup").ok();
+        Vec::from_iter(
+            machine
+                .run("backup ls --format {{.ID}}")
+                .ok()
+                .lines()
+                .map(str::to_owned),
+        )
+    };
+    let serials = machine.data().join("backup-serials");
+    back_up("old");
+    machine
+        .shell(&format!("cp -a {} snapshot", serials.display()))
+        .ok();
+    let newer = back_up("new");
+    assert_eq!((newer.len(), &*problem_kinds(&machine)), (1, ""));
+    machine
+        .shell(&format!("cp -a snapshot/. {}", serials.display()))
+        .ok();
+    for _ in 0..2 {
+        assert_eq!(back_up("old")[1..], newer);
+    }
+    let restore = format!("-p shop backup restore box {}", &newer[0][..8]);
+    machine.run("status").says(&restore);
+    machine.run(&restore).ok();
+    assert_eq!(in_box(&machine, "cat /data/rows"), "new");
+    assert_eq!(problem_kinds(&machine), "");
 }
 
 #[test]

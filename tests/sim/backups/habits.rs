@@ -75,6 +75,18 @@ impl Life {
         self.await_boot()
     }
 
+    /// The machine returns to a snapshot of its disk from before the last backup, which then has rows that no other has.
+    pub(super) fn reset_disk(&mut self) -> Result<(), Violation> {
+        let snapshot = (self.files()?.clone(), self.vault().serials.clone());
+        self.write_and_back_up(0)?;
+        let newer = (self.vault().last_id.clone(), self.files()?.rows.clone());
+        let key = (format!("stacks/{}", self.key), self.world.rng.next());
+        self.promised.insert(key, newer);
+        *self.files()? = snapshot.0;
+        self.vault().serials = snapshot.1;
+        self.write_and_back_up(0)
+    }
+
     /// Lets the dumps of some weeks lose their rows, although they exit with 0.
     pub(super) fn lose_rows_in_dumps(&mut self) -> Result<(), Violation> {
         self.write_and_back_up(0)?;

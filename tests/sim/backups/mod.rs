@@ -52,14 +52,15 @@ enum Event {
     DeleteDirectory,
     EmptyDirectory,
     CopyDirectory,
+    DiskIsReset,
 }
 
 #[rustfmt::skip]
-const EVENTS: [Event; 24] = {
+const EVENTS: [Event; 25] = {
     use Event::*;
     [Backup, Backup, Backup, Weeks, TargetFails, DownWithVolumes, RenameService, RenameStack, MoveMount, SwitchVolume,
      Restore, Restore, RestoreCrashes, DiskIsMissing, RestoredCopy, Drill, SwitchKind, SwitchKind,
-     Release, Release, DumpFails, DeleteDirectory, EmptyDirectory, CopyDirectory]
+     Release, Release, DumpFails, DeleteDirectory, EmptyDirectory, CopyDirectory, DiskIsReset]
 };
 
 struct Life {
@@ -430,6 +431,7 @@ impl Life {
             Event::DeleteDirectory => self.delete_directory()?,
             Event::EmptyDirectory => self.empty_directory()?,
             Event::CopyDirectory => self.copy_directory()?,
+            Event::DiskIsReset => self.reset_disk()?,
         }
         if self.files()?.schema != self.release {
             return Err("the application runs on an old schema".to_owned());

@@ -25,6 +25,8 @@ pub(crate) struct Vault {
     pub(super) loses_rows: bool,
     /// The last snapshot that was written.
     pub(super) last_id: String,
+    /// The number of the last backup in each repository, as the disk of the node has it.
+    pub(super) serials: BTreeMap<String, u64>,
     /// The volume that a restore is about to replace with the files, and afterwards the files that it has replaced.
     exchange: Option<(String, Option<VolumeFiles>)>,
 }
@@ -78,6 +80,10 @@ impl Vault {
             target,
             empty: None,
         }];
+        let repository = &save.repository.location;
+        let old = self.repositories.entry(repository.clone()).or_default();
+        let serial = self.serials.entry(repository.clone()).or_default();
+        *serial = snapshot.follow(old, save.node.ok_or("no node")?, *serial).0;
         self.upload(
             &save.repository.location,
             snapshot,

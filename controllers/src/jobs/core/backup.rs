@@ -4,7 +4,7 @@ use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
 use cluster::jobs::{Cause, Mark, Save, Snapshot, Step};
-use cluster::{ClusterVersion, Task, Timestamp};
+use cluster::{ClusterVersion, RevisionOrigin, Rollout, Task, Timestamp};
 
 use super::Stage;
 use super::run::{Flow, Runner, check_node, ready_replica};
@@ -65,6 +65,8 @@ impl Runner<'_> {
                     && !runner.run.options.accepts_size,
                 schedule: Some(rule.schedule),
                 is_replicated: state.is_replicated(service),
+                node: Some(node),
+                fallback: runner.fallback(),
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
@@ -102,6 +104,14 @@ impl Runner<'_> {
         if is_failing(&self.state.replica(task), self.input.now) {
             labels.mark(Mark::Failing);
         }
+        let history = self.state.histories.get(&task.service.stack);
+        let revision = history.and_then(|history| history.revision(labels.revision));
+        if revision.is_some_and(|revision| {
+            revision.rollout != Rollout::Succeeded
+                || revision.note.origin == RevisionOrigin::Rollback
+        }) {
+            labels.set_after_failed_release();
+        }
         self.state.label_migrations(&task.service, &mut labels);
         if self.state.is_delegated(&task.service.stack) {
             labels.mark(Mark::Delegated);
@@ -112,6 +122,13 @@ impl Runner<'_> {
     /// Returns whether to save the files of a database that cannot produce a dump. The waiting update may be its fix.
     fn must_skip_dump(&self, task: &Task) -> bool {
         self.run.cause == Cause::Update && is_failing(&self.state.replica(task), self.input.now)
+    }
+
+    /// Returns what to do if a dump fails. The waiting update may be its fix, as when it corrects a password.
+    fn fallback(&self) -> Option<Consistency> {
+        // The files of one replica cannot be restored.
+        (self.run.cause == Cause::Update && !self.state.is_replicated(&self.job.service))
+            .then_some(Consistency::Freeze(FALLBACK_PAUSE_MS))
     }
 
     /// Returns the revision that has written the data. While an update waits for this backup, that is not the newest.
