@@ -1,11 +1,11 @@
-//! Starts the migrations that restored data lacks. See `cluster/src/jobs/data_revision.rs`.
+//! Starts the migrations that restored or empty data lacks. See `cluster/src/jobs/data_revision.rs`.
 
 use std::collections::BTreeSet;
 
 use crate::apply::Step;
 use crate::apply::decision::service_mut;
 use crate::jobs::Snapshot;
-use crate::{ClusterVersion, RunState, ServiceKey, Task};
+use crate::{ClusterVersion, Place, Refusal, RunState, ServiceKey, Task};
 
 impl Step<'_> {
     /// Starts the migrations that a backup lacks, and returns them.
@@ -38,6 +38,16 @@ impl Step<'_> {
             self.set_undone(key, undone);
         }
         migrations
+    }
+
+    /// Forgets the data in a place, and migrates the empty storage that waiting services get instead.
+    pub(super) fn give_up_data(&mut self, place: &Place) -> Result<(), Refusal> {
+        let migrations = self.state.migrations_of_awaited(place);
+        self.forget_place(place)?;
+        for migration in &migrations {
+            self.start_as_new(migration);
+        }
+        Ok(())
     }
 
     /// Records the revisions whose migrations a service's data lacks. Returns the previous ones.

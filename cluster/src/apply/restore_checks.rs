@@ -1,8 +1,8 @@
 //! Decides whether a backup may be restored into a service, and whether the service keeps running meanwhile.
 
 use crate::apply::{conflict, conflict_with_hint};
-use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Snapshot};
-use crate::{ClusterVersion, Refusal, RunState, ServiceKey, State};
+use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Run, Snapshot};
+use crate::{ClusterVersion, Refusal, RunState, ServiceKey, StackName, State};
 
 impl State {
     /// Returns whether a service runs on empty storage to load a dump. Clients must not reach it then.
@@ -17,6 +17,28 @@ impl State {
                 && !run.restore.is_in_place
                 && run.restore.phase != RestorePhase::Starting
         })
+    }
+
+    /// Refuses a deployment while a restore keeps services stopped, because it would start or replace them.
+    pub(super) fn check_no_replacement(&self, stack: &StackName) -> Result<(), Refusal> {
+        // A rollback with data has its own refusal.
+        let applies =
+            self.cluster_version >= ClusterVersion::DATA_CHECKS && !self.is_rolling_back(stack);
+        let is_replacing = |run: &Run| {
+            (run.has_switched || !run.stopped.is_empty())
+                && run.restore.phase != RestorePhase::Starting
+        };
+        let mut jobs = self.jobs_of(stack).filter(|_| applies);
+        match jobs.find(|(_, job)| job.running.as_ref().is_some_and(is_replacing)) {
+            Some((job, _)) => Err(conflict_with_hint(
+                format!("the data of `{}` is being restored", job.service.service),
+                &format!(
+                    "try again when the restore has ended, or end it with `orc -p {stack} job stop {}`",
+                    job.short()
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether a restore loads its dump into the running service. Emptying one replica's volume would only make it

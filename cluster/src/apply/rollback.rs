@@ -22,6 +22,9 @@ impl State {
 
     /// Refuses requests that would start containers on half-restored data, or replace that data.
     pub(super) fn check_rollbacks(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        if let ChangeKind::ApplyStack(request) = kind {
+            self.check_no_replacement(&request.spec.name)?;
+        }
         if let ChangeKind::ApplyStack(request) = kind
             && request.note.origin != RevisionOrigin::Rollback
             && let Some(Rollback { plan: None, status }) = self.rollbacks.get(&request.spec.name)

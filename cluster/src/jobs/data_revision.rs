@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use super::Snapshot;
 use crate::{
-    ClusterVersion, FIRST_SLOT, History, Revision, Rollout, RunState, Service, ServiceKey, State,
-    Task,
+    ClusterVersion, FIRST_SLOT, History, MigrationKind, Place, Revision, Rollout, RunState,
+    Service, ServiceKey, ServiceSpec, StackSpec, State, Task,
 };
 
 impl State {
@@ -106,15 +106,96 @@ impl State {
                     .binds()
                     .any(|(_, kind)| kind == crate::PathKind::Data)
         };
+        self.service(key)
+            .is_some_and(|service| self.is_migration(key, service) && mounts_files(service))
+            && self.has_run_since(key, snapshot)
+    }
+
+    fn has_run_since(&self, key: &ServiceKey, snapshot: &Snapshot) -> bool {
         let mut starts = self.tasks_of(key).filter_map(|task| {
             let container = task.container()?;
             container
                 .started_at
                 .max(container.exit.as_ref().map(|exit| exit.at))
         });
-        self.service(key)
-            .is_some_and(|service| self.is_migration(key, service) && mounts_files(service))
-            && starts.any(|at| at > snapshot.at)
+        starts.any(|at| at > snapshot.at)
+    }
+
+    /// Returns the migrations that are newer than a backup, in the stacks that depend on a service's stack in `orc.yaml`.
+    /// A restore does not run them, because nothing says which of the stack's databases they use.
+    #[doc(hidden)] // Only for the job controller.
+    #[must_use]
+    pub fn newer_in_dependent_stacks(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Vec<(ServiceKey, MigrationKind)> {
+        let owner = self.owner_of(&key.stack);
+        let stacks = owner.into_iter().flat_map(|(_, source, _)| &source.stacks);
+        let dependents =
+            stacks.filter(|(_, stack)| stack.definition.depends_on.contains(&key.stack));
+        let services = dependents.flat_map(|(name, _)| self.services_of_revision(name));
+        let newer = services.filter_map(|(other, _)| {
+            let service = self.migrating_service(&other)?;
+            let history = self.histories.get(&other.stack)?;
+            let first = history.revision(introduced_in(history, history.newest()?, &other)?)?;
+            let kind = match self.is_migration(&other, service) {
+                true => MigrationKind::Service,
+                false => MigrationKind::PreStart,
+            };
+            let is_newer = first.at > snapshot.at || self.has_run_since(&other, snapshot);
+            is_newer.then_some((other, kind))
+        });
+        newer.collect()
+    }
+
+    /// Returns the names of the migrations that must run again, because a new spec gives a service other storage.
+    pub(crate) fn migrations_for_new_storage(&self, new: &StackSpec) -> BTreeSet<String> {
+        let written = |spec: &ServiceSpec| {
+            let mounts = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
+            Vec::from_iter(mounts.filter_map(|mount| spec.location_of(mount)))
+        };
+        let moved = self
+            .services_of_revision(&new.name)
+            .filter(|(key, service)| {
+                let before = written(&service.spec);
+                let mut after = new
+                    .services
+                    .get(&key.service)
+                    .into_iter()
+                    .flat_map(|spec| written(spec));
+                after.any(|location| !before.contains(&location))
+            });
+        let migrations = moved.flat_map(|(key, _)| self.migrations_of_data(&key));
+        let names = migrations.map(|key| key.service);
+        names
+            .filter(|name| new.services.contains_key(name))
+            .collect()
+    }
+
+    /// Returns the migrations that must run again if the services that wait for the data in a place start without it.
+    pub(crate) fn migrations_of_awaited(&self, place: &Place) -> BTreeSet<ServiceKey> {
+        let waiting = self.services().filter(|(key, service)| {
+            let volumes = service.spec.volumes.values().cloned().map(Place::Volume);
+            let mut mounted = service.spec.places().map(|(_, place)| place).chain(volumes);
+            let is_active =
+                |task: &Task| task.is_alive() && self.is_up(task.node) || self.has_completed(task);
+            service.run == RunState::Started
+                && mounted.any(|mounted| place.contains(&mounted))
+                && !self.tasks_of(key).any(is_active)
+        });
+        waiting
+            .flat_map(|(key, _)| self.migrations_of_data(&key))
+            .collect()
+    }
+
+    fn migrations_of_data(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
+        let mut clients = self.clients_of(key);
+        clients.retain(|client| {
+            self.cluster_version >= ClusterVersion::DATA_CHECKS
+                && self.migrating_service(client).is_some()
+        });
+        clients
     }
 
     /// Returns whether a restore has undone what a service's migration did in a revision.

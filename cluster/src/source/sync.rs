@@ -203,10 +203,27 @@ impl State {
         let own = self.own_status(source, name, stack, now);
         match own.state {
             SyncState::Applying => self
-                .wait_for_dependencies(source, stack, now)
+                .wait_for_restore(name, stack)
+                .or_else(|| self.wait_for_dependencies(source, stack, now))
                 .unwrap_or(own),
             _ => own,
         }
+    }
+
+    /// Returns the wait for a restore in a stack or in its dependencies. An update would replace the containers that
+    /// the restore works with, or migrate data that is about to be replaced.
+    fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
+        let stacks = std::iter::once(name).chain(&stack.definition.depends_on);
+        let mut jobs = stacks.flat_map(|name| self.jobs_of(name));
+        let (job, _) =
+            jobs.find(|(job, _)| self.has_facts() && self.is_being_restored(&job.service))?;
+        Some(Status {
+            is_progressing: true,
+            ..Status::new(
+                SyncState::Waiting,
+                format!("for the restore of `{}`", job.service),
+            )
+        })
     }
 
     /// Returns the state of a stack without regard to its dependencies. A suspended stack that matches the commit does

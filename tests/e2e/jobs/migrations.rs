@@ -1,7 +1,7 @@
 //! Restored data gets the migrations that it lacks, and no others.
 
 use super::{NEVER, add_directory, in_box, problem_kinds};
-use crate::support::{Cluster, Machine, eventually};
+use crate::support::{Cluster, GitServer, Machine, eventually};
 
 /// Deploys a release whose migration appends its number to the schema. `web` notes the schema that it has started on.
 fn release(machine: &Machine, number: u32, is_pre_start: bool) {
@@ -149,4 +149,77 @@ fn a_mounted_script_runs_if_it_has_run_since_the_backup() {
         .ok();
     machine.run("backup restore box").ok();
     assert_eq!(in_box(&machine, "cat /data/schema"), "2");
+}
+
+#[test]
+#[ignore = "slow"]
+fn commits_and_restores_keep_the_schema_of_followed_stacks() {
+    let machine = Machine::new("followed-schema");
+    add_directory(machine.with_box(), "vault");
+    machine
+        .compose("services: {box: {build: box, image: localhost/box}}")
+        .run("build")
+        .ok();
+    let server = GitServer::local(&machine);
+    let web = "web: {image: orc/demo, command: demo sleep, stop_signal: SIGKILL, depends_on: {migrate: {condition: service_completed_successfully}}}";
+    let write_app = |version: u32| {
+        let migrate =
+            format!("migrate: {{image: localhost/box, command: echo migrated {version}}}");
+        machine.file(
+            "source/app/compose.yaml",
+            &format!("services: {{{web}, {migrate}}}"),
+        );
+    };
+    // Only `box` has the volume, so a new one does not change the migration. `load` waits for a file.
+    let write_database = |version: u32, volume: &str| {
+        let dump = "{dump: [echo, rows], load: [sh, -c, 'cat; touch /loading; until rm /go; do sleep 0.1; done'], covers: /data}";
+        let file = format!("volumes: {{{volume}: }}
+services:
+  box: {{image: localhost/box, command: sleep 1000, stop_signal: SIGKILL, volumes: ['{volume}:/data'],
+    x-backup: {{to: vault, schedule: {NEVER}, before_update: true, consistency: {dump}}}}}
+  migrate: {{image: localhost/box, command: echo {version}, depends_on: [box]}}
+  {web}");
+        machine.file("source/db/compose.yaml", &file);
+    };
+    let migration_id = || machine.run("-p db ps -aq migrate").ok().to_owned();
+    machine.file(
+        "source/orc.yaml",
+        "stacks: {db: {path: db}, app: {path: app, depends_on: [db]}}",
+    );
+    write_database(1, "data");
+    write_app(1);
+    server.commit("Begin");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    machine.run("-p db job run box/backup").ok();
+    write_app(2);
+    server.commit("Migrate from the other stack");
+    machine.run("git sync").ok();
+
+    let restore = std::thread::scope(|scope| {
+        let restore = scope.spawn(|| machine.run("-p db backup restore box"));
+        eventually("the dump is being loaded", || {
+            machine.run("-p db exec -T box test -e /loading").code == 0
+        });
+        write_database(2, "data");
+        server.commit("Migrate during the restore");
+        machine.run("git sync -d").ok();
+        eventually("the commit waits", || {
+            crate::git::row(&machine, "db")["Detail"] == "for the restore of `db/box`"
+        });
+        machine.run("-p db exec -T box touch /go").ok();
+        restore.join().expect("the command ends")
+    });
+    let migrate = "-p app run --rm migrate";
+    restore.exits(0).says(migrate);
+    machine.run(migrate).exits(0).says("migrated 2");
+    machine.run("git sync").ok();
+
+    let before = migration_id();
+    write_database(2, "empty");
+    server.commit("Use another volume");
+    machine.run("volume forget db_data -y").ok();
+    machine.run("git sync").ok();
+    assert_ne!(migration_id(), before);
 }

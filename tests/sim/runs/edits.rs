@@ -97,3 +97,53 @@ fn a_backup_test_reports_only_the_backups_that_it_began_with() {
     assert_eq!(verdict, Verdict::Succeeded, "{detail}");
     assert!(!detail.contains("late"), "{detail}");
 }
+
+/// Returns a release with a migration, whose updates wait for a backup.
+fn guarded_release(version: u32) -> ChangeKind {
+    release_edited(version, |services| {
+        services["db"]["x-backup"]["before_update"] = true.into();
+        let on_database = services["app"]["depends_on"].clone();
+        services["migrate"] =
+            json!({"image": format!("migration:{version}"), "depends_on": on_database});
+        services["app"]["depends_on"] =
+            json!({"migrate": {"condition": "service_completed_successfully"}});
+    })
+}
+
+#[test]
+fn a_deployment_at_any_step_of_a_restore_is_refused_or_follows_it() {
+    let mut accepted = Vec::new();
+    for steps in 0.. {
+        let mut scenario =
+            Scenario::with_releases(1, Operation::Restore, None, guarded_release).unwrap();
+        let state = scenario.world.leader_state().expect("a leader");
+        let node = state.node_with_data(&service("db")).expect("a node");
+        scenario
+            .world
+            .submit(&Operation::Restore.request(state, node));
+        let last_step = scenario.driver.steps + steps;
+        let is_reached = |scenario: &Scenario| {
+            (scenario.driver.steps > last_step || scenario.result().is_some()).then_some(())
+        };
+        scenario
+            .run_until("the step is reached", is_reached)
+            .unwrap();
+        if scenario.result().is_some() {
+            break;
+        }
+        scenario.world.submit(&guarded_release(3));
+        let (verdict, detail) = scenario
+            .run_until("the restore ends", Scenario::result)
+            .unwrap();
+        assert_eq!(verdict, Verdict::Succeeded, "after step {steps}: {detail}");
+        let revisions = |scenario: &Scenario| {
+            let history = &scenario.world.leader_state().ok()?.histories[&stack()];
+            (!history.is_rolling_out()).then_some(history.revisions.len())
+        };
+        accepted.push(scenario.run_until("the update ends", revisions).unwrap() == 3);
+    }
+    assert!(
+        accepted.contains(&true) && accepted.contains(&false),
+        "{accepted:?}"
+    );
+}

@@ -1,7 +1,7 @@
 //! Follows the migrations that run again because a restored backup lacks them.
 
 use cluster::jobs::Snapshot;
-use cluster::{RolloutProgress, RunState};
+use cluster::{MigrationKind, RolloutProgress, RunState};
 
 use super::Stage;
 use super::run::{Flow, Halt, Runner};
@@ -12,9 +12,10 @@ impl Runner<'_> {
         let state = self.state;
         let mut is_working = false;
         for key in &self.run.restore.migrations {
-            let service = state
-                .service(key)
-                .filter(|service| service.run == RunState::Started);
+            // A backup that an update waits for cannot begin before this restore has ended.
+            let service = state.service(key).filter(|service| {
+                service.run == RunState::Started && state.awaited_backup(key).is_none()
+            });
             let Some(service) = service.filter(|_| state.has_unfinished_migration(key)) else {
                 continue;
             };
@@ -56,6 +57,19 @@ impl Runner<'_> {
                 false => format!("; `{name}` has migrated this data of r{revision}"),
             }
         });
-        notes.collect()
+        let elsewhere = self
+            .state
+            .newer_in_dependent_stacks(&self.job.service, snapshot);
+        let advice = elsewhere.into_iter().map(|(key, kind)| {
+            let command = match kind {
+                MigrationKind::Service => "run --rm",
+                MigrationKind::PreStart => "restart",
+            };
+            format!(
+                "; this data may lack the migration of `{key}`, so run `orc -p {} {command} {}`",
+                key.stack, key.service
+            )
+        });
+        notes.chain(advice).collect()
     }
 }

@@ -94,6 +94,10 @@ impl Runner<'_> {
                 "; it starts when the services that it needs have their data",
             ));
         }
+        // That backup cannot begin before this restore has ended.
+        if state.awaited_backup(key).is_some() {
+            return Ok(Some("; it is updated once this data has been backed up"));
+        }
         let progress = state.service_progress(key, service, self.input.now);
         let progress = self.once_steady(progress, state.tasks_of(key));
         let dependencies = service.spec.compose.depends_on.keys();
