@@ -119,8 +119,8 @@ impl State {
         let mut outages = Outages::of(replicas, now);
         outages.0.retain(|name, outage| {
             let key = ServiceKey::new(stack, name);
-            let lost_home = || self.lost_home(&key, &self.service(&key)?.spec);
-            if outage.kind == OutageKind::Waiting && lost_home().is_some() {
+            let data_wait = || self.data_wait(&key, self.service(&key)?);
+            if outage.kind == OutageKind::Waiting && data_wait().is_some() {
                 outage.kind = OutageKind::Host;
             }
             match outage.kind {
@@ -194,6 +194,33 @@ impl State {
         })
     }
 
+    /// Describes the wait of a service whose data is on a node that is down or has left the cluster.
+    pub(crate) fn data_wait(&self, key: &ServiceKey, service: &Service) -> Option<String> {
+        let (name, spec) = (&key.service, &service.spec);
+        if let Some(node) = self.lost_home(key, spec) {
+            let node = node.name();
+            return Some(format!(
+                "`{name}` waits for its data on node {node}, which is down"
+            ));
+        }
+        if !self.has_facts() || spec.is_global() {
+            return None;
+        }
+        let named = spec.volumes.values();
+        let named = named.filter_map(|name| self.volumes.get(name));
+        let anonymous = self.slot_volumes(key, service, crate::FIRST_SLOT);
+        let anonymous = anonymous.into_iter().map(|(_, volume)| volume);
+        let awaited = anonymous
+            .filter(|volume| spec.backup().is_some() || self.holds_anonymous_database(volume));
+        let volumes = named.chain(awaited);
+        let of_volumes =
+            volumes.filter_map(|volume| volume.node.filter(|_| volume.spec.has_one_home()));
+        let of_homes = self.homes_of(key, spec).into_iter().map(|home| home.node);
+        (of_volumes.chain(of_homes))
+            .any(|node| !self.nodes.contains_key(&node))
+            .then(|| format!("`{name}` waits for its data, whose node has left the cluster"))
+    }
+
     /// Describes the failure of a machine that keeps a replica of a service from running.
     #[must_use]
     pub fn interruption(&self, key: &ServiceKey, service: &Service) -> Option<String> {
@@ -215,14 +242,9 @@ impl State {
             self.tasks_of(key)
                 .any(|task| service.is_current(task) && self.has_completed(task))
         };
-        if let Some(node) = self
-            .lost_home(key, &service.spec)
-            .filter(|_| service.size() > 0 && !has_completed())
-        {
-            let node = node.name();
-            return Some(format!(
-                "`{name}` waits for its data on node {node}, which is down"
-            ));
+        let data_wait = self.data_wait(key, service);
+        if data_wait.is_some() && service.size() > 0 && !has_completed() {
+            return data_wait;
         }
         let is_recovering = |task: &Task| match self.has_facts() {
             true => self.replica(task).is_returning_from_host_failure(),

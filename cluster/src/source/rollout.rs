@@ -17,23 +17,18 @@ impl State {
         })
     }
 
-    /// Describes a service that cannot start before a node returns.
+    /// Describes a service that cannot start before a node returns, or its data is restored.
     fn service_without_data(&self, name: &StackName) -> Option<String> {
         let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
         let mut services = self.services_of_revision(name).filter(|_| is_tracked);
         services.find_map(|(key, service)| {
-            let node = self.lost_home(&key, &service.spec)?.name();
+            let reason = self.data_wait(&key, service)?;
             let is_waiting = service.started_slots().count()
                 > self
                     .tasks_to_start(&key, service)
                     .filter(|task| self.is_up(task.node) || self.has_completed(task))
                     .count();
-            is_waiting.then(|| {
-                format!(
-                    "`{}` waits for its data on node {node}, which is down",
-                    key.service
-                )
-            })
+            is_waiting.then_some(reason)
         })
     }
 

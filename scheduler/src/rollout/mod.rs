@@ -140,9 +140,11 @@ fn failure(
                 progress.reason()
             ))
         }
-        RolloutProgress::Starting { .. } => blame.own.iter().find_map(|(key, _)| {
+        RolloutProgress::Starting { .. } => blame.own.iter().find_map(|(key, service)| {
             let wait = round.permanent_wait(key)?;
-            Some(format!("`{}` cannot start: {wait}", key.service))
+            // No spec can bring back the data of a node that was removed, and neither can a rollback.
+            let is_interrupted = round.state.interruption(key, service).is_some();
+            (!is_interrupted).then(|| format!("`{}` cannot start: {wait}", key.service))
         }),
         _ => None,
     }

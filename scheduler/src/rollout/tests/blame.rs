@@ -103,6 +103,36 @@ fn a_lost_database_pauses_a_rollout_or_its_watch_until_it_returns() {
 }
 
 #[test]
+fn data_on_a_removed_node_delays_a_rollout_but_excuses_no_impossible_spec() {
+    let services = |web: Value| json!({"db": database(), "web": web});
+    let impossible = json!({"image": "two", "deploy": placed("==none")});
+    for waited_ms in [0, 70_000] {
+        for (web, is_good) in [(json!({"image": "two"}), true), (impossible.clone(), false)] {
+            let mut shop = settled(3, services(json!({"image": "one"})));
+            let node = shop.node_of("db");
+            lose(&mut shop.bench, node);
+            shop.remove_node(node);
+            shop.run_for(waited_ms);
+            shop.deploy(services(web));
+            shop.run_for(3 * TIMEOUT_MS);
+            shop.forget_volume();
+            shop.run_for(70_000);
+            let (result, image) = match is_good {
+                true => ("succeeded", "two"),
+                false => ("rolled back", "one"),
+            };
+            assert_eq!(
+                shop.results()[..2],
+                ["succeeded", result],
+                "{}",
+                shop.reason(2)
+            );
+            assert_eq!(shop.running("web"), [image]);
+        }
+    }
+}
+
+#[test]
 fn a_node_that_is_down_delays_a_rollout_but_excuses_no_crash() {
     for (web, result) in [("two", "running"), ("crash-0", "rolled back")] {
         let mut shop = settled(2, json!({"web": {"image": "one"}}));

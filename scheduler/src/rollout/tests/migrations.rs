@@ -148,13 +148,7 @@ fn a_migration_on_a_lost_node_runs_nowhere_else_until_that_node_is_removed() {
             .waits()
             .contains("the migration may still be running there")
     );
-    let removal = MembershipAction::RemoveNode {
-        node: NodeId(node),
-        lose_volumes: false,
-        force: true,
-        leaving: false,
-    };
-    shop.bench.apply(ChangeKind::Membership(removal)).unwrap();
+    shop.remove_node(node);
     shop.run_for(10_000);
     assert_eq!(shop.starts[2..], ["migrate job-5000:2", "web one"]);
 }
@@ -302,5 +296,23 @@ fn the_old_release_starts_elsewhere_if_its_node_fails_during_the_migration() {
         assert_eq!(shop.starts, ["migrate job-500000:2", "web one", "web two"]);
         assert_eq!(shop.results(), ["succeeded"; 2]);
         assert!(shop.bench.state.has_exact_lookup());
+    }
+}
+
+#[test]
+fn a_migration_runs_again_only_if_its_database_starts_without_its_data() {
+    for (is_lost, starts) in [(true, &["db db", "migrate job-0"][..]), (false, &[])] {
+        let mut services = release("migrate", "job-0", "one");
+        services["db"] = database();
+        let mut shop = established(2, services);
+        if is_lost {
+            let node = shop.node_of("db");
+            lose(&mut shop.bench, node);
+            shop.run_for(10_000);
+        }
+        shop.forget_volume();
+        shop.run_for(10_000);
+        shop.starts.retain(|start| start != "web one");
+        assert_eq!(shop.starts, starts);
     }
 }

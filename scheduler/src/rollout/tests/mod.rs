@@ -81,6 +81,24 @@ impl Shop {
         self.apply(request);
     }
 
+    /// Does what `orc node rm --force` does.
+    fn remove_node(&mut self, node: u64) {
+        let removal = cluster::MembershipAction::RemoveNode {
+            node: cluster::NodeId(node),
+            lose_volumes: false,
+            force: true,
+            leaving: false,
+        };
+        self.bench.apply(ChangeKind::Membership(removal)).unwrap();
+    }
+
+    /// Does what `orc volume forget hello_data` does.
+    fn forget_volume(&mut self) {
+        let forget = cluster::DataAction::Forget(cluster::Place::parse("hello_data"));
+        let kind = ChangeKind::SetResource(cluster::ResourceAction::Data(forget));
+        self.bench.apply(kind).unwrap();
+    }
+
     fn apply(&mut self, mut request: ApplyStack) {
         request.remove_orphans = true;
         self.bench.up(request).unwrap();
