@@ -56,6 +56,33 @@ impl State {
         }
         Ok(changed)
     }
+
+    /// Returns whether a sync would only bring back the release that was rolled back, although nobody has asked for it.
+    /// The inputs of a stack also change with variables and settings that do not affect its spec.
+    fn repeats_rolled_back(&self, source: &str, stack: &Followed, request: &ApplyStack) -> bool {
+        let name = &request.spec.name;
+        let history = self.histories.get(name).filter(|_| self.has_facts());
+        let applied = stack.applied.as_ref().filter(|_| !stack.is_outdated);
+        let Some((history, applied)) = history.zip(applied) else {
+            return false;
+        };
+        let Some((undone, newest)) = history.revision(applied.revision).zip(history.newest())
+        else {
+            return false;
+        };
+        // A longer timeout may be the fix for a release that orc has rolled back.
+        let has_more_time = newest.note.failure.is_some()
+            && (history.guard.as_ref())
+                .is_some_and(|guard| guard.policy.timeout_ms < stack.definition.policy.timeout_ms);
+        if history.has_same_content(undone, newest) || has_more_time {
+            return false;
+        }
+        let mut request = request.clone();
+        let rights = self.admit_request(Deployer::Source(source), &mut request);
+        super::lan::drop_unreachable_ports(self, &mut request.spec);
+        rights.is_ok_and(|rights| rights.is_confined() == self.rights_of(name).is_confined())
+            && history.is_spec_of(undone, &request.spec)
+    }
 }
 
 impl Step<'_> {
@@ -92,25 +119,20 @@ impl Step<'_> {
         if !self.state.has_stack_rights() {
             self.state.confine_restricted(&source, &mut request)?;
         }
+        if self.state.repeats_rolled_back(&source, stack, &request) {
+            self.change_followed(source, &name, |stack| {
+                stack.rejection = None;
+                if let Some(applied) = &mut stack.applied {
+                    applied.inputs = inputs;
+                }
+            });
+            return Ok(());
+        }
         self.complete_request(&mut request, stack);
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request, Deployer::Source(&source))?;
         self.audit_source(&source, "up", &name, AuditResult::Accepted);
-        let adopted = self
-            .state
-            .tasks
-            .values()
-            .filter(|task| task.service.stack == name && !task.survives_reboots);
-        let adopted: Vec<_> = adopted
-            .filter(|_| self.state.tracks_data())
-            .map(|task| task.id)
-            .collect();
-        for id in adopted {
-            if let Some(task) = self.state.tasks.get_mut(&id) {
-                task.survives_reboots = true;
-            }
-            self.mark_task_changed(id);
-        }
+        self.keep_across_reboots(&name);
         let former_owner = former_owner.filter(|owner| *owner != source);
         if let Some(other) = former_owner.and_then(|owner| self.state.sources.get_mut(&owner)) {
             other.stacks.remove(&name);
@@ -139,6 +161,25 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Makes the tasks that a source has adopted start after a reboot.
+    fn keep_across_reboots(&mut self, name: &StackName) {
+        let adopted = self
+            .state
+            .tasks
+            .values()
+            .filter(|task| task.service.stack == *name && !task.survives_reboots);
+        let adopted: Vec<_> = adopted
+            .filter(|_| self.state.tracks_data())
+            .map(|task| task.id)
+            .collect();
+        for id in adopted {
+            if let Some(task) = self.state.tasks.get_mut(&id) {
+                task.survives_reboots = true;
+            }
+            self.mark_task_changed(id);
+        }
+    }
+
     /// Adds what the state knows about a followed stack to the request of a sync.
     fn complete_request(&self, request: &mut ApplyStack, stack: &Followed) {
         request.remove_orphans = true;
@@ -154,6 +195,8 @@ impl Step<'_> {
                 request.newer_images.insert(name.clone());
             }
         }
+        let migrations = self.state.migrations_for_new_storage(&request.spec);
+        request.force_recreate.extend(migrations);
         self.keep_manual_changes(request, |command| {
             stack.definition.allow_manual.contains(&command)
         });

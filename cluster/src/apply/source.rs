@@ -25,6 +25,7 @@ impl Step<'_> {
         };
         self.events
             .extend(drops_blobs(&source, &action).then_some(Event::Files));
+        source.retry_resumed(&action, self.state.cluster_version);
         match action {
             SourceAction::Follow(settings) => self.set_options(&name, &mut source, settings),
             SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
@@ -244,7 +245,9 @@ impl Step<'_> {
             stack
                 .images
                 .extend(retry.images.remove(name).unwrap_or_default());
-            stack.is_outdated |= has_failed || !stack.images.is_empty();
+            // A commit that is still due may have the content that was rolled back, which returns only on request.
+            let may_return = result == SyncState::RolledBack && self.state.has_facts();
+            stack.is_outdated |= has_failed || may_return || !stack.images.is_empty();
             stack.rejection = None;
         }
         Ok(())

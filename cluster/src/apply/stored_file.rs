@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::apply::{Step, conflict_with_hint};
 use crate::hash::mix;
 use crate::{
-    ApplyStack, ClusterVersion, Event, ExternalFiles, FileKind, Refusal, RevisionNote,
+    ApplyStack, ClusterVersion, Event, ExternalFiles, FileKind, History, Refusal, RevisionNote,
     RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec, State, StoredFile,
 };
 
@@ -78,7 +78,12 @@ impl Step<'_> {
                 .and_then(|history| Some(history.newest()?.number))
         };
         let before = newest(self.state);
+        let policy = self.state.histories.get(name).and_then(History::policy);
         self.record_request(request, stack_before);
+        // The new revision continues the release that the engine is supervising.
+        if let Some(policy) = policy.filter(|_| self.state.has_facts()) {
+            self.guard_rollout(name, policy);
+        }
         self.record_migrations(request, migrations);
         let mut sources = self.state.sources.iter();
         let owner =
@@ -140,6 +145,7 @@ impl State {
                 && self.resolve_files(&mut spec).is_ok()
                 && spec.files != service.spec.files
             {
+                self.pin_deployed_image(&ServiceKey::new(name, service_name), &mut spec);
                 request.spec.services.insert(service_name.clone(), spec);
                 request
                     .scale

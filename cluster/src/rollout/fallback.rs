@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::{History, Revision, Rollout, ServiceSpec};
+use crate::{History, Revision, Rollout, ServiceSpec, StackSpec};
 
 /// Returns a spec without the paths of the deployer's machine, and without the confinement that orc 0.4 stored in it.
 fn portable(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
@@ -76,6 +76,30 @@ impl History {
         self.has_same_content(old, &restored)
     }
 
+    /// Returns whether a requested spec is the one that has led to a revision. External secrets count by name.
+    pub(crate) fn is_spec_of(&self, revision: &Revision, requested: &StackSpec) -> bool {
+        let is_requested = |(name, old, image): (&String, &Arc<ServiceSpec>, Option<&str>)| {
+            let mut old = ServiceSpec::clone(old);
+            if let Some(external) = old.external.take() {
+                old.hash = external.hash;
+                for (index, key) in external.keys {
+                    if let Some(file) = old.files.get_mut(index) {
+                        file.digest = key;
+                    }
+                }
+            }
+            requested.services.get(name).is_some_and(|new| {
+                let images = image.zip(new.image_id.as_deref());
+                images.is_none_or(|(old, new)| old == new)
+                    && super::history::is_same_spec(&Arc::new(old), new)
+            })
+        };
+        revision.services.len() == requested.services.len()
+            && self.services(revision).all(is_requested)
+            && (revision.networks.iter()).all(|(key, old)| requested.networks.get(key) == Some(old))
+            && (revision.volumes.iter()).all(|(key, old)| requested.volumes.get(key) == Some(old))
+    }
+
     /// Returns the revision that an automatic rollback restores, unless that would change nothing.
     pub(crate) fn automatic_target(&self) -> Option<&Revision> {
         let newest = self.newest()?;
@@ -113,7 +137,7 @@ impl History {
     }
 
     /// Returns the rules for the newest revision while the engine supervises it.
-    pub(super) fn policy(&self) -> Option<crate::RolloutPolicy> {
+    pub(crate) fn policy(&self) -> Option<crate::RolloutPolicy> {
         let of_rollout = self.guard().map(|guard| guard.policy);
         let of_watch = self
             .assessment

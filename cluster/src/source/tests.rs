@@ -13,6 +13,7 @@ struct Bench {
     state: State,
     now: Timestamp,
     allow_manual: BTreeSet<ManualCommand>,
+    timeout_ms: u64,
 }
 
 fn name(text: &str) -> StackName {
@@ -26,6 +27,7 @@ impl Bench {
             state: State::new(),
             now: Timestamp(0),
             allow_manual: BTreeSet::new(),
+            timeout_ms: 1_000,
         };
         bench.act(SourceAction::Follow(SourceSettings::default()));
         bench.push(stacks);
@@ -56,7 +58,7 @@ impl Bench {
                     .map(|other| StackName(other.into()))
                     .collect(),
                 policy: RolloutPolicy {
-                    timeout_ms: 1_000,
+                    timeout_ms: self.timeout_ms,
                     rolls_back: true,
                 },
                 allow_manual: self.allow_manual.clone(),
@@ -72,8 +74,9 @@ impl Bench {
             .decide_sync(&self.state.sources["infra"], self.now)
     }
 
+    /// Versions that differ only in their case have the same spec.
     fn apply(&mut self, stack: &str, inputs: &str) -> Result<(), Refusal> {
-        let project = json!({"name": stack, "services": {"web": {"image": inputs, "scale": 0, "network_mode": "none"}}});
+        let project = json!({"name": stack, "services": {"web": {"image": inputs.to_lowercase(), "scale": 0, "network_mode": "none"}}});
         let spec = StackSpec::from_project(
             &serde_json::from_value(project).unwrap(),
             &FileDigests::default(),
@@ -215,6 +218,32 @@ fn rolled_back_content_returns_only_on_request() {
     );
     bench.act(SourceAction::Retry(Retry::default()));
     assert_eq!([bench.converge(), bench.problems()], ["+a+c +b", ""]);
+}
+
+#[test]
+fn other_inputs_with_the_same_spec_do_not_end_a_rollback() {
+    for (commit, timeout_ms, is_requested, problems) in [
+        ("aX", 1_000, false, "a rolled back"),
+        ("aX", 1_000, true, ""),
+        ("aX", 2_000, false, ""),
+        ("ay", 1_000, false, ""),
+    ] {
+        let mut bench = Bench::new("a1");
+        bench.state.cluster_version = ClusterVersion::CURRENT;
+        bench.push("ax");
+        bench.apply("a", "x").unwrap();
+        bench.fail("a");
+        bench.timeout_ms = timeout_ms;
+        bench.push(commit);
+        if is_requested {
+            bench.act(SourceAction::Retry(Retry::default()));
+        }
+        assert_eq!(
+            [bench.converge(), bench.problems()],
+            ["+a", problems],
+            "{commit}"
+        );
+    }
 }
 
 #[test]

@@ -275,3 +275,47 @@ secrets: {key: {external: true, name: password}, own: {environment: OWN}}";
         .lines()
         .for_each(|name| _ = digests.never_says(name));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_outlasts_a_new_secret_and_an_unused_variable() {
+    let machine = Machine::new("git-rotation");
+    let server = GitServer::local(&machine);
+    machine
+        .file("old", "1")
+        .file("new", "2")
+        .file("source/page", "mounted");
+    machine.run("secret create token old").ok();
+    let push = |version: &str| {
+        let app = format!(
+            "{{image: orc/demo, command: demo sleep, stop_grace_period: 0s, environment: {{V: {version}}}, secrets: [token], volumes: ['./page:/page:ro']}}"
+        );
+        let file = format!(
+            "{{name: shop, services: {{app: {app}}}, secrets: {{token: {{external: true}}}}}}"
+        );
+        server.push(&file, version);
+    };
+    let version = || {
+        machine
+            .run("-p shop exec -T app demo env V")
+            .stdout
+            .trim()
+            .to_owned()
+    };
+    push("good");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    push("bad");
+    for command in ["git sync", "-p shop rollback", "secret update token new"] {
+        machine.run(command).ok();
+    }
+    // Its exit code reports the rollback.
+    machine
+        .run("git set infra --env UNUSED=1")
+        .says("rolled back");
+    eventually("the old version runs", || version() == "good");
+    assert_eq!(super::row(&machine, "shop")["State"], "rolled back");
+    machine.run("git sync").ok();
+    assert_eq!(version(), "bad");
+}

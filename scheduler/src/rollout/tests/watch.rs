@@ -193,3 +193,53 @@ fn a_watch_does_not_end_while_health_checks_are_failing() {
         assert_eq!(shop.results(), ["succeeded", result]);
     }
 }
+
+#[test]
+fn an_update_of_a_secret_continues_the_supervision_of_a_release() {
+    use cluster::{FileDigests, ResourceAction, StackSpec, StoredFile};
+    let key = || "secret/token".to_owned();
+    let file = |digit: &str| StoredFile {
+        digest: digit.repeat(64),
+        size: 1,
+        created_at: Timestamp(0),
+    };
+    let release = |image: &str| {
+        let services = json!({"web": {"image": image}, "mailer": {"image": "x", "secrets": [{"source": "token"}]}});
+        let project = json!({"name": "hello", "services": services, "secrets": {"token": {"external": true}}});
+        let digests = FileDigests {
+            secrets: [("token".to_owned(), key())].into(),
+            ..FileDigests::default()
+        };
+        let spec = StackSpec::from_project(&serde_json::from_value(project).unwrap(), &digests);
+        ApplyStack {
+            rollout: Some(RolloutPolicy {
+                timeout_ms: TIMEOUT_MS,
+                rolls_back: true,
+            }),
+            ..ApplyStack::new(spec.unwrap())
+        }
+    };
+    // The first update meets the rollout, and the second one the watch.
+    for update_after_ms in [0, 5_000] {
+        for (image, in_the_end) in [("crash-10000", "good"), ("new", "new")] {
+            let mut shop = Shop::new(1);
+            let create = ResourceAction::CreateFile {
+                key: key(),
+                file: file("1"),
+            };
+            shop.bench.apply(ChangeKind::SetResource(create)).unwrap();
+            shop.apply(release("good"));
+            shop.run_for(70_000);
+            shop.apply(release(image));
+            shop.run_for(update_after_ms);
+            let update = ResourceAction::UpdateFile {
+                key: key(),
+                file: file("2"),
+                author: String::new(),
+            };
+            shop.bench.apply(ChangeKind::SetResource(update)).unwrap();
+            shop.run_for(200_000);
+            assert_eq!(shop.running("web"), [in_the_end], "{:?}", shop.results());
+        }
+    }
+}
