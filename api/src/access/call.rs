@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use cluster::access::{AuditEntry, AuditResult, Caller, Credential, Role, Target};
-use cluster::{StackName, State};
+use cluster::{Refusal, StackName, State};
 use futures_util::FutureExt;
+use prost::bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::demand::Demand;
-use super::filters::{Audience, scrub};
+use super::filters::Audience;
 use super::frames::{self, End, Incoming};
 use super::rules::Rule;
 use super::{Guard, Memory, denied};
 use crate::limits::{ACCESS_CHECK_INTERVAL, ACCESS_CHECK_PAUSE};
+use crate::refusal::Details;
 use crate::relay::{Request, Response};
 use crate::{Router, refusal};
 
@@ -89,7 +91,7 @@ impl Call {
     /// Asks the state whether the caller may do something.
     pub(super) async fn decide<T: Send + 'static>(
         &self,
-        decision: impl FnOnce(&State, &Caller) -> Result<T, cluster::Refusal> + Send + 'static,
+        decision: impl FnOnce(&State, &Caller) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Status> {
         let caller = self.caller.clone();
         self.guard
@@ -202,6 +204,33 @@ impl Call {
             status
         });
         reason.boxed().shared()
+    }
+}
+
+/// Returns an error without the names of other stacks.
+fn scrub(caller: &Caller, status: &Status) -> Status {
+    let Details {
+        hint,
+        refusal: _,
+        excerpts,
+    } = Details::of(status);
+    let (mut message, mut new_hint) = (status.message().to_owned(), hint.clone());
+    new_hint
+        .iter_mut()
+        .chain([&mut message])
+        .for_each(|text| caller.scrub(text));
+    if message == status.message() && new_hint == hint && excerpts.is_none() {
+        return Status::with_details(
+            status.code(),
+            message,
+            Bytes::copy_from_slice(status.details()),
+        );
+    }
+    // Advice about another stack is of no use.
+    let hint = hint.filter(|hint| Some(hint) == new_hint.as_ref());
+    match status.code() {
+        Code::FailedPrecondition => refusal::to_status(&Refusal::Conflict { message, hint }),
+        code => refusal::status(code, &message, hint.as_deref()),
     }
 }
 

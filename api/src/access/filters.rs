@@ -6,7 +6,7 @@ use cluster::access::{Caller, Rights, Role, Target, View, Visible};
 use cluster::load::LoadView;
 use cluster::problems::Problem;
 use cluster::view::{ClusterView, Move, Outlook, Resources, Rules, StackView};
-use cluster::{Conceal, History, Refusal, SourceView, StackName, jobs, routes};
+use cluster::{Conceal, History, SourceView, StackName, jobs, routes};
 use prost::Message;
 use prost::bytes::Bytes;
 use serde::Serialize;
@@ -19,7 +19,6 @@ use super::frames::decode;
 use super::rules::ListVisible;
 use super::{Guard, Memory};
 use crate::convert::{WatchUpdate, from_json, to_json};
-use crate::refusal::{self, Details};
 use crate::views::{pack, unpack};
 use crate::{control, node, sources};
 
@@ -96,33 +95,6 @@ impl Audience {
             }
             Ok(())
         })
-    }
-}
-
-/// Returns an error without the names of other stacks.
-pub(super) fn scrub(caller: &Caller, status: &Status) -> Status {
-    let Details {
-        hint,
-        refusal: _,
-        excerpts,
-    } = Details::of(status);
-    let (mut message, mut new_hint) = (status.message().to_owned(), hint.clone());
-    new_hint
-        .iter_mut()
-        .chain([&mut message])
-        .for_each(|text| caller.scrub(text));
-    if message == status.message() && new_hint == hint && excerpts.is_none() {
-        return Status::with_details(
-            status.code(),
-            message,
-            Bytes::copy_from_slice(status.details()),
-        );
-    }
-    // Advice about another stack is of no use.
-    let hint = hint.filter(|hint| Some(hint) == new_hint.as_ref());
-    match status.code() {
-        tonic::Code::FailedPrecondition => refusal::to_status(&Refusal::Conflict { message, hint }),
-        code => refusal::status(code, &message, hint.as_deref()),
     }
 }
 
