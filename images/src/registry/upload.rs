@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use reqwest::{Method, Response, Url, header};
+use reqwest::{Method, Response, StatusCode, Url, header};
 use tokio::sync::mpsc;
 
 use super::Registry;
@@ -182,21 +182,33 @@ impl Registry<'_> {
         self.put_manifest_as(tag, json, media_type).await
     }
 
-    /// Does the same under another tag, or under the manifest's digest.
+    /// Does the same under that tag, or under the manifest's digest.
     pub(crate) async fn put_manifest_as(
         &self,
         name: &str,
         json: &str,
         media_type: &str,
     ) -> Result<Digest> {
+        let digest = Digest::of(json.as_bytes());
         let request = || async {
             let mut request = Request::new(Method::PUT, self.url("manifests", name)?);
             request.header(header::CONTENT_TYPE, media_type);
             request.body = Some(json.to_owned().into());
-            http::check(self.send(request).await?).await.map(drop)
+            let response = http::check(self.send(request).await?).await?;
+            if response.status() == StatusCode::CREATED {
+                return Ok(());
+            }
+            // A maintenance page, or a reverse proxy without a route, answers 200 to everything.
+            match self.manifest(name.parse().ok().as_ref()).await {
+                Ok((_, stored)) if stored == digest => Ok(()),
+                Err(failure) if failure.is_transient || failure.is_unauthorized => Err(failure),
+                _ => Err(Failure::permanent(
+                    "the server has not stored the manifest; check that the address leads to a registry",
+                )),
+            }
         };
         self.with_retries(request).await?;
-        Ok(Digest::of(json.as_bytes()))
+        Ok(digest)
     }
 
     /// Sends a request with the credentials, unless it goes to another host.

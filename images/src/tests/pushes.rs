@@ -60,6 +60,26 @@ fn a_pushed_image_can_be_pulled_and_is_not_uploaded_again() {
 }
 
 #[test]
+fn a_manifest_that_is_answered_with_200_counts_only_if_it_can_be_read_back() {
+    let registry = Server::start(Content::default(), |request, response| {
+        match request.method.as_str() {
+            "PUT" => Response::status(200),
+            _ => response,
+        }
+    });
+    let no_registry = Server::start(Content::default(), |_, _| Response::status(200));
+    let test = TestStore::new();
+    let name = build(&test, &no_registry, b"content");
+    let error = push(&test, &name, &Credentials::default()).unwrap_err();
+    assert!(error.to_string().contains("has not stored"), "{error}");
+    assert_eq!(test.store.get(&name).unwrap().unwrap().digest, None);
+
+    let test = TestStore::new();
+    let name = build(&test, &registry, b"content");
+    push(&test, &name, &Credentials::default()).unwrap();
+}
+
+#[test]
 fn a_push_continues_after_the_connection_breaks() {
     let server = Server::without_faults(Content::default());
     server.content.lock().unwrap().breaks_at = Some(100_000);
