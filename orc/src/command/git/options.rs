@@ -7,6 +7,7 @@ use client::cluster::{SourceCredentials, SourceHome, SourceSettings};
 use client::engine::identity::engine_id;
 use client::failure::{Context, Failure, Outcome};
 use client::source::{Remote, check_url, split_credentials};
+use semver::{Op, VersionReq};
 use serde_json::json;
 
 use super::credentials::Credentials;
@@ -90,6 +91,9 @@ impl Options {
             login = (user, password);
         }
         if let Some(reference) = &self.reference {
+            if let Some(range) = reference.strip_prefix("semver:") {
+                check_range(range)?;
+            }
             settings.reference =
                 Some(reference.clone()).filter(|name| !name.is_empty() && name != "HEAD");
         }
@@ -196,6 +200,31 @@ fn local_url(path: &Path) -> Outcome<String> {
     })
 }
 
+/// Refuses an invalid range, and a bare version that looks like a pin but also matches later releases.
+///
+/// The engine still reads a stored bare version as `^`, because another meaning would roll running stacks back.
+fn check_range(range: &str) -> Outcome {
+    let parsed = VersionReq::parse(range).map_err(|error| {
+        Failure::new(format!("`{range}` is not a range of versions: {error}"))
+            .hint("write it like `--ref 'semver:>=1.2, <2'`")
+    })?;
+    for (text, comparator) in range.split(',').map(str::trim).zip(&parsed.comparators) {
+        let is_bare = comparator.op == Op::Caret && !text.starts_with('^');
+        // `^` fixes the numbers up to the first one that is not zero.
+        let is_wider_than_written = match (comparator.major, comparator.minor) {
+            (_, None) | (0, Some(0)) => false,
+            (0, Some(_)) => comparator.patch.is_some(),
+            (_, Some(_)) => true,
+        };
+        if is_bare && is_wider_than_written {
+            return Err(Failure::new(format!("the version `{text}` needs an operator")).hint(format!(
+                "write `={text}` for only that version, or `^{text}` to follow later compatible releases"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn parse_variable(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected `KEY=VALUE`")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -225,6 +254,31 @@ fn name_of(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_must_be_valid_and_unambiguous() {
+        for range in [
+            ">=1.2, <2",
+            "=1.2.3",
+            "^1.2.3",
+            "~1.2",
+            "1.2.x",
+            "1",
+            "0.2",
+            "*",
+        ] {
+            assert!(check_range(range).is_ok(), "{range}");
+        }
+        for (range, expected) in [
+            ("1.2.3", "`=1.2.3`"),
+            ("<2, 1.2", "`^1.2`"),
+            ("0.2.3", "needs an operator"),
+            (">=1.2 <2", "not a range"),
+        ] {
+            let error = check_range(range).unwrap_err().in_one_line();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 
     #[test]
     fn a_source_is_named_after_its_repository() {
