@@ -329,5 +329,10 @@ volumes: {data: {}, own: {}}
         0,
         "its own mount is in that place"
     );
+    machine.run("rm -sfv owner").exits(0).says("is kept");
+    assert_eq!(
+        inside(&machine, "writer", &["cat", "/anonymous/x"]).ok(),
+        "written"
+    );
     machine.leaves_nothing();
 }

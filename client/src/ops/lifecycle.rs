@@ -322,6 +322,29 @@ impl Target {
         Ok(())
     }
 
+    /// Warns about the volumes that [`Target::remove_anonymous`] had to keep, because other containers mount them.
+    #[doc(hidden)]
+    pub async fn warn_of_kept_volumes(
+        &mut self,
+        slots: &[(String, Option<u32>)],
+        output: &dyn Report,
+    ) -> Outcome {
+        for view in self.client.resources().await?.volumes {
+            if let Some(owner) = view.volume.tracking.owner.filter(|_| !self.dry_run)
+                && owner.service.stack.0 == self.stack.name
+                && slots.iter().any(|(service, slot)| {
+                    *service == owner.service.service && slot.is_none_or(|slot| slot == owner.slot)
+                })
+                && !view.users.contains(&owner.service)
+                && let Some(user) = view.users.first()
+            {
+                let (name, user) = (view.volume.spec.name, user.describe());
+                output.warning(&format!("volume `{name}` is kept: {user} uses it"));
+            }
+        }
+        Ok(())
+    }
+
     /// Keeps the services that exist and pass a test.
     fn retain(&mut self, keeps: impl Fn(&ServiceView) -> bool) {
         let kept = self.views().filter(|(_, service)| keeps(service));

@@ -220,7 +220,9 @@ impl State {
                 .is_some_and(|service| service.wants_slot(owner.slot));
             let mut tasks = self.tasks_in_slot(&owner.service, owner.slot);
             let is_used = has_slot && tasks.any(|task| task.may_mount(name));
-            return Vec::from_iter(is_used.then(|| owner.service.clone()));
+            let mut users = Vec::from_iter(is_used.then(|| owner.service.clone()));
+            users.extend(self.borrowers(name, owner));
+            return users;
         }
         let mounts = |key: &ServiceKey, service: &Service| {
             let mut names = service.specs().flat_map(|spec| spec.volumes.values());

@@ -37,6 +37,7 @@ impl Step<'_> {
             if new != old {
                 self.store_service(key, new);
             }
+            self.settle_last_slots(key);
             self.request_start(key);
         }
         Ok(())

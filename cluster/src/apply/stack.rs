@@ -19,6 +19,7 @@ impl Step<'_> {
         mut request: ApplyStack,
         deployer: Deployer<'_>,
     ) -> Result<(), Refusal> {
+        self.stay_with_data(&mut request)?;
         let rights = self.state.admit_request(deployer, &mut request)?;
         for spec in request.spec.services.values_mut() {
             self.state.resolve_files(spec)?;
@@ -93,6 +94,11 @@ impl Step<'_> {
         spec: &Arc<ServiceSpec>,
         request: &ApplyStack,
     ) -> bool {
+        let mut specs = request.spec.services.values();
+        if specs.any(|other| other.owners().any(|owner| owner == key.service)) {
+            // Only the first slot can share its namespaces and mounts.
+            self.forget_last_slots(key);
+        }
         let old = self.state.service(key);
         let kept = old.and_then(|old| self.kept(key, old, spec, request));
         let is_kept = kept.is_some();
@@ -119,7 +125,8 @@ impl Step<'_> {
         });
         self.stop_new_slots(old, &mut new, restored || is_kept, request);
         new.stopped_slots.extend(gaps);
-        if request.renew_volumes && replaced {
+        let renews = request.renew_volumes && (replaced || self.has_no_tasks(key));
+        if renews && (replaced || self.has_anonymous_in_use(key)) {
             new.volume_renewals = self
                 .state
                 .unused_generation(key, None)
@@ -144,8 +151,9 @@ impl Step<'_> {
         if changed {
             self.store_service(key, new);
         }
-        if request.renew_volumes && (replaced || self.has_no_tasks(key)) {
-            self.remove_anonymous(key, None);
+        self.settle_last_slots(key);
+        if renews {
+            self.remove_renewed(key);
         }
         changed |= home.is_some_and(|home| self.move_home(key, home));
         if request.starts(&key.service) {

@@ -1,12 +1,14 @@
 //! The life of volumes: stacks declare them, agents report them, and users remove them.
 
+mod anonymous;
+
 use std::collections::BTreeSet;
 
 use crate::apply::stack::former_key;
 use crate::apply::{Step, conflict_with_hint};
 use crate::{
-    ApplyStack, DataAction, FoundVolume, NodeId, Place, Refusal, Service, ServiceKey, SlotOwner,
-    StackName, Task, TaskId, Tracking, Volume, VolumeName, VolumeSpec,
+    ApplyStack, DataAction, FoundVolume, NodeId, Place, Refusal, Service, SlotOwner, StackName,
+    TaskId, Tracking, Volume, VolumeName, VolumeSpec,
 };
 
 impl Step<'_> {
@@ -106,7 +108,7 @@ impl Step<'_> {
             DataAction::Move(volumes, moving, step) => self.move_volumes(&volumes, moving, step)?,
             DataAction::Add(name, node) => self.add_imported(&name, node),
             DataAction::Discard(name, node) => self.discard(&name, node)?,
-            DataAction::Forget(place) => self.forget_place(&place)?,
+            DataAction::Forget(place) => self.give_up_data(&place)?,
             DataAction::RemoveAnonymous(key, slot) => self.remove_anonymous(&key, slot),
         }
         Ok(())
@@ -186,6 +188,7 @@ impl Step<'_> {
                 tracking,
                 ..Volume::new(spec, stack, self.at, self.version)
             };
+            let volume = self.state.label_replaced_data(volume);
             self.state.volumes.insert(name.clone(), volume);
             return self.touch_volume(name);
         };
@@ -233,58 +236,6 @@ impl Step<'_> {
                     volume.further_nodes.extend(volume.node.replace(node));
                 });
             }
-        }
-    }
-
-    /// Keeps the anonymous volumes of a forgotten task for its slot, unless the user has asked for their removal.
-    pub(super) fn release_anonymous(&mut self, task: &Task) {
-        let is_renewed = self
-            .state
-            .service(&task.service)
-            .is_some_and(|service| task.volume_renewals < service.volume_renewals);
-        if is_renewed
-            || task
-                .spec
-                .one_off
-                .as_ref()
-                .is_some_and(|one_off| one_off.auto_remove)
-        {
-            return self.remove_unused(&task.service, Some(task.slot), |owner| {
-                owner.generation == task.volume_renewals
-            });
-        }
-        for name in task.status.volumes.iter().filter(|_| task.has_run()) {
-            let owner = self
-                .state
-                .volumes
-                .get_mut(name)
-                .and_then(|volume| volume.tracking.owner.as_mut());
-            if let Some(owner) = owner.filter(|owner| owner.service == task.service) {
-                owner.released = self.version;
-                self.touch_volume(name);
-            }
-        }
-    }
-
-    /// Removes the anonymous volumes that no remaining container has.
-    pub(super) fn remove_anonymous(&mut self, key: &ServiceKey, slot: Option<u32>) {
-        self.remove_unused(key, slot, |_| true);
-    }
-
-    fn remove_unused(
-        &mut self,
-        key: &ServiceKey,
-        slot: Option<u32>,
-        select: impl Fn(&SlotOwner) -> bool,
-    ) {
-        let volumes = self
-            .state
-            .anonymous_volumes(key, slot)
-            .filter(|(owner, _)| select(owner));
-        let names = volumes.map(|(_, volume)| volume.spec.name.clone());
-        for name in names.collect::<Vec<_>>() {
-            // This refuses those that are in use.
-            let _ = self.remove_volume(&name);
         }
     }
 

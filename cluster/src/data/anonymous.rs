@@ -3,6 +3,8 @@
 //! Each set of a slot's volumes has a generation, which is part of their names. A slot that starts without its data gets a new
 //! generation, so the old volumes stay beside the new ones.
 
+mod borrowed;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{

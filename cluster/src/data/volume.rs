@@ -43,6 +43,10 @@ pub struct Volume {
 pub struct Tracking {
     /// Set for an anonymous volume.
     pub owner: Option<SlotOwner>,
+    /// Whether its service has no containers, and this volume's slot had one of the last. The next containers take these
+    /// slots.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub(crate) is_of_last_slot: bool,
     /// Whether its data is older than any declaration. The first stack that declares the volume gets it.
     pub is_undeclared: bool,
     /// Whether a stack has declared this standalone volume. Docker's clients do not prune it then.

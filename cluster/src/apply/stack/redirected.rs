@@ -48,7 +48,10 @@ impl Step<'_> {
                     && task.force_update != service.force_update;
                 task.is_wanted() && task.spec.hash == spec.hash && !is_outdated
             });
-            if staying.any(|task| task.spec.redirected_by(spec).is_some()) {
+            // With `-V`, a replacement would also delete the service's own anonymous volumes.
+            let has_old_mounts =
+                |task| !request.renew_volumes && self.state.borrows_renewed_volume(task);
+            if staying.any(|task| task.spec.redirected_by(spec).is_some() || has_old_mounts(task)) {
                 request.force_recreate.insert(name.clone());
                 request.newer_images.remove(name);
             }

@@ -51,23 +51,31 @@ impl Step<'_> {
         adds_release: bool,
     ) -> BTreeMap<u32, RunState> {
         let stored = self.state.service(key);
-        let Some(old) =
-            stored.filter(|old| self.state.may_have_gaps(old) && self.state.may_have_gaps(new))
-        else {
+        let may_have_gaps = |service| self.state.may_have_gaps(service);
+        if !may_have_gaps(new) || !stored.is_none_or(may_have_gaps) {
             return BTreeMap::new();
-        };
+        }
         // Of two versions, scaling down first removes the one that would have to be replaced.
         let is_outdated = |slot: &u32| {
             let mut tasks = self.state.tasks_in_slot(key, *slot);
-            !old.kept_tasks.is_empty()
+            stored.is_some_and(|old| !old.kept_tasks.is_empty())
                 && tasks.any(|task| {
                     task.spec.hash != new.spec.hash && !new.kept_tasks.contains(&task.id)
                 })
         };
-        let mut existing = Vec::from_iter(old.wanted_slots());
+        let mut taken = BTreeSet::from_iter(stored.into_iter().flat_map(Service::wanted_slots));
+        if taken.is_empty() {
+            // After `down` or `rm`, lower slots may have the anonymous volumes of earlier releases.
+            let volumes = self.state.anonymous_volumes(key, None);
+            let last =
+                volumes.filter(|(_, volume)| volume.tracking.is_of_last_slot && !volume.removing);
+            taken.extend(last.map(|(owner, _)| owner.slot));
+        }
+        let mut existing = Vec::from_iter(taken.iter().copied());
         existing.sort_by_key(is_outdated);
-        let first = self.first_new_slot(key, old, new).filter(|_| adds_release);
-        let free = (first.unwrap_or(1)..).filter(|slot| !old.wants_slot(*slot));
+        let first = stored.filter(|_| adds_release);
+        let first = first.and_then(|old| self.first_new_slot(key, old, new));
+        let free = (first.unwrap_or(1)..).filter(|slot| !taken.contains(slot));
         let candidates = existing.into_iter().chain(free);
         let slots = BTreeSet::from_iter(candidates.take(new.replicas as usize));
         new.replicas = slots.last().copied().unwrap_or(0);

@@ -1,6 +1,7 @@
 //! Decisions for typical stacks, compared as text.
 
 mod allocation;
+mod anonymous;
 mod compose;
 mod existing_replicas;
 mod lan;

@@ -1,0 +1,94 @@
+//! Anonymous volumes that other containers mount, through `volumes_from` or `docker run --volumes-from`.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    ClusterVersion, FIRST_SLOT, Service, ServiceKey, ServiceSpec, SlotOwner, State, Task,
+    Timestamp, Volume, VolumeName,
+};
+
+impl State {
+    /// Returns the services other than its owner that mount an anonymous volume, except those that are being removed.
+    pub(crate) fn borrowers(&self, name: &VolumeName, owner: &SlotOwner) -> Vec<ServiceKey> {
+        if self.cluster_version < ClusterVersion::DATA_CHECKS {
+            return Vec::new();
+        }
+        let mounts = |key: &ServiceKey, service: &Service| {
+            // Docker's API turns `--volumes-from` into mounts by name.
+            let mut names = service.specs().flat_map(|spec| spec.volumes.values());
+            let mut specs = service.specs();
+            names.any(|used| used == name)
+                || specs.any(|spec| !spec.compose.volumes_from.is_empty())
+                    && self.tasks_of(key).any(|task| self.may_borrow(task, owner))
+        };
+        let users = self.services().filter(|(key, service)| {
+            *key != owner.service && !service.removing && mounts(key, service)
+        });
+        users.map(|(key, _)| key).collect()
+    }
+
+    /// Returns whether a task has run with volumes from another service that `up -V` has renewed since.
+    pub(crate) fn borrows_renewed_volume(&self, task: &Task) -> bool {
+        if self.cluster_version < ClusterVersion::DATA_CHECKS
+            || task.spec.compose.volumes_from.is_empty()
+            || task.ready_at.is_none()
+        {
+            return false;
+        }
+        let mut owners = (self.volumes.values()).flat_map(|volume| &volume.tracking.owner);
+        owners.any(|owner| {
+            let lender = self.service(&owner.service);
+            lender.is_some_and(|lender| owner.generation < lender.volume_renewals)
+                && self.renewed_at(owner).is_some()
+                && self.may_borrow(task, owner)
+        })
+    }
+
+    /// Returns whether `volumes_from` may have given a task the volumes of a slot and generation. Agents do not report such
+    /// mounts, but a container gets the generation that is the newest when it starts.
+    fn may_borrow(&self, task: &Task, owner: &SlotOwner) -> bool {
+        let times = self.renewed_at(owner).zip(task.ready_at);
+        task.is_wanted()
+            && task.has_run()
+            && times.is_none_or(|(renewed_at, ready_at)| ready_at <= renewed_at)
+            && self.has_volumes_from(&task.service, &task.spec, owner)
+    }
+
+    /// Returns when a slot got its next generation of volumes.
+    fn renewed_at(&self, owner: &SlotOwner) -> Option<Timestamp> {
+        let is_newer = |(other, _): &(&SlotOwner, &Volume)| other.generation > owner.generation;
+        let volumes = self.anonymous_volumes(&owner.service, Some(owner.slot));
+        let newer = volumes.filter(is_newer);
+        newer.map(|(_, volume)| volume.created_at).min()
+    }
+
+    /// Returns whether the `volumes_from` of a service lead to a slot, directly or through other services.
+    fn has_volumes_from(&self, key: &ServiceKey, spec: &ServiceSpec, owner: &SlotOwner) -> bool {
+        let container = match self.service(&owner.service) {
+            Some(service) => service.spec.container_name(&owner.service, owner.slot),
+            None => format!(
+                "{}-{}-{}",
+                owner.service.stack, owner.service.service, owner.slot
+            ),
+        };
+        let mut seen = BTreeSet::new();
+        let mut open = Vec::from_iter(&spec.compose.volumes_from);
+        while let Some(source) = open.pop() {
+            // The name may be followed by `:ro` or `:rw`.
+            let mut words = source.split(':');
+            let lender = match (words.next().unwrap_or_default(), words.next()) {
+                ("container", Some(name)) if name == container => return true,
+                (service, _) => ServiceKey::new(&key.stack, service),
+            };
+            if lender == owner.service && owner.slot == FIRST_SLOT {
+                return true;
+            }
+            let next = self.service(&lender).filter(|_| seen.insert(source));
+            open.extend(
+                next.into_iter()
+                    .flat_map(|next| &next.spec.compose.volumes_from),
+            );
+        }
+        false
+    }
+}
