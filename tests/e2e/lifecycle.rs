@@ -401,6 +401,37 @@ services:
 }
 
 #[test]
+fn an_interrupted_down_deletes_no_volume() {
+    let machine = Machine::new("interrupt-down");
+    machine.compose(
+        "
+services:
+  gentle: {image: orc/demo, command: [demo, sleep], init: true, volumes: ['data:/data', /own]}
+  stubborn: {image: orc/demo, command: [demo, stubborn], stop_grace_period: 300s}
+volumes: {data: }",
+    );
+    for (args, text) in [
+        (&["stop"][..], "still stopping in the background"),
+        (&["down", "-v"], "no further volumes are deleted"),
+    ] {
+        machine.run("up -d --wait").ok();
+        let mut command = machine.orc_command(args);
+        let child = command.stderr(Stdio::piped()).spawn().expect("orc starts");
+        eventually("the gentle one has stopped", || {
+            states(&machine, "gentle") != ["running"]
+        });
+        for pid in machine.pids_of(&format!("orc {}", args[0])) {
+            machine.kill(pid, "INT");
+        }
+        let output = child.wait_with_output().expect("it exits");
+        Outcome::new(args.join(" "), &output).exits(130).says(text);
+        machine.run("down -t 0").ok();
+        assert_eq!(machine.run("volume ls -q").ok().lines().count(), 2);
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
 fn attached_up_exits_with_the_code_of_the_chosen_service() {
     let machine = Machine::new("abort");
     machine.compose(

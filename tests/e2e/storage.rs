@@ -433,3 +433,87 @@ fn files_of_a_container_stay_below_its_limit_or_the_limit_is_refused() {
     });
     machine.shows_nothing_left();
 }
+
+/// A stack with a named and an anonymous volume.
+const DATABASE: &str = "name: shop
+services: {db: {image: orc/demo, command: demo sleep, init: true, volumes: ['data:/data', /own]}}
+volumes: {data: }";
+
+#[test]
+fn down_deletes_only_the_volumes_of_its_file() {
+    let machine = Machine::new("down-other-file");
+    let tests =
+        "name: shop\nservices: {test: {image: orc/demo, command: demo echo, volumes: [/out]}}";
+    machine.compose(DATABASE).file("test.yaml", tests);
+    let volumes = || machine.run("volume ls -q").ok().lines().count();
+    machine.run("volume create shop_data").ok();
+    machine.run("up -d").ok();
+    inside(&machine, "db", &["write", "/own/row", "kept"]).ok();
+    machine.run("-f test.yaml run -T test").ok();
+    assert_eq!(volumes(), 3);
+    machine
+        .run("-f test.yaml down -v")
+        .exits(0)
+        .says("is kept: the file has no service `db`");
+    assert_eq!(volumes(), 2);
+    machine.run("up -d").ok();
+    assert_eq!(inside(&machine, "db", &["cat", "/own/row"]).ok(), "kept");
+    machine.run("-f test.yaml down -v --remove-orphans").ok();
+    assert_eq!(machine.run("volume ls -q").ok(), "shop_data");
+    machine.run("down -v").ok();
+    assert_eq!(volumes(), 0);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn down_keeps_the_volumes_of_another_project_with_the_same_name() {
+    let machine = Machine::new("down-other-project");
+    machine
+        .file("a/compose.yaml", DATABASE)
+        .file("b/compose.yaml", DATABASE);
+    let (a, b) = ("-f a/compose.yaml", "-f b/compose.yaml");
+    machine.run(&format!("{a} up -d")).ok();
+    for _ in ["running", "removed"] {
+        let refused = machine.run(&format!("{b} down -v"));
+        refused.exits(1).says("another project").says("/a\n");
+        machine.run(&format!("{a} down")).ok();
+    }
+    let taken = machine.run(&format!("{b} up -d"));
+    taken.exits(0).says("/b takes it over");
+    machine.run(&format!("{a} -p shop down -v")).ok();
+    assert_eq!(machine.run("volume ls -q").ok(), "");
+
+    machine.run(&format!("{a} up -d")).ok();
+    machine.shell("mv a moved").ok();
+    machine.run("-f moved/compose.yaml down -v").ok();
+    assert_eq!(machine.run("volume ls -q").ok(), "");
+    machine.compose(DATABASE);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn an_anonymous_volume_stays_while_a_container_of_docker_mounts_it() {
+    let machine = Machine::new("down-borrowed");
+    machine.compose(DATABASE).run("docker env").ok();
+    let api = |request: &str| {
+        let curl = "curl -fsS --unix-socket $ORC_DATA_DIR/run/docker.sock -H Content-Type:application/json";
+        machine.shell(&format!("{curl} {request}")).ok().to_owned()
+    };
+    machine.run("up -d").ok();
+    inside(&machine, "db", &["write", "/own/row", "old"]).ok();
+    api(
+        r#"'http://docker/containers/create?name=backup' -d '{"Image": "orc/demo",
+        "Cmd": ["demo", "cat", "/own/row"], "HostConfig": {"VolumesFrom": ["shop-db-1"]}}'"#,
+    );
+    for removal in ["rm -sfv", "down -v"] {
+        let removed = machine.run(removal);
+        removed.exits(0).says("is kept: container `backup` uses it");
+    }
+    machine.run("up -d -V").ok();
+    inside(&machine, "db", &["cat", "/own/row"]).exits(1);
+    api("-X POST http://docker/containers/backup/start");
+    let exit = api("-X POST http://docker/containers/backup/wait");
+    assert!(exit.contains(r#""StatusCode":0"#), "{exit}");
+    api("-X DELETE http://docker/containers/backup");
+    machine.leaves_nothing();
+}

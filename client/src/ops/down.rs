@@ -3,12 +3,14 @@
 mod images;
 mod part;
 mod plan;
+mod volumes;
 
 use std::collections::BTreeSet;
 
-use cluster::view::{StackView, VolumeView};
-use cluster::{RunAction, ServiceKey, StackName, StopOptions, VolumeName};
+use cluster::view::StackView;
+use cluster::{RunAction, StopOptions, VolumeName};
 
+use self::volumes::volumes_to_remove;
 use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
 use super::wait_steps::{check_not_stuck, removal_step};
@@ -20,7 +22,7 @@ use crate::progress::{Renderer, Status, Step, Widths, step};
 use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
-use crate::{Client, Site, compose_containers};
+use crate::{Client, Site};
 
 pub use part::remove_orphans;
 
@@ -70,6 +72,9 @@ pub async fn down_at(
     }
     let mut client = site.connect().await?;
     let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
+    if options.volumes {
+        volumes::check_project(&scope, watch.stored(), &mut client).await?;
+    }
     let images = images::select(&scope, watch.view(), options);
     let mut hooks_result = Ok(());
     if names.is_empty() {
@@ -109,7 +114,8 @@ pub async fn down_at(
             target.remove_after_stop(output).await?;
         }
         if options.volumes {
-            target.remove_anonymous(slots).await?;
+            target.remove_anonymous(slots.clone()).await?;
+            target.warn_of_kept_volumes(&slots, output).await?;
         }
     }
     images::remove(&mut client, images, dry_run, output).await;
@@ -165,13 +171,32 @@ async fn remove(
     mut watch: StackWatch,
     output: &dyn Report,
 ) -> Outcome<bool> {
-    let stack = &scope.stack.name;
+    let (stack, stop) = (&scope.stack.name, &options.stop);
+    let mut exists = send_removal(stack, None, stop, &mut client, &mut watch, output).await?;
+    // The engine finishes a request by itself. This one comes last, so that Ctrl-C saves the data while containers stop.
+    if options.volumes {
+        let kept = BTreeSet::new();
+        let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
+        exists |=
+            send_removal(stack, Some(&volumes), stop, &mut client, &mut watch, output).await?;
+    }
+    Ok(exists)
+}
+
+/// Removes a stack, and waits until it is gone. With `volumes`, this deletes those and the history. Returns whether there
+/// was anything to remove.
+async fn send_removal(
+    stack: &str,
+    volumes: Option<&[VolumeName]>,
+    stop: &StopOptions,
+    client: &mut Client,
+    watch: &mut StackWatch,
+    output: &dyn Report,
+) -> Outcome<bool> {
     let before = watch.view().cloned();
-    let kept = BTreeSet::new();
-    let volumes_to_remove = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
-    let stop = options.stop.clone();
+    let names = volumes.unwrap_or_default();
     let Some(version) = client
-        .remove_stack(stack, &volumes_to_remove, options.volumes, stop)
+        .remove_stack(stack, names, volumes.is_some(), stop.clone())
         .await?
     else {
         return Ok(false);
@@ -181,12 +206,7 @@ async fn remove(
     let mut renderer = output.progress_or_events();
 
     loop {
-        show(
-            before.as_ref(),
-            &volumes_to_remove,
-            watch.view(),
-            renderer.as_mut(),
-        );
+        show(before.as_ref(), names, watch.view(), renderer.as_mut());
         match watch.view() {
             None => break,
             Some(view) if !view.removing => {
@@ -199,15 +219,11 @@ async fn remove(
                 check_not_stuck(view.services.iter()).inspect_err(|_| renderer.finish())?
             }
         }
-        let changed = wait::changed(&mut watch, renderer.as_mut());
+        let changed = wait::changed(watch, renderer.as_mut());
         let left = match tokio::time::timeout(STALL, changed).await {
             Ok(changed) => changed,
             Err(_) => {
-                check_nodes(
-                    &mut client,
-                    watch.view().filter(|view| view.services.is_empty()),
-                )
-                .await
+                check_nodes(client, watch.view().filter(|view| view.services.is_empty())).await
             }
         };
         left.inspect_err(|_| renderer.finish())?;
@@ -261,63 +277,6 @@ pub async fn check_nodes(client: &mut Client, view: Option<&StackView>) -> Outco
         }
     }
     Ok(())
-}
-
-/// Returns the volumes to remove with the stack: those that the enabled services of the file use; without a file, those
-/// that the stack created. As in Docker Compose, a volume that another stack or a `kept` service uses stays.
-async fn volumes_to_remove(
-    options: &Options,
-    scope: &Scope,
-    kept: &BTreeSet<String>,
-    client: &mut Client,
-    output: &dyn Report,
-) -> Outcome<Vec<VolumeName>> {
-    if !options.volumes {
-        return Ok(Vec::new());
-    }
-    let (stack, mut to_remove) = (&scope.stack, Vec::new());
-    // These are still there in a dry run.
-    let standalone = client.standalone().await?;
-    let containers = compose_containers::of_project(standalone.as_ref(), &stack.name);
-    let is_removed = |user: &ServiceKey| match user.stack.is_standalone() {
-        true => containers
-            .iter()
-            .any(|found| *found.handle == user.service && !kept.contains(found.service())),
-        false => user.stack.0 == stack.name && !kept.contains(&user.service),
-    };
-    for VolumeView { volume, users } in client.resources().await?.volumes {
-        let is_of_stack = volume.belongs_to(&StackName(stack.name.clone()));
-        let name = volume.spec.name;
-        let own = match (&volume.tracking.owner, &stack.volumes) {
-            (Some(owner), _) => {
-                let service = &owner.service.service;
-                is_of_stack && !scope.is_disabled(service) && !kept.contains(service)
-            }
-            (None, Some(declared)) => {
-                let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
-                let is_of_template =
-                    template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
-                (declared.contains(&name) || is_of_template && is_of_stack)
-                    && (is_of_stack || !volume.stack.is_standalone())
-            }
-            (None, None) => is_of_stack,
-        };
-        match users.iter().find(|user| !is_removed(user)) {
-            _ if !own && is_of_stack && volume.tracking.owner.is_none() && !volume.removing => {
-                output.note(&format!(
-                    "volume `{name}` is kept: no enabled service of the file uses it"
-                ));
-            }
-            _ if !own => {}
-            Some(ServiceKey { stack, service }) => {
-                output.warning(&format!(
-                    "volume `{name}` is kept: service `{service}` of stack `{stack}` uses it"
-                ));
-            }
-            None => to_remove.push(name),
-        }
-    }
-    Ok(to_remove)
 }
 
 /// Shows which parts of a stack are left in `view`.

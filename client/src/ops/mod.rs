@@ -9,6 +9,7 @@ pub mod import;
 pub mod lifecycle;
 pub mod load;
 pub mod offline;
+mod other_project;
 pub mod restore;
 pub mod scope;
 pub mod transfer;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use cluster::RunState;
 use cluster::view::{ServiceView, StackView};
+use cluster::{Gate, RunState};
 use compose_spec::{Condition, Dependency, LoadRequest, Project, Service};
 
 use crate::convergence::Goal;
@@ -22,11 +22,15 @@ pub struct Scope {
     file: Option<File>,
     /// Whether the directory has a file with errors, which a command with `COMPOSE_PROJECT_NAME` does without.
     pub(super) has_invalid_file: bool,
+    /// Whether `down -v` also deletes the anonymous volumes of services that are not in the file.
+    removes_orphans: bool,
 }
 
 #[derive(Clone, Debug)]
 struct File {
     paths: Vec<PathBuf>,
+    /// Whether the command has named the stack, so that its name does not come from the project.
+    has_given_name: bool,
     /// The services without a profile, and those of the active profiles.
     enabled: BTreeSet<String>,
     /// All services, or only the enabled ones if the others cannot be loaded.
@@ -40,6 +44,7 @@ impl From<Stack> for Scope {
             stack,
             file: None,
             has_invalid_file: false,
+            removes_orphans: false,
         }
     }
 }
@@ -76,6 +81,8 @@ impl Scope {
         let all = all.and_then(|all| all.project);
         let file = File {
             paths: loaded.files.clone(),
+            has_given_name: request.project_name.is_some()
+                || crate::project::variable("COMPOSE_PROJECT_NAME").is_some(),
             enabled: enabled.services.keys().cloned().collect(),
             project: all.unwrap_or_else(|| enabled.clone()),
         };
@@ -89,7 +96,33 @@ impl Scope {
             stack,
             file: Some(file),
             has_invalid_file: false,
+            removes_orphans: false,
         }
+    }
+
+    /// Applies `--remove-orphans` of `down`.
+    #[doc(hidden)]
+    pub fn set_removes_orphans(&mut self, removes_orphans: bool) {
+        self.removes_orphans = removes_orphans;
+    }
+
+    /// Returns the first file of the project, if only the project has selected the stack.
+    pub(super) fn selecting_file(&self) -> Option<&PathBuf> {
+        let file = self.file.as_ref().filter(|file| !file.has_given_name);
+        file?.paths.first()
+    }
+
+    /// Returns whether `down -v` deletes the anonymous volumes of a stored service, which may no longer exist. Another file
+    /// may describe a service that this one lacks.
+    pub(super) fn deletes_volumes_of(&self, service: &str) -> bool {
+        // One-offs are named `web-run-1f0c`, and the runs of jobs `web-report-run-1`.
+        let is_one_off_of = |name: &String| {
+            let rest = service.strip_prefix(name.as_str());
+            rest.is_some_and(|rest| rest.starts_with('-') && rest.contains("-run-"))
+        };
+        let mut enabled = self.file.iter().flat_map(|file| &file.enabled);
+        self.includes(service)
+            || !self.is_disabled(service) && (self.removes_orphans || enabled.any(is_one_off_of))
     }
 
     /// Returns the stack.
@@ -221,6 +254,19 @@ pub(super) fn slots(service: &ServiceView) -> BTreeSet<u32> {
 /// Returns whether a service has containers, or waits for some. The engine also remembers services without any.
 pub(super) fn has_containers(service: &ServiceView) -> bool {
     !service.removing && service.run != RunState::Absent && service.replicas > 0
+}
+
+/// Returns whether the engine starts a new or stopped container of a service as soon as its dependencies are ready.
+pub(super) fn awaits_dependencies(service: &ServiceView) -> bool {
+    let mut tasks = service.tasks.values().map(|view| &view.task);
+    service.run == RunState::Started
+        && !service.spec.compose.depends_on.is_empty()
+        && tasks.any(|task| task.gate == Gate::Held && task.is_wanted())
+}
+
+/// Returns whether a container of a service runs.
+pub(super) fn is_alive(service: &ServiceView) -> bool {
+    service.tasks.values().any(|view| view.task.is_alive())
 }
 
 /// Returns the service of the file that a stored one belongs to. They differ for the containers of `orc run`.

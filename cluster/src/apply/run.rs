@@ -10,7 +10,7 @@ use crate::{
 
 impl Step<'_> {
     /// Returns the volumes to remove with a stack: those in `only`, which its file declares, or else all that the
-    /// stack created. Volumes that a user created by hand are kept.
+    /// stack created.
     fn volumes_to_remove(
         &self,
         name: &StackName,
@@ -27,13 +27,20 @@ impl Step<'_> {
             self.state.cluster_version < ClusterVersion::ANY_ORDER
                 || self.state.tasks_of(&owner.service).next().is_some()
         };
+        // As in Docker Compose, it does not matter who created a declared volume.
+        let may_be_standalone = |volume: &crate::Volume| {
+            self.state.cluster_version >= ClusterVersion::DATA_CHECKS
+                && !volume.spec.is_working_directory()
+        };
         let selected = candidates.filter(|(volume, value)| match (only, &value.tracking.owner) {
             (Some(only), Some(owner)) => {
                 value.stack == *name && (only.contains(*volume) || may_be_new(owner))
             }
             (Some(only), None) => {
                 only.contains(*volume)
-                    && (!value.stack.is_standalone() || self.state.owns(name, value))
+                    && (!value.stack.is_standalone()
+                        || self.state.owns(name, value)
+                        || may_be_standalone(value))
             }
             (None, _) => self.state.owns(name, value),
         });
@@ -53,6 +60,9 @@ impl Step<'_> {
         let networks = self.compose_networks(name);
         if is_new && volumes.is_empty() && networks.is_empty() {
             if removes_data && self.end_history(name, true) {
+                if self.state.cluster_version >= ClusterVersion::DATA_CHECKS {
+                    self.forget_homes_of_stack(name);
+                }
                 self.touch_stack(name);
                 return Ok(());
             }
@@ -65,13 +75,7 @@ impl Step<'_> {
             .iter()
             .try_for_each(|volume| self.refuse_moving(volume))?;
         if removes_data {
-            // The files of a host stay. Only a cluster must remember which node has them.
-            let is_single = self.state.cluster.is_none();
-            self.forget_homes(|stack, home| {
-                stack == name
-                    && (matches!(home.place, Place::Copy(_))
-                        || is_single && home.place.is_on_host())
-            });
+            self.forget_homes_of_stack(name);
         }
         let forgets = self.end_history(name, removes_data);
         // Volumes can outlive their stack. An empty stack is created for their removal, so that watchers see its end.
@@ -101,6 +105,15 @@ impl Step<'_> {
             self.touch_volume(&volume);
         }
         Ok(())
+    }
+
+    fn forget_homes_of_stack(&mut self, name: &StackName) {
+        // The files of a host stay. Only a cluster must remember which node has them.
+        let is_single = self.state.cluster.is_none();
+        self.forget_homes(|stack, home| {
+            stack == name
+                && (matches!(home.place, Place::Copy(_)) || is_single && home.place.is_on_host())
+        });
     }
 
     /// Refuses to remove volumes that other stacks use. Otherwise their data would be deleted as soon as no container

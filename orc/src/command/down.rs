@@ -24,7 +24,7 @@ pub(crate) struct Args {
     timeout: Option<u64>,
     /// Also remove services that are not in the Compose file
     ///
-    /// `orc down` without service names always removes them.
+    /// `orc down` without service names always removes them, but `-v` deletes their anonymous volumes only with this flag.
     #[arg(long)]
     remove_orphans: bool,
     /// Also remove the services' images
@@ -48,10 +48,11 @@ enum Rmi {
 /// Removes the stack, or the containers of some of its services. Then calls the providers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     // Only a valid file says which volumes to delete.
-    let scope = match args.volumes {
+    let mut scope = match args.volumes {
         true => super::lifecycle::scope(global, output).await?,
         false => super::lifecycle::existing_scope(global, output).await?,
     };
+    scope.set_removes_orphans(args.remove_orphans);
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,
@@ -63,9 +64,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         dry_run: global.dry_run,
     };
     let site = global.site()?;
-    down_at(site, scope.clone(), &options, output).await?;
-    if args.remove_orphans && !args.services.is_empty() {
-        remove_orphans(site, &scope, &options, output).await?;
-    }
-    Ok(())
+    let rest = match args.volumes {
+        true => {
+            "no further volumes are deleted, but containers are still stopping in the background"
+        }
+        false => "still stopping in the background",
+    };
+    let removal = async {
+        down_at(site, scope.clone(), &options, output).await?;
+        if args.remove_orphans && !args.services.is_empty() {
+            remove_orphans(site, &scope, &options, output).await?;
+        }
+        Ok(())
+    };
+    super::lifecycle::until_interrupt(removal, rest, global, output).await
 }

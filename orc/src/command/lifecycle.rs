@@ -4,7 +4,7 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project::{self};
 use client::convergence::Goal;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
 use client::ops::grace;
 use client::ops::lifecycle::{OneOffs, PreStopHooks, Target};
 use client::ops::scope::Scope;
@@ -18,6 +18,9 @@ pub(crate) struct StartArgs {
     /// Maximum number of seconds to wait; implies `--wait`
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
+    /// Start no service after the command has failed
+    #[arg(skip)]
+    pub(crate) is_all_or_nothing: bool,
     /// Services, or replicas such as `web-2` [default: all]
     services: Vec<String>,
 }
@@ -90,7 +93,31 @@ pub(crate) async fn start(args: &StartArgs, global: &Global, output: &Output) ->
     let wait = args.wait || args.wait_timeout.is_some();
     let goal = if wait { Goal::Healthy } else { Goal::Running };
     let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
-    target.start(goal, timeout, output).await
+    let result = target.start(goal, timeout, output).await;
+    if result.is_err()
+        && args.is_all_or_nothing
+        && let Err(problem) = target.cancel_start().await
+    {
+        output.failure(&problem);
+    }
+    result
+}
+
+/// Runs an operation that the engine continues after Ctrl-C. `rest` says what continues.
+pub(super) async fn until_interrupt(
+    operation: impl Future<Output = Outcome>,
+    rest: &str,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c(), if !global.dry_run => {
+            output.note_after_key(&format!("{rest}; check with `orc ps -a`"));
+            Err(Failure::Exit(super::up::INTERRUPTED))
+        }
+        result = operation => result,
+    }
 }
 
 /// Stops services. Then calls the providers.
@@ -105,7 +132,8 @@ pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> O
     )
     .await?;
     let hooks = PreStopHooks::of(target.tasks());
-    target.stop(grace(args.timeout), output).await?;
+    let stopping = target.stop(grace(args.timeout), output);
+    until_interrupt(stopping, "still stopping in the background", global, output).await?;
     if global.dry_run {
         return Ok(());
     }
@@ -118,9 +146,9 @@ pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> O
 /// Restarts services.
 pub(crate) async fn restart(args: &RestartArgs, global: &Global, output: &Output) -> Outcome {
     let mut target = find(&args.services, OneOffs::Excluded, global, output).await?;
-    target
-        .restart(grace(args.timeout), args.no_deps, output)
-        .await
+    let restarting = target.restart(grace(args.timeout), args.no_deps, output);
+    let rest = "the restarts that have begun continue in the background";
+    until_interrupt(restarting, rest, global, output).await
 }
 
 /// Removes stopped containers.
@@ -131,8 +159,10 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
         Ok(args.force || global.ask(&question)?)
     };
     target.remove_stopped(args.stop, confirm, output).await?;
-    match args.volumes {
-        true => target.remove_anonymous(target.slots()).await,
-        false => Ok(()),
+    if args.volumes {
+        let slots = target.slots();
+        target.remove_anonymous(slots.clone()).await?;
+        target.warn_of_kept_volumes(&slots, output).await?;
     }
+    Ok(())
 }

@@ -58,7 +58,7 @@ fn a_database_gets_no_second_container_unless_a_label_allows_it() {
 }
 
 #[test]
-fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
+fn a_service_waits_for_its_vanished_directory_until_up_follows_it() {
     let mut machine = Machine::new("renamed-project");
     machine.file(
         "old/compose.yaml",
@@ -84,8 +84,7 @@ fn a_service_waits_for_its_vanished_directory_and_up_names_both_projects() {
     machine
         .run("-f new/compose.yaml up -d")
         .exits(0)
-        .says("/old, and ")
-        .says("/new takes it over");
+        .never_says("takes it over");
     assert_eq!(demo(&machine, "db", "cat /data/row").ok(), "kept");
     machine.compose(&stack(&[("db", "")]));
     machine.leaves_nothing();

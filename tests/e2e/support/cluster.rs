@@ -160,7 +160,7 @@ impl Cluster {
 
     /// Removes the stack, dissolves the cluster, and checks that no machine has leftovers.
     pub(crate) fn leaves_nothing(self) {
-        self.on(1).orc(&["down", "-v", "-t", "1"]).ok();
+        self.on(1).run("down -v --remove-orphans -t 1").ok();
         self.dissolves();
     }
 

@@ -97,6 +97,7 @@ impl<'a> Pair<'a> {
         self.adapt_flags(&mut command);
         self.renew_stopped_containers(&command);
         self.write_file();
+        let of_orphans = self.volumes_of_orphans(&command);
         let mut outcomes = self.run(&command);
         let mut report = format!("{}\n{}", outcomes[0], outcomes[1]);
         if outcomes[1]
@@ -127,6 +128,9 @@ impl<'a> Pair<'a> {
         if command.has("-T") && outcomes[0].stdout != outcomes[1].stdout {
             return Err(format!("`run` sees different variables\n{report}"));
         }
+        if !of_orphans.is_subset(&self.volumes_of_orphans(&command)) {
+            return Err(format!("an orphan has lost its anonymous volume\n{report}"));
+        }
         self.remove_exited_one_offs(&command);
         self.restart_dependents(&command);
         if ["scale", "run"].contains(&command.verb) {
@@ -137,6 +141,27 @@ impl<'a> Pair<'a> {
         }
         self.compare(&command)
             .map_err(|text| format!("{text}\n{report}"))
+    }
+
+    /// Returns whether a command must keep the anonymous volumes of a service, although it has `-v`. Docker Compose would
+    /// leave its containers alone.
+    fn spares(&self, command: &Command, service: usize) -> bool {
+        let deletes_all = command.is_whole_down() && command.has("--remove-orphans");
+        !self.file.services[service].is_present && !deletes_all
+    }
+
+    /// Returns orc's anonymous volumes that a command with `-v` must keep.
+    fn volumes_of_orphans(&self, command: &Command) -> BTreeSet<String> {
+        let spared =
+            (0..SERVICES.len()).filter(|index| command.has("-v") && self.spares(command, *index));
+        let mut names = BTreeSet::new();
+        for index in spared {
+            let prefix = format!("work.{}.", SERVICES[index]);
+            let listed = self.orc.run("volume ls -q");
+            let own = listed.ok().lines().filter(|name| name.starts_with(&prefix));
+            names.extend(own.map(str::to_owned));
+        }
+        names
     }
 
     /// Avoids the uses of flags with which only Docker Compose would remove containers.
@@ -309,9 +334,11 @@ impl<'a> Pair<'a> {
         if texts[0] != texts[1] {
             return Err(format!("orc has:\n{}Docker has:\n{}", texts[0], texts[1]));
         }
-        for name in self.before[0].containers.keys() {
+        for (name, old) in &self.before[0].containers {
             match states[0].containers.contains_key(name) {
-                false if command.has("-v") => _ = self.vacated.remove(name),
+                false if command.has("-v") && !self.spares(command, old.service) => {
+                    _ = self.vacated.remove(name)
+                }
                 false => _ = self.vacated.insert(name.clone()),
                 true => {}
             }

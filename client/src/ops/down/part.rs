@@ -52,16 +52,20 @@ pub(super) async fn remove_compose_containers(
 ) -> Outcome {
     let containers = watch.compose_containers();
     let services = BTreeSet::from_iter(containers.iter().map(|found| found.service().to_owned()));
-    let names = Vec::from_iter(services.difference(kept).cloned());
-    if names.is_empty() || options.dry_run {
-        return Ok(());
+    let (with_volumes, others): (Vec<_>, Vec<_>) = (services.difference(kept).cloned())
+        .partition(|name| options.volumes && scope.deletes_volumes_of(name));
+    for (names, deletes_volumes) in [(others, false), (with_volumes, true)] {
+        if names.is_empty() || options.dry_run {
+            continue;
+        }
+        let mut target =
+            Target::find_at(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
+        target.remove(options.stop.clone(), output).await?;
+        if deletes_volumes {
+            target.remove_anonymous(Vec::new()).await?;
+        }
+        *watch = StackWatch::open_project(&mut target.client, &scope.stack.name).await?;
     }
-    let mut target = Target::find_at(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
-    target.remove(options.stop.clone(), output).await?;
-    if options.volumes {
-        target.remove_anonymous(Vec::new()).await?;
-    }
-    *watch = StackWatch::open_project(&mut target.client, &scope.stack.name).await?;
     Ok(())
 }
 

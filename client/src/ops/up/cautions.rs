@@ -8,6 +8,7 @@ use cluster::{ApplyStack, RevisionOrigin};
 
 use crate::Client;
 use crate::ops::lifecycle::warn_of_writers;
+use crate::ops::other_project;
 use crate::report::Report;
 
 /// `before` is the stack before the request.
@@ -22,35 +23,27 @@ pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Re
             warn_of_writers(name, spec, sizes, output);
         }
     }
-    let before = before.filter(|view| !view.removing && !view.services.is_empty());
-    let old = before.and_then(|view| directory(&view.config_files));
-    if let Some((old, new)) = old
-        .zip(directory(&put.config_files))
-        .filter(|(old, new)| origin(old) != origin(new))
-    {
+}
+
+/// Warns if another project has deployed a stack with the same name.
+pub(super) async fn warn_of_other_project(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &ApplyStack,
+    output: &dyn Report,
+) {
+    let is_up = put.note.origin == RevisionOrigin::Up;
+    let Some(file) = put.config_files.first().filter(|_| is_up).map(Path::new) else {
+        return;
+    };
+    let stack = &put.spec.name.0;
+    if let Some(old) = other_project::find(client, stack, before, file).await {
         output.warning(&format!(
-            "stack `{}` was started from {}, and {} takes it over; if these are two projects, give one of them another `name:`",
-            put.spec.name,
+            "stack `{stack}` was started from {}, and {} takes it over; if these are two projects, give one of them another `name:`",
             old.display(),
-            new.display()
+            file.parent().unwrap_or(file).display()
         ));
     }
-}
-
-/// Returns the directory of a project on a disk. The files of a followed stack have relative paths.
-fn directory(files: &[String]) -> Option<&Path> {
-    Path::new(files.first()?)
-        .parent()
-        .filter(|path| path.is_absolute())
-}
-
-/// Returns the directory of its repository for a downloaded project, whose versions are one project.
-fn origin(directory: &Path) -> &Path {
-    let is_repository = |path: &&Path| path.parent().is_some_and(|all| all.ends_with("orc/remote"));
-    directory
-        .ancestors()
-        .find(is_repository)
-        .unwrap_or(directory)
 }
 
 /// Warns about the services that name their host, although their stack is confined and must not connect to it.

@@ -1,0 +1,106 @@
+//! Decides which volumes `down -v` deletes.
+
+use std::collections::BTreeSet;
+
+use cluster::view::{StackView, VolumeView};
+use cluster::{ServiceKey, StackName, Volume, VolumeName};
+
+use super::Options;
+use crate::failure::{Failure, Outcome};
+use crate::ops::other_project;
+use crate::ops::scope::Scope;
+use crate::report::Report;
+use crate::{Client, compose_containers};
+
+/// Refuses to delete the volumes of another project with the same name.
+pub(super) async fn check_project(
+    scope: &Scope,
+    view: Option<&StackView>,
+    client: &mut Client,
+) -> Outcome {
+    let stack = StackName(scope.stack.name.clone());
+    let Some(file) = scope.selecting_file() else {
+        return Ok(());
+    };
+    let Some(directory) = other_project::find(client, &stack.0, view, file).await else {
+        return Ok(());
+    };
+    let volumes = client.resources().await?.volumes;
+    if !volumes.iter().any(|view| view.volume.belongs_to(&stack)) {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot delete the volumes of stack `{stack}`: it was started from another project, in {}",
+        directory.display()
+    );
+    Err(Failure::new(message).hint(format!(
+        "if these are two projects, give one of them another `name:`; `orc -p {stack} down -v` deletes the volumes anyway"
+    )))
+}
+
+/// Returns the volumes to remove with the stack: those that the enabled services of the file use; without a file, those
+/// that the stack created. As in Docker Compose, a volume that another stack or a `kept` service uses stays.
+pub(super) async fn volumes_to_remove(
+    options: &Options,
+    scope: &Scope,
+    kept: &BTreeSet<String>,
+    client: &mut Client,
+    output: &dyn Report,
+) -> Outcome<Vec<VolumeName>> {
+    if !options.volumes {
+        return Ok(Vec::new());
+    }
+    let (stack, mut to_remove) = (StackName(scope.stack.name.clone()), Vec::new());
+    // These are still there in a dry run.
+    let standalone = client.standalone().await?;
+    let containers = compose_containers::of_project(standalone.as_ref(), &stack.0);
+    let is_removed = |user: &ServiceKey| match user.stack.is_standalone() {
+        true => containers
+            .iter()
+            .any(|found| *found.handle == user.service && !kept.contains(found.service())),
+        false => user.stack == stack && !kept.contains(&user.service),
+    };
+    for VolumeView { volume, users } in client.resources().await?.volumes {
+        let (name, is_of_stack) = (&volume.spec.name, volume.belongs_to(&stack));
+        let owner = volume.tracking.owner.as_ref();
+        let service = owner.map(|owner| &owner.service.service);
+        if service.is_some_and(|service| kept.contains(service) || scope.is_disabled(service)) {
+            continue;
+        }
+        if is_selected(&volume, is_of_stack, scope) {
+            match users.iter().find(|user| !is_removed(user)) {
+                Some(user) => {
+                    output.warning(&format!(
+                        "volume `{name}` is kept: {} uses it",
+                        user.describe()
+                    ));
+                }
+                None => to_remove.push(name.clone()),
+            }
+        } else if is_of_stack && !volume.removing {
+            let reason = match service {
+                Some(service) => format!(
+                    "the file has no service `{service}`; add `--remove-orphans` to delete it"
+                ),
+                None => "no enabled service of the file uses it".to_owned(),
+            };
+            output.note(&format!("volume `{name}` is kept: {reason}"));
+        }
+    }
+    Ok(to_remove)
+}
+
+/// Returns whether the command is about a volume. As in Docker Compose, it does not matter who created a declared one.
+fn is_selected(volume: &Volume, is_of_stack: bool, scope: &Scope) -> bool {
+    match (&volume.tracking.owner, &scope.stack.volumes) {
+        (Some(owner), _) => is_of_stack && scope.deletes_volumes_of(&owner.service.service),
+        (None, Some(declared)) => {
+            let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
+            let is_of_template =
+                template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
+            declared.contains(&volume.spec.name) && !volume.spec.is_working_directory()
+                || is_of_template && is_of_stack
+        }
+        (None, None) => is_of_stack,
+    }
+}
