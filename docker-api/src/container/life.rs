@@ -23,10 +23,15 @@ pub(crate) async fn start(call: Call) -> Answer {
         Some(ContainerState::Running | ContainerState::Restarting { .. }) => {
             status(StatusCode::NOT_MODIFIED)
         }
-        _ => call
-            .start_task(&view, RunAction::Start)
-            .await
-            .and_then(|()| no_content()),
+        _ => {
+            // A container that a failed update has left in place would wait for whatever holds up that update.
+            let action = match view.current || view.task.spec.one_off.is_some() {
+                true => RunAction::Start,
+                false => RunAction::RestartNoDeps(cluster::StopOptions::default()),
+            };
+            call.start_task(&view, action).await?;
+            no_content()
+        }
     }
 }
 

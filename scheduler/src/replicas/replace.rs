@@ -1,6 +1,6 @@
 //! Replaces outdated tasks: those that run another configuration than their service has now.
 
-use cluster::{DesiredState, Gate, NetworkName, RunState, Service, Task};
+use cluster::{ContainerStatus, DesiredState, Gate, NetworkName, RunState, Service, Task};
 
 use super::{ServicePass, Vacancy};
 use crate::decide::Round;
@@ -53,18 +53,20 @@ impl ServicePass<'_> {
         let Some(replacement) = self.rollout.replacements.get(&task.id).copied() else {
             return self.remove(round, task);
         };
+        // A user started the service again while its former version still holds the slot.
+        let is_started_again = self.is_former(task) && awaits_start(task);
         if let Replacement::Wait(reason) = replacement {
-            if task.gate == Gate::Held && self.is_former(task) {
-                // A user started the service again while its former version still holds the slot.
+            if is_started_again {
                 return self.run(round, task);
             }
             return self.add_task_wait(round, task, WaitReason::transient(reason));
         }
         // A task that serves requests, or will again after a restart, stays until its successor may start.
-        let will_restart = update::has_started(task)
-            && task.desired == DesiredState::Run
+        let keeps_running = task.desired == DesiredState::Run
             && task.gate == Gate::Open
-            && task.final_exit().is_none()
+            && task.final_exit().is_none();
+        let will_restart = update::has_started(task)
+            && (keeps_running || is_started_again)
             && round.state.migration_of(task).is_none();
         let successor_starts_later = round
             .state
@@ -75,6 +77,9 @@ impl ServicePass<'_> {
             && (successor_starts_later || !self.has_successor(round, task))
             && let Some(blocker) = self.gate(round, task.slot)
         {
+            if is_started_again && !task.is_serving() {
+                return self.run(round, task);
+            }
             return self.add_task_wait(round, task, blocker.replacement_reason());
         }
         match replacement {
@@ -119,6 +124,13 @@ impl ServicePass<'_> {
         let mut tasks = round.state.tasks_in_slot(self.key, task.slot);
         tasks.any(|other| other.id != task.id && other.is_wanted())
     }
+}
+
+/// Returns whether the scheduler has yet to allow a start that was requested for a task.
+fn awaits_start(task: &Task) -> bool {
+    let is_newer = |container: &ContainerStatus| container.generation < task.generation;
+    task.gate == Gate::Held
+        || task.desired != DesiredState::Run && task.container().is_some_and(is_newer)
 }
 
 /// Returns whether a task uses a volume that is being deleted (`orc down -v` followed by `orc up`).

@@ -208,6 +208,10 @@ services:
         compose(&machine, "exec web demo cat /cache/marker").exits(1);
         compose(&machine, "cp marker web:/cache").ok();
     }
+    compose(&machine, "down").ok();
+    compose(&machine, "up -d").ok();
+    compose(&machine, "ps").says("shop-web-4");
+    compose(&machine, "exec web demo cat /cache/marker").ok();
     add(4, "demo cat /missing");
     eventually("the crashed replica is unhealthy", || {
         let details = api("GET", &format!("{}/json", ids()[1])).json();
@@ -247,6 +251,12 @@ services:
     eventually("the database is healthy", recover);
     assert_eq!(machine.container("migrate")["State"], "created");
 
+    compose(&machine, "up -d --force-recreate").exits(1);
+    compose(&machine, "start").exits(1);
+    eventually("the database is healthy", recover);
+    machine.run("why migrate").never_says("should be running");
+    assert_eq!(machine.container("migrate")["State"], "created");
+
     machine.run("down").ok();
     machine
         .run("up -d")
@@ -257,6 +267,41 @@ services:
         machine.run("logs migrate").ok().contains("migrated")
     });
     machine.run("down").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_container_that_a_failed_up_has_left_survives_stop_and_start() {
+    let machine = Machine::new("compose-left");
+    machine.run("docker env").ok();
+    let deploy = |code: u32| {
+        machine.compose(&format!(
+            "name: shop
+services:
+  migrate: {{image: orc/demo, command: demo exit {code}}}
+  web:
+    {{image: orc/demo, command: demo sleep, init: true, environment: [CODE={code}],
+     depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+        ));
+        compose(&machine, "up -d")
+    };
+    deploy(0).ok();
+    compose(&machine, "exec web demo write /file kept").ok();
+    deploy(3).exits(1).says("`web` will still be updated");
+    compose(&machine, "stop").ok();
+    compose(&machine, "start").exits(1).says("`migrate`");
+    let curl = "curl -fsS --unix-socket $ORC_DATA_DIR/run/docker.sock -X POST";
+    machine
+        .shell(&format!("{curl} http://docker/containers/shop-web-1/start"))
+        .ok();
+    assert_eq!(compose(&machine, "exec web demo cat /file").ok(), "kept");
+    machine.run("rollback").ok();
+    assert_eq!(compose(&machine, "exec web demo cat /file").ok(), "kept");
+
+    // Here the update removes the old container, because nobody has started it again.
+    compose(&machine, "stop").ok();
+    deploy(4).exits(1).never_says("will still be updated");
+    compose(&machine, "start").exits(1);
     machine.leaves_nothing();
 }
 

@@ -49,6 +49,7 @@ impl Target {
         if self.dry_run {
             return self.plan("start", |task| !task.task.is_alive(), output);
         }
+        let before = self.watch.view().cloned();
         if engine_knows_order {
             self.apply_action(&RunAction::Start).await?;
         } else {
@@ -58,7 +59,24 @@ impl Target {
                 self.start_at_once(&group).await?;
             }
         }
-        self.wait_for(goal, timeout, output, DOING).await
+        self.wait_for(goal, timeout, output, DOING).await?;
+        self.warn_of_lost_data(before.as_ref(), output);
+        Ok(())
+    }
+
+    /// After a failed [`Target::start`], keeps the services that wait for their dependencies from starting later, as Docker
+    /// Compose does.
+    #[doc(hidden)]
+    pub async fn cancel_start(&mut self) -> Outcome {
+        let waiting = self.views().filter(|(_, service)| {
+            scope::awaits_dependencies(service) && !scope::is_alive(service)
+        });
+        self.services = waiting.map(|(name, _)| name.clone()).collect();
+        if self.dry_run || self.services.is_empty() {
+            return Ok(());
+        }
+        self.apply_action(&RunAction::Stop(StopOptions::default()))
+            .await
     }
 
     /// Restarts the containers of the services. Without `no_deps`, this includes their dependents with `restart: true`.
@@ -98,7 +116,9 @@ impl Target {
             self.apply_action(&action).await?;
         }
         self.services = graph.into_keys().collect();
-        self.wait_for(Goal::Running, None, output, DOING).await
+        self.wait_for(Goal::Running, None, output, DOING).await?;
+        self.warn_of_lost_data(None, output);
+        Ok(())
     }
 
     /// Lets the engine restart the services in one step. Stopped dependents stay stopped, and a service that waits for a
@@ -123,7 +143,9 @@ impl Target {
         if let Some(view) = self.watch.view() {
             self.services = pick::with_restarting_dependents(view, &self.services);
         }
-        self.wait_for(Goal::Running, None, output, doing).await
+        self.wait_for(Goal::Running, None, output, doing).await?;
+        self.warn_of_lost_data(None, output);
+        Ok(())
     }
 
     /// Returns whether a service has containers. The engine decides for a replica, and refuses it with its name.

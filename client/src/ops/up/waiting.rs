@@ -2,10 +2,11 @@
 //! after it has exited.
 
 use cluster::view::ServiceView;
-use cluster::{ApplyStack, Gate, RunAction, RunState, StopOptions};
+use cluster::{ApplyStack, RunAction, StopOptions};
 
 use super::{Up, newer_images, selected_services};
 use crate::failure::Outcome;
+use crate::ops::scope::{awaits_dependencies, is_alive};
 use crate::ops::wait::WaitCondition;
 use crate::report::Report;
 
@@ -31,13 +32,28 @@ impl Up {
     /// Returns the services that do not run yet, and that the engine starts as soon as their dependencies are ready.
     #[doc(hidden)]
     pub fn waiting_services(&self, condition: &WaitCondition) -> Vec<String> {
-        let waits = |service: &ServiceView| {
-            let tasks = || service.tasks.values().map(|view| &view.task);
-            service.run == RunState::Started
-                && !service.spec.compose.depends_on.is_empty()
-                && tasks().any(|task| task.gate == Gate::Held && task.is_wanted())
-                && !tasks().any(cluster::Task::is_alive)
-        };
+        self.held_services(condition, |service| !is_alive(service))
+    }
+
+    /// Returns the services whose old containers still run, and are replaced as soon as their dependencies are ready.
+    #[doc(hidden)]
+    pub fn waiting_updates(&self, condition: &WaitCondition) -> Vec<String> {
+        self.held_services(condition, |service| {
+            let mut tasks = service.tasks.values();
+            tasks.any(|view| !view.current && view.task.is_serving() && view.waits.is_some())
+                && service
+                    .tasks
+                    .values()
+                    .all(|view| view.task.problem().is_none())
+        })
+    }
+
+    fn held_services(
+        &self,
+        condition: &WaitCondition,
+        select: impl Fn(&ServiceView) -> bool,
+    ) -> Vec<String> {
+        let waits = |service| awaits_dependencies(service) && select(service);
         let services = self
             .watch
             .view()

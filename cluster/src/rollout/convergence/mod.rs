@@ -14,7 +14,7 @@ use compose_spec::Condition;
 
 use crate::step::{Status, Step};
 pub use stalled::is_stalled;
-use task::TaskProgress;
+use task::{TaskProgress, is_behind_old, is_relevant};
 
 /// Number of nodes that the line of a service names.
 const SHOWN_NODES: usize = 5;
@@ -145,10 +145,10 @@ pub fn progress_with(
     let all = service
         .tasks
         .values()
-        .filter(|view| goal != Goal::Running || !view.task.is_successor())
+        .filter(|view| goal != Goal::Running || !is_behind_old(service, view))
         .count();
     let tasks = service.tasks.values();
-    let counted = Vec::from_iter(tasks.filter(|view| is_relevant(view, goal)));
+    let counted = Vec::from_iter(tasks.filter(|view| is_relevant(service, view, goal)));
     let look =
         |view: &&TaskView| task::view_progress(view, health.replica(service, view), goal, now);
     let looks: Vec<TaskProgress> = counted.iter().map(look).collect();
@@ -222,17 +222,6 @@ fn nodes(tasks: &[&TaskView]) -> String {
     match names.len() - shown.len() {
         0 => shown.join(" "),
         more => format!("{} and {more} more", shown.join(" ")),
-    }
-}
-
-/// Returns whether a task must reach the goal.
-fn is_relevant(view: &TaskView, goal: Goal) -> bool {
-    match goal {
-        Goal::Stopped => true,
-        Goal::Running => {
-            !view.task.is_successor() && !matches!(view.task.desired, DesiredState::Remove(_))
-        }
-        _ => is_current(view),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Determines the progress of one task towards a goal.
 
 use super::text::describe;
-use super::{Class, Goal};
+use super::{Class, Goal, is_current};
 use crate::health::{Condition, Judge, Replica, Verdict};
-use crate::view::{TaskView, Wait};
+use crate::view::{ServiceView, TaskView, Wait};
 use crate::{ContainerState, DesiredState, Phase, Task, Timestamp};
 
 /// The progress of one task.
@@ -37,6 +37,23 @@ impl TaskProgress {
         self.bad = true;
         self
     }
+}
+
+/// Returns whether a task must reach the goal.
+pub(super) fn is_relevant(service: &ServiceView, view: &TaskView, goal: Goal) -> bool {
+    match goal {
+        Goal::Stopped => true,
+        Goal::Running => {
+            !is_behind_old(service, view) && !matches!(view.task.desired, DesiredState::Remove(_))
+        }
+        _ => is_current(view),
+    }
+}
+
+/// Returns whether a task waits to replace one that still exists.
+pub(super) fn is_behind_old(service: &ServiceView, view: &TaskView) -> bool {
+    let old = view.task.replaces.filter(|_| view.task.is_successor());
+    old.is_some_and(|old| service.tasks.contains_key(&old))
 }
 
 fn task_progress(

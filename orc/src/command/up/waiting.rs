@@ -16,6 +16,13 @@ pub(super) async fn finish(
     output: &Output,
 ) -> Outcome {
     let Err(failure) = result else { return Ok(()) };
+    let updates = up.waiting_updates(condition);
+    if !updates.is_empty() {
+        output.warning(&format!(
+            "`{}` will still be updated if the dependencies become ready; `orc rollback` prevents that",
+            updates.join("`, `")
+        ));
+    }
     let services = up.waiting_services(condition);
     let stack = up.watch.view().map(|view| view.name.0.clone());
     let Some(stack) = stack.filter(|_| !services.is_empty()) else {

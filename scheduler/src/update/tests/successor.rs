@@ -1,6 +1,6 @@
 //! Old tasks that run until their successors are prepared.
 
-use cluster::{ChangeKind, ContainerState, Exit, Phase, Task, TaskStatus};
+use cluster::{ChangeKind, ContainerState, Exit, Phase, RunAction, Task, TaskStatus};
 use serde_json::json;
 
 use super::{perform_work, report, task, updated, web};
@@ -169,7 +169,7 @@ fn a_task_that_waits_for_its_successor_can_be_stopped_and_started() {
         action,
     };
     bench
-        .apply(run(cluster::RunAction::Stop(Default::default())))
+        .apply(run(RunAction::Stop(Default::default())))
         .unwrap();
     check(&bench.decide().0, "stop web-1\nstop web-1");
     let ends = |status: &mut TaskStatus, at| {
@@ -186,10 +186,44 @@ fn a_task_that_waits_for_its_successor_can_be_stopped_and_started() {
     };
     report(&mut bench, 1, "old", ends);
     check(&bench.decide().0, "");
-    bench.apply(run(cluster::RunAction::Start)).unwrap();
+    bench.apply(run(RunAction::Start)).unwrap();
     check(&bench.decide().0, "run web-1\nrun web-1\nopen web-1");
     assert_eq!(task(&bench, 1, "old").desired, cluster::DesiredState::Run);
     assert_eq!(task(&bench, 1, "new").gate, cluster::Gate::Held);
+}
+
+#[test]
+fn a_task_that_is_started_again_stays_while_its_successor_may_not_start() {
+    let project = |image: &str| {
+        stack(json!({"name": "hello", "services": {
+            "db": {"image": "db"},
+            "web": {"image": image, "depends_on": {"db": {"condition": "service_started"}}}
+        }}))
+    };
+    let run = |bench: &mut Bench, service: &str, action| {
+        let services = vec![key(service)];
+        bench
+            .apply(ChangeKind::SetRun { services, action })
+            .unwrap();
+        bench.converge();
+    };
+    let stop = || RunAction::Stop(Default::default());
+    let no_deps = RunAction::RestartNoDeps(Default::default());
+    for (start, runs) in [(RunAction::Start, false), (no_deps, true)] {
+        let mut bench = Bench::with_nodes(1);
+        bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
+        bench.up(project("old")).unwrap();
+        bench.converge();
+        bench.up(project("new")).unwrap();
+        run(&mut bench, "db", stop());
+        run(&mut bench, "web", stop());
+        run(&mut bench, "web", start);
+        assert_eq!(task(&bench, 1, "old").is_serving(), runs);
+        assert!(bench.waits().contains("(permanent)"), "{}", bench.waits());
+        run(&mut bench, "db", RunAction::Start);
+        assert!(task(&bench, 1, "new").is_serving());
+        assert_eq!(bench.state.tasks_of(&key("web")).count(), 1);
+    }
 }
 
 #[test]
