@@ -87,6 +87,9 @@ pub struct ContainerConfig {
     /// Set if the container runs only while it has a [`crate::Lease`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leased: Option<crate::Leased>,
+    /// Set if the container must not start while another one uses a mounted directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub directory_lock: Option<crate::DirectoryLock>,
     /// Devices of the host, in addition to those that every container has.
     pub devices: Vec<Device>,
     /// CDI devices, described by files in `/etc/cdi` and `/var/run/cdi`, by full name: `nvidia.com/gpu=all`.

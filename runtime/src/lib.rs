@@ -28,6 +28,7 @@ mod config;
 mod confine;
 mod container_dirs;
 mod device;
+mod directory_lock;
 mod error;
 mod init;
 mod interpreter;
@@ -55,6 +56,7 @@ pub use config::{
 };
 pub use container_dirs::{has_shims, open_any_shim};
 pub use device::gpus::Gpus;
+pub use directory_lock::DirectoryLock;
 pub use error::{Error, Result};
 pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};

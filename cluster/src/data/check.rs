@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use compose_spec::Mount;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterVersion, Place, Service, ServiceKey, State, Task};
+use crate::{ClusterVersion, PathKind, Place, Service, ServiceKey, ServiceSpec, State, Task};
 
 /// What nodes need to know to check the mounts of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -16,7 +17,8 @@ pub struct DataCheck {
     /// Set until the containers that a user's command asked for have started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<Consent>,
-    /// The last known directory at each `orc.shared` path, for nodes that have not run the service yet.
+    /// The last known directory at host paths, by [`Task::directory_key`]. A node uses it if it has no record of its
+    /// own: it has not run the service yet, or was reset to a snapshot.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shared: BTreeMap<String, Directory>,
 }
@@ -72,6 +74,18 @@ impl Place {
     }
 }
 
+impl ServiceKey {
+    /// Returns the way forward if the host path of a running container's mount leads to other files.
+    #[must_use]
+    #[doc(hidden)] // Only for messages.
+    pub fn replaced_mount_hint(&self, target: &str) -> String {
+        let Self { stack, service } = self;
+        format!(
+            "`orc -p {stack} restart {service}` switches to what is there now; to keep the files in use, first run `orc -p {stack} cp {service}:{target} DIRECTORY`"
+        )
+    }
+}
+
 impl Task {
     /// Returns the place whose data the task waits for.
     #[must_use]
@@ -80,6 +94,56 @@ impl Task {
         let message = &self.status.problem.as_ref()?.message;
         let (place, _) = message.strip_prefix('`')?.split_once(LOSS)?;
         Some(Place::parse(place))
+    }
+
+    /// Returns the key in [`DataCheck::shared`] for the host path of a mount, if the managers keep its directory.
+    #[must_use]
+    #[doc(hidden)] // Only for agents.
+    pub fn directory_key(&self, mount: &Mount, path: &str) -> Option<String> {
+        match self.spec.path_kind(mount) {
+            PathKind::Shared => Some(path.to_owned()),
+            // Every node gets all entries, so a service that runs on each of them would have too many.
+            PathKind::Data if !mount.read_only && !self.spec.is_global() => {
+                Some(format!("{}:{path}", self.node))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the target and the source of each bind mount, except those of system paths.
+    #[doc(hidden)] // Only for orc's own crates.
+    pub fn host_mounts(&self) -> impl Iterator<Item = (&str, &str)> {
+        let binds = self.binds();
+        binds
+            .filter(|(_, kind)| !matches!(kind, PathKind::Host | PathKind::Runtime))
+            .filter_map(|(mount, _)| Some((mount.target.as_str(), mount.source.as_deref()?)))
+    }
+
+    /// If a container runs a database server, returns its project and a text that is equal for the same server in other
+    /// projects. A backup tool on the same files has another image or command, and so another text.
+    #[must_use]
+    #[doc(hidden)] // Only for agents.
+    pub fn database_server(&self, key: &ServiceKey) -> Option<(String, String)> {
+        self.database_mount()?;
+        let (project, is_one_off) = match self.compose_labels() {
+            Some(labels) => (labels.service.stack.0, labels.is_one_off),
+            None if key.stack.is_standalone() => return None,
+            None => (key.stack.0.clone(), self.one_off.is_some()),
+        };
+        // The name of a built image begins with that of its project.
+        let image = self.image_name()?;
+        let image = image.strip_prefix(&format!("{project}-")).unwrap_or(image);
+        let mut program = vec![image];
+        if !self.runs_server_of(&Default::default()) {
+            if is_one_off {
+                return None;
+            }
+            let words = self.compose.entrypoint.iter().chain(&self.compose.command);
+            program.extend(words.flatten().map(String::as_str));
+        }
+        Some((project, program.join(" ")))
     }
 }
 
@@ -107,5 +171,50 @@ impl State {
             || service.wanted_slots().any(|slot| {
                 *service.run_of(slot) == crate::RunState::Started && !started.contains(&slot)
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::{FileDigests, ServiceKey, StackSpec};
+
+    fn server(project: &str, mut service: Value) -> Option<String> {
+        service["volumes"] =
+            json!([{"type": "bind", "source": "/srv/db", "target": "/var/lib/mysql"}]);
+        let project = json!({"name": project, "services": {"db": service}});
+        let project = serde_json::from_value(project).unwrap();
+        let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+        let key = ServiceKey::new(&stack.name, "db");
+        Some(stack.services["db"].database_server(&key)?.1)
+    }
+
+    #[test]
+    fn servers_are_the_same_in_any_version_and_project() {
+        let plain = json!({"image": "mariadb:11"});
+        let tuned = json!({"image": "mariadb:12", "command": ["--skip-name-resolve"]});
+        let tool = json!({"image": "mariadb:11", "command": ["mariadb-backup"]});
+        let allowed =
+            json!({"image": "mariadb:11", "deploy": {"labels": {"orc.many-writers": "true"}}});
+        for (first, second, is_same) in [
+            (&plain, &tuned, true),
+            (
+                &json!({"image": "shop-db"}),
+                &json!({"image": "store-db"}),
+                true,
+            ),
+            (&plain, &tool, false),
+            (&plain, &json!({"image": "restic"}), false),
+            (&plain, &allowed, false),
+        ] {
+            let running = server("shop", first.clone());
+            assert!(running.is_some());
+            assert_eq!(
+                running == server("store", second.clone()),
+                is_same,
+                "{second}"
+            );
+        }
     }
 }

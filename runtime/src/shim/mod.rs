@@ -162,6 +162,9 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
     let mapping = Mapping::of(bundle)?;
     let mapping = mapping.as_ref();
     let root = prepare::mount_root(bundle, mapping)?;
+    if let Some(lock) = &bundle.config.directory_lock {
+        lock.hold(bundle)?;
+    }
     let mut config = bundle.config.clone();
     config.netns = config
         .netns
