@@ -146,7 +146,7 @@ pub struct RemovedResources {
     /// The tasks without a health check that have opened one of their published or routed ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listening: Vec<crate::TaskId>,
-    /// The directories that started tasks have found at `orc.shared` paths.
+    /// The directories that started tasks have found at host paths; see [`crate::DataCheck::shared`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<(crate::TaskId, String, crate::Directory)>,
 }

@@ -20,6 +20,8 @@ pub(crate) struct DataMount {
     pub(super) is_database: bool,
     /// Whether all nodes see the same files.
     pub(super) is_shared: bool,
+    /// The key under which the managers keep a copy of its record, if they do.
+    pub(super) key: Option<String>,
 }
 
 /// What a node remembers about a mounted location.
@@ -61,17 +63,35 @@ enum Loss {
     Unmounted(String),
 }
 
-impl DataMount {
-    /// Compares the mount with the directory that had its data.
-    fn loss(&self, disk: &impl DataDisk, old: &Directory) -> Option<Loss> {
+/// Ends the warning about an accepted loss.
+pub(super) const STARTED_WITHOUT: &str = "so the container started without that data";
+
+impl Loss {
+    /// Compares a location with the directory that had its data.
+    fn at(disk: &impl DataDisk, location: &Location, old: &Directory) -> Option<Self> {
         // The start reports a path that cannot be read.
-        let new = disk.identify(&self.location).ok()?;
-        match new {
-            Some(new) if is_same(old, &new) || !disk.is_empty(&self.location) => None,
-            _ if !disk.is_mounted(&old.disk) => Some(Loss::Unmounted(old.disk.clone())),
-            Some(_) if !self.is_database && disk.is_ram_disk(&self.location) => None,
-            Some(_) => Some(Loss::Replaced),
-            None => Some(Loss::Vanished),
+        match disk.identify(location).ok()? {
+            Some(new) if is_same(old, &new) || !disk.is_empty(location) => None,
+            _ if !disk.is_mounted(&old.disk) => Some(Self::Unmounted(old.disk.clone())),
+            Some(_) => Some(Self::Replaced),
+            None => Some(Self::Vanished),
+        }
+    }
+}
+
+/// Returns the mount point of the disk with a location's data, if that disk is not mounted.
+pub(crate) fn missing_disk(disk: &impl DataDisk, location: &Location) -> Option<String> {
+    let DataRecord::Data(old) = disk.record(location)? else {
+        return None;
+    };
+    matches!(Loss::at(disk, location, &old)?, Loss::Unmounted(_)).then_some(old.disk)
+}
+
+impl DataMount {
+    fn loss(&self, disk: &impl DataDisk, old: &Directory) -> Option<Loss> {
+        match Loss::at(disk, &self.location, old)? {
+            Loss::Replaced if !self.is_database && disk.is_ram_disk(&self.location) => None,
+            loss => Some(loss),
         }
     }
 
@@ -140,10 +160,7 @@ impl CheckData {
             ) {
                 disk.create(&mount.location);
             }
-            warnings.push(format!(
-                "{}, so the container started without that data",
-                mount.describe(&loss)
-            ));
+            warnings.push(format!("{}, {STARTED_WITHOUT}", mount.describe(&loss)));
         }
         Ok(match warnings.is_empty() {
             true => Outcome::Done,
@@ -155,7 +172,7 @@ impl CheckData {
         let shared = self
             .orders
             .as_ref()
-            .and_then(|orders| orders.shared.get(&mount.place.to_string()));
+            .and_then(|orders| orders.shared.get(mount.key.as_ref()?));
         match (&disk.record(&mount.location), shared) {
             (Some(DataRecord::Empty), _) => None,
             (Some(DataRecord::Data(old)), _) | (None, Some(old)) => mount.loss(disk, old),
@@ -201,8 +218,8 @@ impl RecordData {
             let Ok(Some(directory)) = disk.identify(&mount.location) else {
                 continue;
             };
-            if mount.is_shared && self.is_in_use {
-                shared.push((mount.place.to_string(), directory.clone()));
+            if let Some(key) = mount.key.as_ref().filter(|_| self.is_in_use) {
+                shared.push((key.clone(), directory.clone()));
             }
             // Other nodes may still write to shared storage.
             let new = match self.is_in_use || mount.is_shared || !disk.is_empty(&mount.location) {

@@ -1,12 +1,14 @@
-//! Records which starts a user has asked for, and the directories on shared storage. See `cluster/src/data/check.rs`.
+//! Records which starts a user has asked for, and the directories at host paths. See `cluster/src/data/check.rs`.
 
 use std::collections::BTreeSet;
+
+use compose_spec::{Mount, MountKind};
 
 use crate::apply::Step;
 use crate::apply::decision::service_mut;
 use crate::{
-    Consent, DataCheck, Directory, NodeId, PathKind, Place, RunAction, RunState, ServiceKey, Task,
-    TaskId, limits,
+    Consent, DataCheck, Directory, NodeId, Place, RunAction, RunState, ServiceKey, Task, TaskId,
+    limits,
 };
 
 impl Step<'_> {
@@ -88,7 +90,7 @@ impl Step<'_> {
         self.set_consent(key, Some(Consent::Forget(place.clone())));
     }
 
-    /// Records the directory that a task has found at an `orc.shared` path.
+    /// Records the directory that a task has found at a host path.
     pub(super) fn record_shared(
         &mut self,
         node: NodeId,
@@ -102,13 +104,28 @@ impl Step<'_> {
         };
         let key = task.service.clone();
         // Templates give each replica its own path.
-        let binds = self.state.tasks_of(&key).flat_map(|task| task.spec.binds());
-        let shared = binds.filter(|(_, kind)| *kind == PathKind::Shared);
-        let mounted = BTreeSet::from_iter(shared.filter_map(|(mount, _)| mount.source.clone()));
+        let tasks = self.state.tasks_of(&key);
+        let mounted = BTreeSet::from_iter(tasks.flat_map(|task| self.directory_keys(task)));
+        if !self.directory_keys(task).contains(path) {
+            return;
+        }
         self.change_data_check(&key, |check| {
             check.shared.insert(path.clone(), directory.clone());
             check.shared.retain(|path, _| mounted.contains(path));
         });
+    }
+
+    /// Returns the keys under which a task may report directories.
+    fn directory_keys(&self, task: &Task) -> Vec<String> {
+        let key_of = |mount: &Mount| {
+            let source = mount.source.as_ref()?;
+            if mount.kind == MountKind::Bind {
+                return task.directory_key(mount, source);
+            }
+            let volume = self.state.volumes.get(task.spec.volumes.get(source)?)?;
+            task.directory_key(mount, &volume.spec.device().ok()??.source)
+        };
+        Vec::from_iter(task.spec.compose.volumes.iter().filter_map(key_of))
     }
 
     fn change_data_check(&mut self, key: &ServiceKey, change: impl FnOnce(&mut DataCheck)) {

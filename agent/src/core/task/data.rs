@@ -10,7 +10,7 @@ use cluster::{Directory, PathKind, Place, Task, VolumeName};
 use super::{Container, LocalTask, Step, Todo};
 use crate::core::action::{Action, Outcome};
 use crate::core::context::TaskContext;
-use crate::core::data_check::{CheckData, DataMount, RecordData};
+use crate::core::data_check::{CheckData, DataMount, RecordData, STARTED_WITHOUT};
 
 /// The progress of a task's data checks.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct DataUse {
     pub(super) is_checked: bool,
     /// The mounts that are recorded as in use, or `None` if the container's start is not recorded.
     in_use: Option<Vec<DataMount>>,
-    /// The directories on shared storage, until they are reported.
+    /// The directories that the managers keep, until they are reported.
     pub(crate) shared: Vec<(String, Directory)>,
 }
 
@@ -49,8 +49,16 @@ impl LocalTask {
 
     pub(super) fn data_checked(&mut self, outcome: Outcome) {
         self.data.is_checked = true;
+        let generation = self.task.as_ref().map_or(0, |task| task.generation);
+        let is_new_request = self.starts.record.generation < generation
+            && !matches!(self.container, Container::Absent | Container::Created);
+        let earlier = self.report.warning.as_deref();
+        let earlier = earlier.or(self.report.sent.data_warning());
         if let Outcome::Warning(warning) = outcome {
             self.report.warning = Some(warning);
+        } else if is_new_request && earlier.is_some_and(|text| text.ends_with(STARTED_WITHOUT)) {
+            // That was about an earlier start. With `None`, the status would keep the text that was sent.
+            self.report.warning = Some(String::new());
         }
     }
 
@@ -78,20 +86,21 @@ impl LocalTask {
 
     fn data_mounts(&self, task: &Task, assigned: &Assignments) -> Vec<DataMount> {
         let spec = &task.spec;
-        let data_mount = |target: &String, (place, location), is_shared| DataMount {
+        let data_mount = |target: &String, (place, location)| DataMount {
             target: target.clone(),
             place,
             location,
             is_database: spec.is_database_path(target),
-            is_shared,
+            is_shared: false,
+            key: None,
         };
         let declared = spec.compose.volumes.iter().filter_map(|mount| {
-            let is_shared = spec.path_kind(mount) == PathKind::Shared;
-            Some(data_mount(
-                &mount.target,
-                locate(task, mount, assigned)?,
-                is_shared,
-            ))
+            let mut found = data_mount(&mount.target, locate(task, mount, assigned)?);
+            found.is_shared = spec.path_kind(mount) == PathKind::Shared;
+            if let Location::Host(path) = &found.location {
+                found.key = task.directory_key(mount, path);
+            }
+            Some(found)
         });
         let anonymous = self
             .origin
@@ -101,7 +110,7 @@ impl LocalTask {
             .map(|(target, name)| {
                 let name = VolumeName(name.clone());
                 let location = Location::Volume(name.clone(), String::new());
-                data_mount(target, (Place::Volume(name), location), false)
+                data_mount(target, (Place::Volume(name), location))
             });
         declared.chain(anonymous).collect()
     }

@@ -43,6 +43,7 @@ impl LocalTask {
             task.spec.mask(text, &self.preparation.secrets);
         }
         let data_warning = self.report.warning.as_deref().or(sent.data_warning());
+        let data_warning = data_warning.filter(|text| !text.is_empty());
         let log_warning = self.report.log_warning.as_deref();
         let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
