@@ -7,12 +7,14 @@ use std::sync::{Mutex, PoisonError};
 
 use api::convert::{from_json, to_json};
 use backup::Restic;
+use cluster::Place;
 use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY};
 use images::volume::{Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, merge_tracked};
 use tokio::task::block_in_place;
 
 use super::{Done, Work, data, failed};
 use crate::Space;
+use crate::core::missing_disk;
 use crate::execute::HostDisk;
 
 /// Held while files are moved. A cancelled step goes on until it has moved them all, and a repeated one must wait for that.
@@ -73,6 +75,7 @@ impl Work {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
             return Ok(());
         }
+        block_in_place(|| self.check_disks_are_mounted(&order))?;
         let restic = self.restic(order.repository.clone(), "fetching");
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
@@ -131,6 +134,22 @@ impl Work {
             .filter(|run| run.id == self.run)
         {
             run.fetched.insert(order.service, new);
+        }
+        Ok(())
+    }
+
+    /// Refuses to restore below the mount point of a missing disk, which would hide the files when it returns.
+    fn check_disks_are_mounted(&self, order: &Fetch) -> Done<()> {
+        let disk = HostDisk(self.node.volumes.clone());
+        for (_, location) in &order.destinations {
+            if let Location::Host(path) = location
+                && let Some(point) = missing_disk(&disk, location)
+            {
+                return Err(failed(format!(
+                    "the data of `{path}` is on a disk that is not mounted at `{point}`; mount it, or give it up with `{}` while the service waits for it",
+                    Place::Host(path.clone()).forget_command()
+                )));
+            }
         }
         Ok(())
     }

@@ -5,10 +5,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use api::node::{HostEntry, HostFileReply, HostFilesReply};
+use cluster::jobs::Location;
 use host_ops::file::read_regular;
 use images::Digest;
+use images::volume::Volumes;
 use tonic::Status;
 
+use crate::core::missing_disk;
+use crate::execute::HostDisk;
 use crate::limits::{HASHED_BYTES, LISTED_FILES};
 
 /// Reads a small file.
@@ -19,8 +23,13 @@ pub(super) async fn read(path: String) -> Result<HostFileReply, Status> {
 }
 
 /// See `ListHostFiles` in `api/proto/node.proto`.
-pub(super) async fn list(path: String) -> Result<HostFilesReply, Status> {
-    let entries = unless_missing(move || entries(path.as_ref())).await?;
+pub(super) async fn list(volumes: Volumes, path: String) -> Result<HostFilesReply, Status> {
+    // Files on a disk that is not mounted are unknown, not missing.
+    let list = move || match missing_disk(&HostDisk(volumes), &Location::Host(path.clone())) {
+        Some(disk) => Err(io::Error::other(format!("no disk is mounted at `{disk}`"))),
+        None => entries(path.as_ref()),
+    };
+    let entries = unless_missing(list).await?;
     let entries = entries.unwrap_or_default();
     Ok(HostFilesReply { entries })
 }

@@ -385,7 +385,7 @@ impl Node for NodeService {
     }
 
     async fn list_host_files(&self, request: Request<HostFileRequest>) -> Answer<HostFilesReply> {
-        let reply = host_files::list(request.into_inner().path).await;
+        let reply = host_files::list(self.volumes.clone(), request.into_inner().path).await;
         reply.map(Response::new)
     }
 
