@@ -52,6 +52,7 @@ mod probe;
 mod pull;
 mod pull_tracker;
 mod reach;
+mod replaced_mounts;
 mod routes;
 mod run;
 mod session;

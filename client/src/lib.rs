@@ -53,6 +53,7 @@ pub mod limits;
 pub mod logs;
 pub mod membership;
 pub mod monitor;
+mod mounts;
 pub mod moves;
 mod node_requests;
 pub mod nodes;

@@ -136,6 +136,8 @@ pub(crate) const SIF_DESCRIPTORS: u64 = 4096;
 pub(crate) const DESCRIPTION_BYTES: usize = 1 << 20;
 /// How long a node may take to check its ways to the others.
 pub(crate) const CHECK_ANSWER: Duration = Duration::from_secs(3);
+/// The number of containers whose nodes are asked about their mounts at once.
+pub(crate) const INSPECTED_TASKS: usize = 32;
 /// Milliseconds by which the clock of a node must differ from the others to count as wrong.
 pub(crate) const WRONG_CLOCK_MS: u64 = 60_000;
 /// How long `up --wait` waits for spare copies of images before it says so.

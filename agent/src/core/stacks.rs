@@ -1,6 +1,7 @@
 //! Shows the objects of this node to its users. A worker has no manager that could do it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use cluster::view::{Assignments, ServiceEndpoints, ServiceView, StackView, TaskView};
 use cluster::{DesiredState, RunState, ServiceKey, StackName, StopOptions, Task, Timestamp};
@@ -13,6 +14,11 @@ impl AgentCore {
     #[must_use]
     pub fn status(&self, id: cluster::TaskId) -> Option<cluster::TaskStatus> {
         self.status_of(self.tasks.get(&id)?)
+    }
+
+    /// Returns the spec of a task.
+    pub(crate) fn spec(&self, id: cluster::TaskId) -> Option<Arc<cluster::ServiceSpec>> {
+        Some(self.tasks.get(&id)?.task.as_ref()?.spec.clone())
     }
 
     /// Returns the tasks whose containers have a process, with its id and the container's address.

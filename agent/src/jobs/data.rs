@@ -12,7 +12,8 @@ use cluster::jobs::{Mark, Save, Saved, Snapshot, data_id};
 use images::volume::{TRACKED, Volume, directory_id};
 use runtime::{ContainerConfig, Found, FoundState, MountSource};
 
-use super::{Done, Work, failed};
+use super::{Done, Failure, Work, failed};
+use crate::replaced_mounts::{may_lack_writes, replaced};
 
 /// The data that a backup saves.
 pub(super) struct Data {
@@ -45,11 +46,16 @@ impl Work {
             target,
             source,
             metadata,
+            is_replaced,
         } in &mounts
         {
             let is_dumped = dumped.contains(&target.as_str()) && metadata.is_dir();
             if is_dump && !is_dumped && order.dump_scope.is_none() {
                 continue;
+            }
+            // A dump comes from the container, so it has the right data.
+            if *is_replaced && !is_dumped {
+                return Err(self.replaced_mount(target, source));
             }
             labels.mounts.push(Saved {
                 target: target.clone(),
@@ -90,16 +96,32 @@ impl Work {
             }
             let name = backup::name_of_mount(target);
             let source = Source { name, root, inner };
-            let metadata = source
-                .metadata()
-                .map_err(|error| failed(format!("cannot open `{target}`: {error}")))?;
+            let on_host = source.metadata();
+            let mounted = match container.state {
+                FoundState::Running(started) => replaced(started.pid, target, &on_host),
+                _ => None,
+            };
+            let metadata = on_host.map_err(|error| match mounted {
+                Some(_) => self.replaced_mount(target, &source),
+                None => failed(format!("cannot open `{target}`: {error}")),
+            })?;
             mounts.push(Mounted {
                 target: target.trim_end_matches('/').to_owned(),
                 source,
+                is_replaced: mounted.is_some_and(|mounted| may_lack_writes(&metadata, &mounted)),
                 metadata,
             });
         }
         Ok(mounts)
+    }
+
+    fn replaced_mount(&self, target: &str, source: &Source) -> Failure {
+        let path = PathBuf::from_iter(source.root.iter().chain(&source.inner));
+        failed(format!(
+            "the container still uses the files that were at `{}` when it started, so the backup would lack its writes; {}",
+            path.display(),
+            self.job.service.replaced_mount_hint(target)
+        ))
     }
 
     /// Returns the volume that a source is in, and the path in it.
@@ -168,6 +190,8 @@ struct Mounted {
     target: String,
     source: Source,
     metadata: Metadata,
+    /// Whether the running container writes to other files than those of the source.
+    is_replaced: bool,
 }
 
 /// Returns the mounts that a container can write to: the path in it, a path of the host, and a path below that.

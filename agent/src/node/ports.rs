@@ -1,27 +1,60 @@
-//! Checks whether other programs use the host ports that a stack will publish, where a container listens, and what the
-//! proxy serves.
+//! Checks whether other programs use the host ports that a stack will publish, where a container listens, what it has
+//! mounted, and what the proxy serves.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::node::{
     CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, ProxyReply, ProxyRequest,
     TaskRequest,
 };
+use cluster::ServiceSpec;
+use cluster::compose_spec::MountKind;
 use overlay_net::Protocol;
+use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, NodeService};
 use crate::chain;
 use crate::core::AgentCore;
 use crate::limits::PORTS;
+use crate::replaced_mounts::replaced;
+
+/// The number of containers whose mounts are checked at once.
+const MOUNT_CHECKS: usize = 4;
+/// How long that may delay the other facts about a container.
+const MOUNT_RESPONSE: Duration = Duration::from_secs(1);
+
+/// Returns the targets of the bind mounts whose host paths now lead to other files, unless a disk does not respond.
+async fn replaced_targets(pid: Option<u32>, spec: Arc<ServiceSpec>) -> Option<Vec<String>> {
+    /// A file server that is down must block only a few threads.
+    static TURNS: Semaphore = Semaphore::const_new(MOUNT_CHECKS);
+
+    let pid = pid.filter(|_| spec.host_mounts().next().is_some())?;
+    let check = async {
+        let turn = TURNS.acquire().await.ok()?;
+        let compare = move || {
+            let _turn = turn;
+            let mounts = spec
+                .host_mounts()
+                .filter(|(target, path)| replaced(pid, target, &std::fs::metadata(path)).is_some());
+            Vec::from_iter(mounts.map(|(target, _)| target.to_owned()))
+        };
+        host_ops::task::spawn_blocking(compare).await.ok()
+    };
+    tokio::time::timeout(MOUNT_RESPONSE, check).await.ok()?
+}
 
 impl NodeService {
     pub(super) async fn inspect_task(&self, request: &TaskRequest) -> Answer<InspectReply> {
         let task = request.task.parse().ok();
-        let status = self.look(move |core, _| core.status(task?)).await;
+        let found = self
+            .look(move |core, _| core.status(task?).zip(core.spec(task?)))
+            .await;
         let missing = || Status::not_found("this node does not have the task");
-        let status = status.flatten().ok_or_else(missing)?;
+        let (status, spec) = found.flatten().ok_or_else(missing)?;
         let pid = status
             .container
             .as_ref()
@@ -29,7 +62,12 @@ impl NodeService {
         let ports = pid
             .into_iter()
             .flat_map(|pid| overlay_net::listening_ports(pid).1);
-        let containers = self.runtime.list().await.unwrap_or_default();
+        let mut declared = spec.compose.volumes.iter();
+        let containers = match declared.any(|mount| mount.kind == MountKind::Image) {
+            true => self.runtime.list().await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        let replaced_mounts = replaced_targets(pid, spec).await.unwrap_or_default();
         let container = containers
             .into_iter()
             .filter(|found| found.config.id == request.task);
@@ -40,6 +78,7 @@ impl NodeService {
         });
         Ok(Response::new(InspectReply {
             mounted_images: mounted_images.collect(),
+            replaced_mounts,
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),
         }))

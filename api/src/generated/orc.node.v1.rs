@@ -240,6 +240,9 @@ pub struct InspectReply {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// the targets of bind mounts that are no longer what their host paths name
+    #[prost(string, repeated, tag = "4")]
+    pub replaced_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {

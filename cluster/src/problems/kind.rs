@@ -38,6 +38,7 @@ pub enum Kind {
     ServicePaused,
     UpdateStalled,
     PortClosed,
+    MountReplaced,
     ReleaseRolledBack,
     LogsNotForwarded,
     RollbackRunning,
@@ -92,6 +93,7 @@ impl Kind {
             | Self::ServicePaused
             | Self::UpdateStalled
             | Self::PortClosed
+            | Self::MountReplaced
             | Self::ReleaseRolledBack
             | Self::LogsNotForwarded
             | Self::RollbackRunning
@@ -151,6 +153,8 @@ impl Kind {
             Self::NodeOutdated | Self::NoStartAtBoot | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
             // A collector is often unavailable for a while, and the lines wait for it.
             Self::LogsNotForwarded => return None,
+            // It is only looked for on request. If a backup is affected, its job fails.
+            Self::MountReplaced => return None,
             // The events about the service or the commit report the effects of these.
             Self::ImageMissing | Self::SyncFailed | Self::Other => return None,
         };

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use client::Client;
 use cluster::problems::{Observations, Problem};
 use cluster::routes::ProxyStatus;
 use cluster::{NodeId, State, Version};
@@ -35,6 +36,9 @@ struct Checked {
     nodes: Vec<Problem>,
     nodes_checked_at: Option<Instant>,
     proxies: BTreeMap<NodeId, ProxyStatus>,
+    /// Only requests check the mounts, so these problems are not in the list that notifications come from.
+    mounts: Vec<Problem>,
+    mounts_checked_at: Option<Instant>,
 }
 
 impl Problems {
@@ -73,8 +77,10 @@ impl Problems {
 
     /// Returns the problems as of now, because a command expects to see the effect of the one before it.
     pub(crate) async fn current(&self, is_polling: bool) -> Result<Vec<Problem>, Status> {
-        self.check(is_polling).await?;
-        let observed = self.observations();
+        tokio::try_join!(self.check(is_polling), self.check_mounts(is_polling))?;
+        let mut observed = self.observations();
+        let mounts = self.checked.borrow().mounts.clone();
+        observed.node_checks.extend(mounts);
         let previous = self.list.borrow().clone().unwrap_or_default();
         self.context
             .state
@@ -108,6 +114,41 @@ impl Problems {
                 checked.nodes = nodes.into_iter().map(Problem::from).collect();
                 checked.nodes_checked_at = Some(Instant::now());
             }
+        });
+        Ok(())
+    }
+
+    async fn check_mounts(&self, accepts_recent: bool) -> Result<(), Status> {
+        let age = self
+            .checked
+            .borrow()
+            .mounts_checked_at
+            .map(|at| at.elapsed());
+        let age = age.filter(|_| accepts_recent);
+        let plan = move |state: &State| {
+            let max_age = Duration::from_millis(core::check_pause_ms(state));
+            let tasks = state.tasks.values();
+            let asked =
+                tasks.filter(|task| Client::checks_mounts_of(task) && state.is_up(task.node));
+            age.is_none_or(|age| age >= max_age)
+                .then(|| Vec::from_iter(asked.cloned()))
+        };
+        let Some(tasks) = self.context.state.read(plan).await? else {
+            return Ok(());
+        };
+        let mut found = self.context.client().await?.replaced_mounts(tasks).await;
+        self.checked.send_if_modified(|checked| {
+            for problem in &mut found {
+                let known = checked
+                    .mounts
+                    .iter()
+                    .find(|known| known.subject == problem.subject);
+                problem.since = known.map_or(problem.since, |known| known.since);
+            }
+            checked.mounts = found;
+            checked.mounts_checked_at = Some(Instant::now());
+            // The controller does not read these fields.
+            false
         });
         Ok(())
     }

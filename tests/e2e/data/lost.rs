@@ -1,6 +1,6 @@
 //! Services wait for data that has gone missing, and ordinary changes of their directories do not hold them up.
 
-use super::{demo, files, mount_srv, node_of, stack};
+use super::{demo, files, mount_srv, node_of, power_on, stack};
 use crate::jobs::problem_kinds;
 use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
 
@@ -80,6 +80,10 @@ fn ordinary_habits_need_no_confirmation() {
         ("down", "rm -r data", "up -d", "", true),
         ("stop", "rm -r data", "up -d", "", true),
         ("stop", "rm -r data; mkdir data", "start", "", true),
+        ("ps", "mv data old; mkdir data", "restart", "", true),
+        ("ps", "true", "up -d", "row", false),
+        ("ps", "true", "start", "row", false),
+        ("ps", "true", "restart", "row", false),
         ("ps", "rm -r data", "up -d --force-recreate", "", true),
         ("down", "rm data/row", "up -d", "", false),
         ("engine shutdown", "rm data/row", "ls", "", false),
@@ -97,13 +101,8 @@ fn ordinary_habits_need_no_confirmation() {
         let outcome = machine.run(after);
         outcome.ok();
         assert_eq!(files(&machine, "db", "/data"), expected, "{script}");
-        if after.starts_with("up") {
-            assert_eq!(
-                outcome.stderr.contains("without that data"),
-                warns,
-                "{script}"
-            );
-        }
+        let has_warned = outcome.stderr.contains("without that data");
+        assert_eq!(has_warned, warns, "{script}; {after}");
     }
     // A directory without files can vanish.
     machine.shell("rm data/row").ok();
@@ -201,4 +200,38 @@ fn a_service_does_not_move_to_a_node_that_lacks_its_share() {
     assert!(drain.wait().unwrap().success());
     assert_eq!(node_of(first, "db"), "n2");
     assert_eq!(files(first, "db", "/data"), "row");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_that_has_lost_its_records_does_not_start_on_an_empty_path() {
+    let mut cluster = Cluster::new("lost-records", 1);
+    mount_srv(&cluster, 2);
+    cluster.on(2).shell("mkdir db kept").ok();
+    let service = |path: &str| {
+        format!(
+            "volumes: ['/srv/{path}:/data'], deploy: {{placement: {{constraints: [node.hostname==n2]}}}}"
+        )
+    };
+    let file = stack(&[("db", &service("db")), ("kept", &service("kept"))]);
+    cluster.on(1).compose(&file).run("up -d --wait").ok();
+    for service in ["db", "kept"] {
+        demo(cluster.on(1), service, "write /data/row kept").ok();
+    }
+    cluster.power_off(2);
+    let (first, second) = (cluster.on(1), cluster.on(2));
+    second
+        .shell("rm -r db \"$ORC_DATA_DIR/mounts\"; mkdir db")
+        .ok();
+    power_on(&cluster, 2);
+    let command = advice(first, "why db", "replaced by an empty directory");
+    assert_eq!(files(first, "kept", "/data"), "row");
+    first.run(&command).ok();
+    assert_eq!(files(first, "db", "/data"), "");
+
+    // The leader also asks other nodes about the mounts of running containers.
+    second.shell("mv kept old; cp -a old kept").ok();
+    eventually("the replaced directory is a problem", || {
+        problem_kinds(first).contains("mount_replaced")
+    });
 }

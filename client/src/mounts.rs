@@ -1,0 +1,151 @@
+//! Tells users that a container does not have the data that they expect in a mount.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use api::node::{HostFileRequest, TaskRequest};
+use cluster::problems::{Kind, Problem, Subject};
+use cluster::view::{StackView, TaskView};
+use cluster::{ServiceKey, ServiceSpec, Task};
+use futures_util::StreamExt;
+use tokio::time::{Instant, timeout_at};
+
+use crate::Client;
+use crate::limits::{CHECK_ANSWER, INSPECTED_TASKS};
+use crate::ops::lifecycle::Target;
+use crate::ops::wait::WaitCondition;
+use crate::report::Report;
+
+impl Client {
+    /// Returns whether [`Client::replaced_mounts`] asks about a task.
+    #[doc(hidden)] // Only for orc's own crates.
+    #[must_use]
+    pub fn checks_mounts_of(task: &Task) -> bool {
+        let stack = &task.service.stack;
+        task.is_running()
+            && task.is_wanted()
+            && task.spec.one_off.is_none()
+            && !(stack.is_standalone() || stack.is_system() || stack.is_copy())
+            && task.spec.host_mounts().next().is_some()
+    }
+
+    /// Asks the nodes which running containers have other files than those at their host paths. Returns one problem for
+    /// each such service. A node that does not answer has none.
+    #[doc(hidden)] // Only for orc's own crates.
+    pub async fn replaced_mounts(&self, mut tasks: Vec<Task>) -> Vec<Problem> {
+        tasks.retain(Self::checks_mounts_of);
+        let end = Instant::now() + CHECK_ANSWER;
+        let requests = tasks.into_iter().map(|task| {
+            let client = self.on(task.node);
+            timeout_at(end, client.replaced_mount(task))
+        });
+        let mut answers =
+            futures_util::stream::iter(Vec::from_iter(requests)).buffer_unordered(INSPECTED_TASKS);
+        let mut problems = BTreeMap::<ServiceKey, Problem>::new();
+        while let Some(Ok(answer)) = answers.next().await {
+            if let Some((task, problem)) = answer {
+                let problem = problems.entry(task.service).or_insert(problem);
+                problem.tasks.push(task.id);
+            }
+        }
+        problems.into_values().collect()
+    }
+
+    async fn replaced_mount(mut self, task: Task) -> Option<(Task, Problem)> {
+        let request = self.request(TaskRequest {
+            task: task.id.to_string(),
+        });
+        let reply = self.node.inspect(request).await.ok()?.into_inner();
+        let is_replaced = |(target, _): &(&str, &str)| {
+            reply
+                .replaced_mounts
+                .iter()
+                .any(|replaced| replaced == target)
+        };
+        let mounts = Vec::from_iter(task.spec.host_mounts().filter(is_replaced));
+        let hint = task.service.replaced_mount_hint(mounts.first()?.0);
+        let paths = Vec::from_iter(mounts.iter().map(|(_, path)| *path)).join("`, `");
+        let key = task.service.clone();
+        let message = format!(
+            "{key} still uses the files that were at `{paths}` when it started, and others or none are there now"
+        );
+        let problem = Problem::new(
+            Kind::MountReplaced,
+            Subject::Service { key },
+            api::now(),
+            message,
+        );
+        Some((task, problem.hint(hint)))
+    }
+
+    /// Returns whether a service mounts a missing path of this machine whose data is on a disk that is not mounted.
+    /// The service then waits for that disk instead of starting empty.
+    pub(crate) async fn lacks_disk_of(&mut self, spec: &ServiceSpec) -> bool {
+        for (_, path) in spec
+            .host_mounts()
+            .filter(|(_, path)| !Path::new(path).exists())
+        {
+            let path = path.to_owned();
+            let request = self.request(HostFileRequest { path });
+            let reply = self.node.list_host_files(request).await;
+            if reply.is_err_and(|status| status.code() == tonic::Code::FailedPrecondition) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Prints the warnings about the containers that `up` has started or left running.
+    pub(crate) async fn warn_of_containers(
+        &self,
+        condition: &WaitCondition,
+        now: Option<&StackView>,
+        output: &dyn Report,
+    ) {
+        let mut unchanged = Vec::new();
+        let services = now.into_iter().flat_map(|view| &view.services);
+        for (name, service) in services.filter(|(name, _)| condition.names.contains(*name)) {
+            for view in service.tasks.values() {
+                let is_unchanged = had_started(condition.before.as_ref(), name, view);
+                // The command that caused this one has printed it.
+                let known = view.task.status.data_warning().filter(|_| is_unchanged);
+                for text in view
+                    .task
+                    .warnings()
+                    .filter(|text| known != Some(text.as_str()))
+                {
+                    output.warning(&format!("{}: {text}", view.container_name));
+                }
+                if is_unchanged && !view.is_node_down {
+                    unchanged.push(view.task.clone());
+                }
+            }
+        }
+        for problem in self.replaced_mounts(unchanged).await {
+            output.warning(&problem.to_string());
+        }
+    }
+}
+
+impl Target {
+    /// Names the containers that a start or restart has started without their data.
+    pub(crate) fn warn_of_lost_data(&self, before: Option<&StackView>, output: &dyn Report) {
+        for (name, service) in self.views() {
+            for view in service.tasks.values() {
+                if let Some(text) = view.task.status.data_warning()
+                    && !had_started(before, name, view)
+                {
+                    output.warning(&format!("{}: {text}", view.container_name));
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether the last start of a service's container is already in an earlier view.
+fn had_started(before: Option<&StackView>, service: &str, view: &TaskView) -> bool {
+    let started_at = |view: &TaskView| view.task.container()?.started_at;
+    let old = before.and_then(|stack| stack.services.get(service)?.tasks.get(&view.task.id));
+    old.and_then(started_at)
+        .is_some_and(|at| started_at(view) == Some(at))
+}
