@@ -1,22 +1,23 @@
 //! `orc up` without `-d`: shows the logs until all containers exit or the user presses Ctrl-C.
 
 mod exit;
+mod interrupts;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::cluster::view::{StackView, TaskView};
 use client::cluster::{ContainerState, Exit, RunAction, StopOptions, TaskId};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::exit::ContainerExit;
+use self::interrupts::Interrupts;
 use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
 use client::Client;
 use client::convergence::{Convergence, Goal};
 use client::event::{Action, Object};
-use client::failure::{Context, Failure, Outcome};
+use client::failure::{Failure, Outcome};
 use client::logs::{Lines, Query};
 use client::ops::wait::{self, WaitCondition};
 use client::progress::Status;
@@ -52,6 +53,16 @@ pub(crate) enum Abort {
     OnFailure,
 }
 
+impl Abort {
+    fn applies_to(self, exit: &Exit) -> bool {
+        match self {
+            Self::Never => false,
+            Self::OnExit => true,
+            Self::OnFailure => exit.code != 0,
+        }
+    }
+}
+
 /// Shows the logs until all containers have exited. After Ctrl-C or an abort, stops the services.
 pub(crate) async fn attach(
     client: &Client,
@@ -77,6 +88,7 @@ pub(crate) async fn attach(
         block: Some(output.progress()).filter(|renderer| renderer.interval().is_some()),
         renderer: output.unless_reported(Box::new(Plain::new(options.style.color))),
         reported: BTreeMap::new(),
+        exits: BTreeMap::new(),
         done: BTreeSet::new(),
         start_reported: false,
         stopping: None,
@@ -101,7 +113,7 @@ pub(crate) async fn attach(
                 }
             }
             changed = changed(session.watch, &mut session.block) => changed?,
-            () = keys.next() => session.interrupted().await?,
+            () = keys.next(session.stopping.is_some()) => session.interrupted().await?,
         }
     }
 }
@@ -111,29 +123,6 @@ async fn changed(watch: &mut StackWatch, block: &mut Option<Box<dyn Renderer>>) 
     match block {
         Some(block) => wait::changed(watch, block.as_mut()).await,
         None => watch.changed().await,
-    }
-}
-
-/// The signals that end the command: SIGINT from Ctrl-C, and SIGTERM.
-struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Interrupts {
-    fn listen() -> Outcome<Self> {
-        let listen = |kind| signal(kind).doing(|| "cannot listen for signals".to_owned());
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
     }
 }
 
@@ -157,6 +146,8 @@ struct AttachSession<'a> {
     renderer: Box<dyn Renderer>,
     /// The last reported exit of each task: generation and restart.
     reported: BTreeMap<TaskId, (u64, u32)>,
+    /// The final exit of each task, with its service.
+    exits: BTreeMap<TaskId, (String, Exit)>,
     /// Services that were reported as started or failed.
     done: BTreeSet<String>,
     /// Whether all services were reported as started or failed.
@@ -229,6 +220,7 @@ impl AttachSession<'_> {
 
     /// Returns the result of the command once it is complete.
     async fn step(&mut self) -> Outcome<Option<Outcome>> {
+        self.record_exits();
         if let Some(why) = self.stopping {
             let (stop, view) = (self.stop_condition(), self.watch.view());
             if matches!(stop.convergence(view), Convergence::Pending { .. })
@@ -261,7 +253,7 @@ impl AttachSession<'_> {
                     .causes(missing)
             };
             return Ok(Some(if reached || started {
-                Ok(())
+                self.result()
             } else {
                 Err(failure())
             }));
@@ -281,12 +273,9 @@ impl AttachSession<'_> {
     }
 
     fn is_aborted(&self) -> bool {
-        let mut exits = exits(self.watch.view(), &self.options.attached);
-        match self.options.abort {
-            Abort::Never => false,
-            Abort::OnExit => exits.next().is_some(),
-            Abort::OnFailure => exits.any(|exit| exit.code != 0),
-        }
+        tasks(self.watch.view(), &self.options.attached)
+            .filter_map(|view| view.task.final_exit())
+            .any(|exit| self.options.abort.applies_to(exit))
     }
 
     /// Handles Ctrl-C: the first stops the services, the second kills them, the third leaves them running.
@@ -328,22 +317,43 @@ impl AttachSession<'_> {
         WaitCondition::new(self.options.stopped.iter().cloned(), Goal::Stopped)
     }
 
-    /// Returns the exit code after an abort.
-    fn result(&self) -> Outcome {
-        let view = self.watch.view();
-        let code = match &self.options.exit_code_from {
-            Some(name) => exits(view, &BTreeSet::from([name.clone()]))
-                .map(|exit| exit.code)
-                .next(),
-            None => {
-                let counts = |exit: &&Exit| self.options.abort == Abort::OnExit || exit.code != 0;
-                let first = exits(view, &self.options.attached)
-                    .filter(counts)
-                    .min_by_key(|exit| exit.at);
-                first.map(|exit| exit.code)
+    /// Remembers the final exits, because another command may remove the containers.
+    fn record_exits(&mut self) {
+        let services = self
+            .watch
+            .view()
+            .into_iter()
+            .flat_map(|view| view.services.values());
+        for view in services.flat_map(|service| service.tasks.values()) {
+            if let Some(exit) = view.task.final_exit().filter(|_| view.current) {
+                let service = view.task.service.service.clone();
+                self.exits.insert(view.task.id, (service, exit.clone()));
             }
+        }
+    }
+
+    /// Returns the code of the first exit that counts.
+    fn result(&self) -> Outcome {
+        let options = self.options;
+        let counts = |(service, exit): &&(String, Exit)| match &options.exit_code_from {
+            Some(name) => service == name,
+            None => options.attached.contains(service) && options.abort.applies_to(exit),
         };
-        client::exec_session::exit_with(code.unwrap_or(0))
+        let first = self
+            .exits
+            .values()
+            .filter(counts)
+            .min_by_key(|(_, exit)| exit.at);
+        match (first, &options.exit_code_from) {
+            (Some((_, exit)), _) => client::exec_session::exit_with(exit.code),
+            (None, Some(name)) => Err(Failure::new(format!(
+                "service `{name}` has no exit code, because it did not start or was removed"
+            ))
+            .hint(format!(
+                "see the output above, or run it alone with `orc run --rm {name}`"
+            ))),
+            (None, None) => Ok(()),
+        }
     }
 }
 
@@ -356,11 +366,4 @@ fn tasks<'a>(
     selected
         .flat_map(|(_, service)| service.tasks.values())
         .filter(|task| task.current)
-}
-
-fn exits<'a>(
-    view: Option<&'a StackView>,
-    names: &'a BTreeSet<String>,
-) -> impl Iterator<Item = &'a Exit> {
-    tasks(view, names).filter_map(|task| task.task.final_exit())
 }

@@ -71,7 +71,7 @@ impl Console for Terminal {
     }
 
     fn stdout(&self, bytes: &[u8]) {
-        raw::stdout(bytes);
+        raw::command_stdout(bytes);
     }
 
     fn stderr(&self, bytes: &[u8]) {

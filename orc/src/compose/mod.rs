@@ -10,6 +10,7 @@ mod changes;
 mod events;
 mod flags;
 mod listings;
+mod plugin_socket;
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
@@ -50,6 +51,13 @@ pub(crate) fn main(program: &OsStr, mut call: Call) -> ExitCode {
     let checked = call
         .apply_variables()
         .and_then(|()| call.check_target(&cli));
+    // These forward signals, and their command would get a SIGTERM after each Ctrl-C in a pipeline.
+    if !matches!(
+        cli.command,
+        Command::Run(_) | Command::Exec(_) | Command::Attach(_)
+    ) {
+        plugin_socket::terminate_when_closed();
+    }
     let result = checked.and_then(|()| command::run_with(cli, &output, dispatch));
     crate::finish(result, &output)
 }
@@ -79,6 +87,7 @@ fn dispatch(mut command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Ps(args) => return run_async(ps::list(args, Some(&listings::PS), global, output)),
         Command::Images(args) => return run_async(listings::images(args, global, output)),
         Command::Run(args) => args.prints_id = true,
+        Command::Start(args) => args.is_all_or_nothing = true,
         Command::Up(args) => {
             args.is_all_or_nothing = true;
             // `orc up -V` spares the containers that have not changed.

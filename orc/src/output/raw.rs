@@ -3,6 +3,8 @@
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+const KILLED_BY_SIGPIPE: i32 = 141;
+
 static HAS_ARCHIVE: AtomicBool = AtomicBool::new(false);
 
 /// Keeps progress away from standard output, where it would damage an archive.
@@ -12,8 +14,12 @@ pub(crate) fn reserve_stdout() {
 
 /// Writes data to standard output and flushes it. If the reader has closed the pipe, as `head` does, the process exits.
 pub(crate) fn stdout(bytes: &[u8]) {
-    let mut stream = io::stdout().lock();
-    exit_on_error(stream.write_all(bytes).and_then(|()| stream.flush()));
+    write_or_exit(bytes, 0);
+}
+
+/// Writes the output of a command in a container. A closed pipe ends that command, so it is not a success.
+pub(crate) fn command_stdout(bytes: &[u8]) {
+    write_or_exit(bytes, KILLED_BY_SIGPIPE);
 }
 
 /// Writes a text to standard error.
@@ -42,9 +48,10 @@ pub(crate) fn stderr_bytes(bytes: &[u8]) {
     clippy::exit,
     reason = "nobody reads the output, and the kernel closes all files"
 )]
-fn exit_on_error(result: io::Result<()>) {
-    match result {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+fn write_or_exit(bytes: &[u8], closed_pipe_code: i32) {
+    let mut stream = io::stdout().lock();
+    match stream.write_all(bytes).and_then(|()| stream.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(closed_pipe_code),
         Err(error) => {
             stderr(&format!(
                 "error: cannot write to standard output: {error}\n"

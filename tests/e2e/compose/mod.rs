@@ -2,6 +2,7 @@
 
 mod ansible;
 mod beside_docker;
+mod exit_codes;
 mod includes;
 mod scripts;
 

@@ -1,0 +1,51 @@
+//! How commands end when their work is cut short.
+
+use std::os::unix::net::UnixListener;
+
+use crate::support::{Machine, eventually};
+
+#[test]
+fn a_command_that_has_not_finished_is_not_a_success() {
+    let machine = Machine::new("cut-short");
+    let stack = |migration_code: u8| {
+        format!(
+            "
+services:
+  migrate: {{image: orc/demo, command: [demo, exit, '{migration_code}']}}
+  test: {{image: orc/demo, command: [demo, exit, '0'], depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
+"
+        )
+    };
+    let line = "up --exit-code-from test --abort-on-container-failure";
+    machine.compose(&stack(3));
+    machine.run(line).exits(1).says("`test` has no exit code");
+    machine.compose(&stack(0));
+    machine.run(line).exits(0);
+
+    let orc = machine.orc_path();
+    let script = format!(
+        "({orc} run --rm -T --no-deps test demo cat /bin/demo; echo $? >code) | true; cat code"
+    );
+    assert_eq!(machine.shell(&script).ok().trim(), "141");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn docker_can_stop_its_compose_plugin() {
+    let machine = Machine::new("plugin-socket");
+    machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}");
+    let docker = UnixListener::bind(machine.work().join("socket")).expect("a socket");
+    let orc = machine.orc_path();
+    let script = format!(
+        "exec >out 2>&1; (DOCKER_CLI_PLUGIN_SOCKET=socket {orc} compose up; echo $? >code) &"
+    );
+    machine.shell(&script).ok();
+    let state = || machine.run("ps -a --format {{.State}}").stdout;
+    eventually("the service runs", || state() == "running\n");
+    drop(docker.accept().expect("the plugin has connected"));
+    eventually("the plugin exits", || {
+        machine.shell("cat code").stdout == "130\n"
+    });
+    assert_eq!(state(), "exited\n");
+    machine.leaves_nothing();
+}
