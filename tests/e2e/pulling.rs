@@ -61,6 +61,32 @@ fn the_progress_of_a_pull_is_shown_while_services_wait_for_it() {
 }
 
 #[test]
+fn no_pull_replaces_what_the_command_builds_or_must_not_pull() {
+    let machine = Machine::new("pull-after-build");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    let image = &registry.image;
+    machine.file("Dockerfile", "FROM orc/demo\nCMD [\"demo\", \"sleep\"]\n");
+    machine.compose(&format!(
+        "services:
+  db: {{image: '{image}', build: ., pull_policy: always, stop_grace_period: 1s}}
+  tool: {{image: orc/demo, command: demo echo done, depends_on: [db]}}"
+    ));
+    // The registry's image has no program, so these commands would also fail with it.
+    for line in [
+        "up -d --build --pull always db",
+        "run --rm --build --pull always db demo echo done",
+        "run --rm --build tool",
+        "run --rm --pull never tool",
+    ] {
+        machine.run(line).ok();
+        assert_eq!(registry.asked(), 0, "{line}");
+    }
+    machine.run("create --pull always db").ok();
+    assert!(registry.asked() > 0);
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_pull_policy_without_a_valid_age_is_refused_with_its_location() {
     let machine = Machine::new("pull-refused");
     let up = |attributes: &str| {

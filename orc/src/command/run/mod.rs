@@ -26,7 +26,7 @@ use client::failure::{Context, Failure, Outcome};
 use client::one_off::{
     FilesWithOverrides, RunOverrides, build_request_at, of_running_at, variables,
 };
-use client::ops::images::NeededImages;
+use client::ops::images::{BuildPolicy, NeededImages};
 use client::ops::up;
 use client::provider::{ProviderVariables, Providers};
 use client::watch::StackWatch;
@@ -180,6 +180,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .iter_mut()
         .for_each(|project| provided.add_to_project(project));
     overrides.provider_variables = provided;
+    apply_pull_policy(args, &mut loaded, &mut overrides);
     let (spec, request) = build_request_at(
         site,
         (&to_load, &loaded),
@@ -200,6 +201,26 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     prepare::stack(args, &loaded, &files, request, &client, output).await?;
     let one_off = OneOff::new(client, watch, stack, &args.service)?;
     start(one_off, &spec, &overrides, args, global, output).await
+}
+
+/// Applies `--pull` to the service and its dependencies. No pull may replace an image that `--build` builds.
+fn apply_pull_policy(args: &Args, loaded: &mut Loaded, overrides: &mut RunOverrides) {
+    let is_building = args.build.options(None).build == BuildPolicy::Always;
+    let services = loaded
+        .project
+        .iter_mut()
+        .flat_map(|project| &mut project.services);
+    for (name, service) in services.filter(|(_, service)| service.image.is_some()) {
+        let policy = match is_building && service.build.is_some() {
+            true => Some("missing".to_owned()),
+            false => args.pull.clone(),
+        };
+        if *name == args.service {
+            overrides.pull = policy;
+        } else if policy.is_some() {
+            service.pull_policy = policy;
+        }
+    }
 }
 
 /// Returns the spec that the service runs, if `-p` names a followed stack. Its files need not be on this machine.
