@@ -77,7 +77,7 @@ impl Client {
         let checked = join_all(asked.map(|node| self.on(node.id).check(node, slack))).await;
         // The checks take time, in which the states of nodes may change.
         Ok(judge(
-            &self.cluster().await?,
+            &self.stored_cluster().await?,
             &checked.into_iter().flatten().collect(),
         ))
     }

@@ -183,6 +183,11 @@ impl Client {
 
     /// Returns the cluster with its nodes and tokens. Fails on a single machine.
     pub async fn cluster(&mut self) -> Outcome<ClusterView> {
+        self.stored_cluster().await.map(with_silent_managers)
+    }
+
+    /// Returns the cluster with the node states that their heartbeats give them.
+    pub(crate) async fn stored_cluster(&mut self) -> Outcome<ClusterView> {
         let reply = self.control.get_cluster(GetClusterRequest {}).await;
         let reply = reply.map_err(|status| refusal("cannot show the cluster", &status))?;
         let json = self.unpack(reply).cluster_json;
@@ -193,8 +198,7 @@ impl Client {
                 ),
             );
         }
-        let cluster = convert::from_json(&json, "the cluster").map(with_silent_managers);
-        cluster.map_err(|status| incompatible_reply(&status))
+        convert::from_json(&json, "the cluster").map_err(|status| incompatible_reply(&status))
     }
 
     /// Changes the membership. `doing` is the message of a failure: `cannot remove node n2`.

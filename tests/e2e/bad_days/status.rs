@@ -14,6 +14,27 @@ fn receiver(cluster: &Cluster) -> Receiver {
 
 #[test]
 #[ignore = "slow"]
+fn a_manager_behind_a_closed_firewall_is_a_problem() {
+    skip::unless_installed(&["nft"]);
+    let cluster = Cluster::with_managers("closed-manager", 3, 0);
+    let leader = cluster.leader(1);
+    let closed = leader % 3 + 1;
+    let nft = |rules: &str| _ = cluster.on(closed).shell(&format!("nft '{rules}'")).ok();
+    nft("add table inet own; add chain inet own in { type filter hook input priority 0; }");
+    nft("add rule inet own in iif != lo tcp dport 4790 drop");
+    let on_leader = |line: &str| cluster.on(leader).run(line).stdout;
+    eventually("the manager is suspect", || {
+        on_leader("node ls").contains("suspect")
+    });
+    eventually("the status names the port", || {
+        on_leader("status").contains("open TCP port 4790")
+    });
+    nft("delete table inet own");
+    has_no_problem(&cluster);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
     skip::unless_installed(&["nft"]);
     let cluster = Cluster::new("closed-firewall", 1);

@@ -33,7 +33,7 @@ pub(super) async fn wait(
     obstacle: impl Fn(&ClusterView) -> Option<String>,
 ) -> Outcome<ClusterView> {
     let start = Instant::now();
-    let mut kept = None;
+    let mut kept: Option<client::Client> = None;
     loop {
         let client = match kept.take() {
             Some(client) => Ok(client),
@@ -54,7 +54,11 @@ pub(super) async fn wait(
             },
         };
         if start.elapsed() > SERVER_READY_WAIT {
-            return Err(failure);
+            let problems = match &mut kept {
+                Some(client) => client.node_problems().await.unwrap_or_default(),
+                None => Vec::new(),
+            };
+            return Err(failure.causes(problems.into_iter().map(|problem| problem.text)));
         }
         tokio::time::sleep(SERVER_READY_PAUSE).await;
     }
