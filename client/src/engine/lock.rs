@@ -70,6 +70,11 @@ fn open(path: &Path) -> Outcome<File> {
 
 /// Creates a directory that only this user can access. Fails if it belongs to another user.
 pub fn private_dir(path: &Path) -> Outcome {
+    if let (Ok(target), false) = (fs::read_link(path), path.exists()) {
+        let (path, target) = (path.display(), target.display());
+        let message = format!("`{path}` links to `{target}`, which does not exist");
+        return Err(Failure::new(message).hint("mount its disk"));
+    }
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.doing(|| format!("cannot create the directory `{}`", path.display()))?;
     let found =

@@ -164,6 +164,7 @@ impl Paths {
 }
 
 /// Creates a unit file, see systemd.service(5). A start has no time limit, because it may migrate the data.
+/// systemd keeps retrying, because the data directory's disk may mount late or be full, unless the binary is gone (203).
 /// The open file limit is high because a manager needs one file descriptor for each node.
 fn unit(paths: &Paths, variables: &str, is_users: bool) -> String {
     let (variables, target) = (
@@ -171,9 +172,10 @@ fn unit(paths: &Paths, variables: &str, is_users: bool) -> String {
         if is_users { "default" } else { "multi-user" },
     );
     format!(
-        "[Unit]\nDescription=orc engine: runs Compose stacks\n{}Wants=network-online.target\n\n\
+        "[Unit]\nDescription=orc engine: runs Compose stacks\n{}Wants=network-online.target\nStartLimitIntervalSec=0\n\n\
          [Service]\nType=notify\nEnvironmentFile=-{variables}\nExecStart={}\nTimeoutStartSec=infinity\n\
-         KillMode=process\nRestart=on-failure\nDelegate=yes\nLimitNOFILE=1048576\nTasksMax=infinity\n\n\
+         KillMode=process\nRestart=on-failure\nRestartSec=1\nRestartPreventExitStatus=203\n\
+         Delegate=yes\nLimitNOFILE=1048576\nTasksMax=infinity\n\n\
          [Install]\nWantedBy={target}.target\n",
         paths.dependencies(),
         paths.command(&["run", "--idle", "0"])

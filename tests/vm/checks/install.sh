@@ -69,5 +69,7 @@ check_voting() {
         on "$node" 'systemctl is-enabled orc; systemctl is-active orc; orc doctor'
         on "$node" 'ip link show type wireguard | grep UP'
     done
+    on n2 "dpkg --remove orc; dpkg --install $PAYLOAD/current.deb; systemctl is-active orc"
+    wait_until 120 has_ready_nodes ${#NODES[@]}
     assert_voting_works
 }
