@@ -28,6 +28,28 @@ fn a_status_only_moves_forward() {
 }
 
 #[test]
+fn a_container_that_its_node_has_lost_no_longer_runs() {
+    let mut state = running();
+    state.cluster_version = crate::ClusterVersion::CURRENT;
+    let mut started = status(Phase::Started, Some((ContainerState::Running, 1)));
+    started.at = Timestamp(20);
+    report(&mut state, 1, started).unwrap();
+    for (at, is_running) in [(10, true), (30, false)] {
+        let mut lost = status(Phase::Started, None);
+        lost.at = Timestamp(at);
+        lost.problem = Some(Problem {
+            message: "its volume is missing".to_owned(),
+            retry_at: None,
+        });
+        report(&mut state, 1, lost).unwrap();
+        assert_eq!(
+            state.tasks.values().any(crate::Task::is_running),
+            is_running
+        );
+    }
+}
+
+#[test]
 fn nodes_can_only_report_their_own_tasks() {
     let mut state = running();
     apply(
