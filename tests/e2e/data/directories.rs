@@ -66,6 +66,8 @@ fn other_engines_and_links_get_no_second_server_but_tools_can_share_the_files() 
 #[ignore = "slow"]
 fn a_replaced_directory_is_reported_and_fails_the_backup() {
     let machine = Machine::new("replaced-mount");
+    // As on a host with systemd, a rootless engine must see later mounts.
+    machine.shell("mount --make-rshared /").ok();
     add_directory(&machine, "vault");
     let db = format!("volumes: ['./data:/data', './conf:/conf'], {}", backup(""));
     machine
@@ -78,7 +80,7 @@ fn a_replaced_directory_is_reported_and_fails_the_backup() {
     for (script, written, is_saved) in [
         ("mv data old; cp -a old data", "/data/row", false),
         (
-            "mount -t tmpfs none data; echo x >data/row",
+            "mount -t tmpfs none data; echo x >data/other",
             "/data/row",
             false,
         ),
