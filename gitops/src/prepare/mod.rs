@@ -82,6 +82,8 @@ pub(super) fn prepare(
     }
     let mut request =
         StackRequest::new_at(site, loaded, &project, files).map_err(Failure::in_one_line)?;
+    // A commit removes the services that it lacks. The checks must know that, or they take a renamed database for a second one.
+    request.put.remove_orphans = true;
     for (service, bundle) in &mounts.bundles {
         if let Some(spec) = request.put.spec.services.get_mut(service) {
             Arc::make_mut(spec).add_bundle(bundle.clone());
