@@ -226,6 +226,19 @@ pub struct Retry {
 }
 
 impl Source {
+    /// Lets resumed stacks try their commit at once, because the user may have just removed the obstacle.
+    pub(crate) fn retry_resumed(&mut self, action: &SourceAction, version: crate::ClusterVersion) {
+        let SourceAction::Resume(only) = action else {
+            return;
+        };
+        for (name, stack) in &mut self.stacks {
+            let is_resumed = only.as_ref().is_none_or(|only| only == name);
+            if is_resumed && version >= crate::ClusterVersion::DATA_CHECKS {
+                stack.rejection = None;
+            }
+        }
+    }
+
     /// Returns the action that records a commit with all its stacks, and whether it has `prune`.
     #[must_use]
     pub fn read(
