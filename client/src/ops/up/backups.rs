@@ -51,6 +51,9 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         let Some(storage) = new_storage(&key, spec, &resources, sees_paths) else {
             continue;
         };
+        if sees_paths && client.lacks_disk_of(spec).await {
+            continue;
+        }
         let call = match put.note.origin {
             RevisionOrigin::Up => Call::ListRepository {
                 repository: RepositoryName::new(&rule.to, &format!("stacks/{key}")),
@@ -61,14 +64,41 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         let backups = client
             .call::<Vec<Snapshot>>(&call, "cannot list the backups")
             .await;
-        if let Some(newest) = backups.unwrap_or_default().pop() {
-            output.warning(&format!(
-                "`{name}` starts on {storage}, but has a backup from {} ago; to bring that data back, run `orc backup restore {name} {}`",
-                age(api::now().ms_since(newest.at) / 1_000),
-                newest.short_id()
-            ));
-        }
+        let Some(newest) = backups.unwrap_or_default().pop() else {
+            continue;
+        };
+        let id = format!(" {}", newest.short_id());
+        let (backup, id) = match &put.note.origin {
+            // The update makes a newer one, which a restore chooses by itself.
+            _ if is_saved_first(client, put, name, rule.before_update).await => {
+                ("backups".to_owned(), "")
+            }
+            RevisionOrigin::Up => {
+                let age = age(api::now().ms_since(newest.at) / 1_000);
+                (format!("a backup from {age} ago"), id.as_str())
+            }
+            // The warnings of a commit are shown for a long time.
+            _ => ("a backup".to_owned(), id.as_str()),
+        };
+        output.warning(&format!(
+            "`{name}` starts on {storage}, but has {backup}; to bring that data back, run `orc backup restore {name}{id}`"
+        ));
     }
+}
+
+/// Returns whether the engine may back up a service before it applies a request.
+async fn is_saved_first(
+    client: &mut Client,
+    put: &ApplyStack,
+    name: &str,
+    is_wanted: bool,
+) -> bool {
+    let view = client.stack(&put.spec.name.0).await.ok().flatten();
+    let old = view.as_ref().and_then(|view| view.services.get(name));
+    old.is_some_and(|old| {
+        !old.tasks.is_empty()
+            && (is_wanted || old.spec.backup().is_some_and(|rule| rule.before_update))
+    })
 }
 
 /// Describes a place that a service writes to and that does not exist yet.
