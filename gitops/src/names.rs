@@ -1,4 +1,4 @@
-//! Keeps stacks from getting another name by accident. The names of volumes begin with that of their stack.
+//! Keeps services from leaving their data for a stack with another name. The names of volumes begin with that of their stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,6 +7,8 @@ use cluster::compose_spec::manifest::StackEntry;
 use cluster::{
     Place, RevisionOrigin, ServiceKey, ServiceSpec, Source, StackName, StackSpec, State,
 };
+
+use crate::load::KnownStacks;
 
 /// The stacks that exist when a commit is read.
 #[derive(Default)]
@@ -17,6 +19,8 @@ pub(crate) struct Names {
     remains: BTreeSet<String>,
     /// The stacks that have a history.
     known: BTreeSet<StackName>,
+    /// The services that exist.
+    services: BTreeSet<ServiceKey>,
     /// The data of the running stacks whose place a new one could take.
     data: Vec<Data>,
     /// The services of those among them that come from `orc up`.
@@ -28,6 +32,15 @@ struct Data {
     key: ServiceKey,
     image: String,
     place: Place,
+    /// Whether a node has it, and no user has given it up.
+    is_kept: bool,
+    is_database: bool,
+}
+
+impl Data {
+    fn is_mounted_by(&self, key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) -> bool {
+        places(&first_spec(key, spec)).any(|place| place == self.place)
+    }
 }
 
 impl Names {
@@ -68,21 +81,34 @@ impl Names {
                 None => false,
             };
             if is_replaceable {
-                let anonymous = state.anonymous_volumes(&key, None);
-                let anonymous =
-                    anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
-                names.data.extend(
-                    places(&first_spec(&key, &service.spec))
-                        .chain(anonymous)
-                        .map(|place| Data {
-                            key: key.clone(),
-                            image: repository(&service.spec, &key.stack),
-                            place,
-                        }),
-                );
+                names.add_data(state, &key, &service.spec);
             }
+            names.services.insert(key);
         }
         names
+    }
+
+    fn add_data(&mut self, state: &State, key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) {
+        let anonymous = state.anonymous_volumes(key, None);
+        let anonymous = anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
+        let is_database = state.hands_over_database(key, spec);
+        for place in places(&first_spec(key, spec)).chain(anonymous) {
+            let is_kept = match &place {
+                Place::Volume(name) => state
+                    .volumes
+                    .get(name)
+                    .is_some_and(|own| own.node.is_some()),
+                _ => (state.homes.get(&key.stack).into_iter().flatten())
+                    .any(|home| home.place == place),
+            };
+            self.data.push(Data {
+                key: key.clone(),
+                image: repository(spec, &key.stack),
+                place,
+                is_kept,
+                is_database,
+            });
+        }
     }
 
     /// Returns the directories from which a followed stack runs.
@@ -118,24 +144,80 @@ impl Names {
             .unwrap_or_else(|| name.to_owned())
     }
 
-    /// Refuses a new stack with a service of one that the commit lacks, but without the data of that service. `spec` is
+    /// Refuses a stack that gets a service which the commit drops elsewhere, but not the data of that service. `spec` is
     /// `None` if a mistake hides it.
-    pub(crate) fn check_new<T>(
+    pub(crate) fn check_new(
         &self,
         name: &StackName,
         spec: Option<&StackSpec>,
-        defined: &BTreeMap<StackName, T>,
+        defined: &KnownStacks,
     ) -> Result<(), String> {
-        let is_left = |Data { key, image, place }: &&Data| {
+        self.check_renamed_stack(name, spec, defined)?;
+        spec.map_or(Ok(()), |spec| self.check_moved_services(spec, defined))
+    }
+
+    fn check_moved_services(&self, spec: &StackSpec, defined: &KnownStacks) -> Result<(), String> {
+        let specs =
+            |stack: &StackName| Some(&defined.get(stack)?.prepared.as_ref()?.request.put.spec);
+        // A stack without a request is unchanged or has a mistake, and keeps its services.
+        let dropped = self.data.iter().filter(|data| {
+            let ServiceKey { stack, service } = &data.key;
+            let is_dropped = match specs(stack) {
+                Some(old) => !old.services.contains_key(service),
+                None => !defined.contains_key(stack) && self.known.contains(&spec.name),
+            };
+            data.is_kept && *stack != spec.name && is_dropped && !self.adoptable.contains_key(stack)
+        });
+        let is_used = |data: &Data| {
+            defined.keys().filter_map(specs).any(|stack| {
+                let mut services = stack.services.iter();
+                services
+                    .any(|(name, new)| data.is_mounted_by(&ServiceKey::new(&stack.name, name), new))
+            })
+        };
+        for data in dropped.filter(|data| !is_used(data)) {
+            let mut successors = spec.services.iter().filter(|(name, new)| {
+                !self.services.contains(&ServiceKey::new(&spec.name, name))
+                    && repository(new, &spec.name) == data.image
+                    && (**name == data.key.service
+                        || data.is_database && new.database_mount().is_some())
+            });
+            if let Some((name, _)) = successors.next() {
+                let Data { key, place, .. } = data;
+                let advice = match place {
+                    Place::Volume(volume) => {
+                        format!("mount an external volume with `name: {volume}`")
+                    }
+                    _ => "mount that path".to_owned(),
+                };
+                return Err(format!(
+                    "{} has its data in `{place}`, but would start without it as `{name}` in stack `{}`; {advice}, \
+                     or run `{}` if you have copied the data or do not need it",
+                    key.describe(),
+                    spec.name,
+                    place.forget_command()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_renamed_stack(
+        &self,
+        name: &StackName,
+        spec: Option<&StackSpec>,
+        defined: &KnownStacks,
+    ) -> Result<(), String> {
+        let is_left = |data: &&Data| {
+            let key = &data.key;
             let adoptable = self.adoptable.get(&key.stack);
             let Some(new) = spec else {
                 return adoptable.is_none();
             };
             adoptable.is_none_or(|services| services.iter().eq(new.services.keys()))
                 && new.services.get(&key.service).is_some_and(|service| {
-                    repository(service, name) == *image
-                        && places(&first_spec(&ServiceKey::new(name, &key.service), service))
-                            .all(|found| found != *place)
+                    repository(service, name) == data.image
+                        && !data.is_mounted_by(&ServiceKey::new(name, &key.service), service)
                 })
         };
         let mut dropped = self
@@ -154,7 +236,7 @@ impl Names {
         };
         Err(format!(
             "stack `{name}` looks like `{old}` under another name, and would start without its data in `{place}`; keep the name \
-             with `name: {old}`, or {advice}"
+             `{old}` as its key in `orc.yaml`, or with `name: {old}` if it has no key there, or {advice}"
         ))
     }
 }
