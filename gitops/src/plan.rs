@@ -19,6 +19,7 @@ pub(crate) fn plan(
 ) -> Result<(Vec<StackPlan>, KnownStacks), String> {
     let mut known = KnownStacks::new();
     let Reading { shared, action } = reader.read(&mut known)?;
+    crate::storage::warn_of_shared_paths(&mut known);
     for kind in crate::shared::missing(&state, reader.name, shared)? {
         let created = manager.simulate(&state, Change { at: now, kind }, &mut StackPlan::default());
         state = created.map_err(|refusal| format!("orc.yaml: {refusal}"))?;

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use cluster::{Place, Source, State, VolumeSpec};
+use cluster::{Place, Source, StackName, State, VolumeSpec};
+
+use crate::load::KnownStacks;
 
 /// The data that exists when a commit is read.
 pub(crate) struct Storage {
@@ -59,5 +61,37 @@ impl Storage {
             .borrow()
             .iter()
             .any(|other| path.starts_with(other) || other.starts_with(path))
+    }
+}
+
+/// Warns about stacks that write to the same relative path through the same Compose file. They are environments of one
+/// application, whereas stacks with files of their own share a path on purpose.
+pub(crate) fn shared_path_warning(stacks: &KnownStacks, name: &StackName) -> Option<String> {
+    let own = stacks.get(name)?;
+    let mut twins = stacks.iter().filter(|(other_name, other)| {
+        *other_name != name
+            && other.entry.path == own.entry.path
+            && other.entry.files.first() == own.entry.files.first()
+    });
+    twins.find_map(|(other_name, other)| {
+        let mut paths = own.inputs.written();
+        let path = paths.find(|path| other.inputs.written().any(|also| also == *path))?;
+        Some(format!(
+            "stacks `{name}` and `{other_name}` both write to `./{}` in the checkout; use a named volume to give each its own data",
+            path.display()
+        ))
+    })
+}
+
+/// Adds that warning to the stacks that were just loaded.
+pub(crate) fn warn_of_shared_paths(stacks: &mut KnownStacks) {
+    for name in Vec::from_iter(stacks.keys().cloned()) {
+        let warning = shared_path_warning(stacks, &name);
+        if let Some(prepared) = stacks
+            .get_mut(&name)
+            .and_then(|known| known.prepared.as_mut())
+        {
+            prepared.warnings.extend(warning);
+        }
     }
 }

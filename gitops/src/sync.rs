@@ -13,7 +13,7 @@ use crate::load::{CommitReader, Known, KnownStacks, Reading};
 use crate::names::Names;
 use crate::prepare::Prepared;
 use crate::snapshot::Snapshot;
-use crate::storage::Storage;
+use crate::storage::{Storage, shared_path_warning, warn_of_shared_paths};
 use crate::{ConcurrencyLimits, Follower, lock};
 
 /// The commit of a source that was read last, with its stacks.
@@ -61,6 +61,7 @@ impl Follower {
         };
         let action =
             action.unwrap_or_else(|mistake| source.read(snapshot.commit.clone(), Err(mistake)));
+        warn_of_shared_paths(&mut stacks);
         self.renew_warnings(name, &source, &mut stacks).await;
         *cache = Cache {
             snapshot: Some(snapshot),
@@ -130,6 +131,7 @@ impl Follower {
             return Ok(prepared);
         }
         let (stack, entry) = (stack.clone(), known.entry.clone());
+        let warning = shared_path_warning(&cache.stacks, &stack);
         let written: Vec<_> = cache
             .stacks
             .values()
@@ -142,7 +144,9 @@ impl Follower {
         let loaded = self
             .with_reader(name, self.source(name).await?, snapshot, load)
             .await?;
-        loaded.map_err(Status::invalid_argument)
+        let mut prepared = loaded.map_err(Status::invalid_argument)?;
+        prepared.warnings.extend(warning);
+        Ok(prepared)
     }
 
     /// Ends a failed rollout with the last output of its container. If this takes too long, the scheduler ends it.
