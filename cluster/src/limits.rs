@@ -112,6 +112,8 @@ pub const FORMER_AUTHORITIES: usize = 8;
 pub const REPORTED_VOLUMES: usize = 10_000;
 /// Homes of a stack. Beyond that, the oldest ones of removed services are forgotten.
 pub const HOMES: usize = 10_000;
+/// Places that the services of a stack have left. Beyond that, the oldest ones are forgotten.
+pub(crate) const LEFT_PLACES: usize = 200;
 /// Milliseconds for which a move keeps services stopped after the last sign of life from its command.
 pub const MOVE_LEASE_MS: u64 = 10_000;
 /// Standalone containers of a cluster, including stopped ones.

@@ -144,17 +144,22 @@ fn check_unused(
     }
 }
 
-/// Returns whether containers have written to a path of a working directory. The path `/` stands for any whole volume.
+/// Returns whether containers have written to a path of a working directory. An absolute path is in any volume.
 pub(super) fn is_written(
     volumes: &Volumes,
     VolumePath { name, path }: &VolumePath,
 ) -> Result<bool, Status> {
     let volume = volumes.get(name).map_err(failed)?;
     volume.map_or(Ok(false), |volume| {
-        if path == "/" {
-            let whole =
-                cluster::jobs::Location::Volume(cluster::VolumeName(volume.name), String::new());
-            return Ok(!HostDisk(volumes.clone()).is_empty(&whole));
+        if let Some(inner) = path.strip_prefix('/') {
+            let top = volume.path.canonicalize().map_err(failed)?;
+            // A link must reveal nothing about the host.
+            let found = top.join(inner).canonicalize().ok();
+            let Some(found) = found.filter(|found| found.starts_with(&top)) else {
+                return Ok(false);
+            };
+            let location = cluster::jobs::Location::Host(found.to_string_lossy().into_owned());
+            return Ok(!HostDisk(volumes.clone()).is_empty(&location));
         }
         has_written_files(&volume.path, &Path::new(Bundle::ROOT).join(path)).map_err(failed)
     })

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::apply::decision::service_mut;
 use crate::apply::{Step, conflict_with_hint};
 use crate::{
-    ApplyStack, Event, Gate, Home, NodeId, Place, Refusal, RevisionOrigin, Service, ServiceKey,
-    ServiceSpec, StackName, TaskId, hidden_homes, limits,
+    ApplyStack, ClusterVersion, Event, Gate, Home, NodeId, Place, Refusal, RevisionOrigin, Service,
+    ServiceKey, ServiceSpec, StackName, TaskId, hidden_homes, limits,
 };
 
 impl Step<'_> {
@@ -147,7 +147,11 @@ impl Step<'_> {
                 return Ok(());
             }
             let volume = self.volume(name)?;
-            if volume.tracking.owner.is_some() && !self.state.holds_anonymous_database(volume) {
+            // Since 0.5, a commit waits for this before it leaves any anonymous volume.
+            if self.state.cluster_version < ClusterVersion::DATA_CHECKS
+                && volume.tracking.owner.is_some()
+                && !self.state.holds_anonymous_database(volume)
+            {
                 return Err(conflict_with_hint(
                     format!("volume `{name}` is anonymous"),
                     "the label `orc.per-node` lets its service run anywhere",
@@ -178,6 +182,7 @@ impl Step<'_> {
         match self.forget_homes(|_, home| is_meant(home)) || is_known {
             true => {
                 self.give_up_for_stopped(place);
+                self.allow_return_from(place);
                 Ok(())
             }
             false => Err(conflict_with_hint(

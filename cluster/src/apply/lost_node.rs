@@ -36,6 +36,7 @@ impl Step<'_> {
         };
         self.add_found(node, &found);
         self.change_volume(name, |volume| volume.add_node(node));
+        self.record_filled(&Place::Volume(name.clone()));
         if let Some(lost) = lost {
             self.switch_node(name, lost, node);
             // A node that has left reports its copy if it joins again.

@@ -23,6 +23,7 @@ mod homes;
 mod import;
 mod jobs;
 pub(crate) mod lan;
+mod left_places;
 mod lost_node;
 mod managers;
 mod membership;

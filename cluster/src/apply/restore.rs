@@ -234,10 +234,18 @@ impl Step<'_> {
             return;
         };
         self.announce_endpoints(&key.service);
+        let destinations = self.state.destinations(&key.service, snapshot);
+        let places = destinations.into_iter().flatten().map(|(_, place)| place);
+        let places = Vec::from_iter(places);
         if run.verdict() == Some(Verdict::Unknown) || run.restore.phase == RestorePhase::Reverting {
-            let destinations = self.state.destinations(&key.service, snapshot);
-            let places = destinations.into_iter().flatten().map(|(_, place)| place);
-            self.doubt_volume_ids(&Vec::from_iter(places), *node);
+            self.doubt_volume_ids(&places, *node);
+        } else if run.verdict() == Some(Verdict::Succeeded) {
+            for place in places {
+                self.record_filled(&match place {
+                    Location::Volume(name, _) => crate::Place::Volume(name),
+                    Location::Host(path) => crate::Place::Host(path),
+                });
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{Bundle, NodeId, PathKind, ServiceKey, ServiceSpec, StackSpec, State,
 pub enum Place {
     /// An absolute path of the host.
     Host(String),
-    /// A path of a repository, in the working directory of its source.
+    /// A path of a repository, in the working directory of its source. For other volumes, a path in the volume.
     Checkout(VolumeName, String),
     /// A whole volume. orc 0.1 made one for each data directory of a followed stack.
     Volume(VolumeName),

@@ -10,7 +10,9 @@ mod check;
 mod holder;
 mod home;
 pub(crate) mod identity;
+mod left;
 mod paths;
+pub(crate) mod storage;
 mod volume;
 mod writers;
 
@@ -19,7 +21,9 @@ pub use check::{Consent, DataCheck, Directory};
 pub use holder::Holder;
 pub use home::{Home, Place, hidden_homes};
 pub use identity::{ExpectedVolume, MISSING_VOLUME_ADVICE};
+pub use left::LeftPlace;
 pub use paths::PathKind;
+pub use storage::{DataDirectory, DataMove};
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};
 
 use crate::{ClusterVersion, State};

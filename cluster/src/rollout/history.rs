@@ -29,6 +29,9 @@ pub struct History {
     pub(crate) guard: Option<Guard>,
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub(crate) assessment: crate::rollout::watch::Assessment,
+    /// The places that its services have left, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) left_places: Vec<crate::LeftPlace>,
 }
 
 /// A revision of a stack.

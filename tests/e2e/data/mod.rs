@@ -1,9 +1,11 @@
 //! Data stays: only commands that say so delete it, and no service starts without it.
 
+mod directories;
 mod followed;
 mod homes;
 mod lost;
 mod moves;
+mod places;
 mod random;
 mod settings;
 

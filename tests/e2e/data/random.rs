@@ -22,7 +22,7 @@ const UP: &str = "-f /srv/compose.yaml up -d";
 
 type Step = fn(&mut Scenario);
 
-const STEPS: [(&str, Step); 14] = [
+const STEPS: [(&str, Step); 17] = [
     ("up on any manager", |s| s.up()),
     ("commit", |s| _ = s.commit("").ok()),
     ("failed commit", |s| {
@@ -73,6 +73,46 @@ const STEPS: [(&str, Step); 14] = [
             UP,
         ]);
     }),
+    ("mistyped volume, and a rollback", |s| {
+        s.up();
+        let file = s.file("shop", "").replace("'data:/d'", "'more:/d'");
+        s.write(&file);
+        s.run(UP).exits(0).says("has its data in `shop_data`");
+        s.run("-p shop rollback")
+            .exits(0)
+            .says("returns to `shop_data`");
+        s.up();
+    }),
+    ("renamed volume, and a rollback", |s| {
+        s.commit("").ok();
+        let before = s.file("site", "");
+        let old = s.site_volume();
+        s.renames += 1;
+        let new = s.site_volume();
+        s.commit("").exits(1).says("which is empty");
+        s.all(&["-p site stop named --override"]);
+        s.copy_volume(&old, &new);
+        s.all(&["git resume infra"]);
+        // Only the new volume gets this file.
+        s.all(&[
+            "-p site exec -T named demo write /d/newer x",
+            "-p site rollback",
+        ]);
+        s.all(&["-p site exec -T named demo rm /d/newer"]);
+        s.server.push(&before, "Revert");
+        s.run("git sync").exits(1).says("which it left");
+        s.commit("").ok();
+    }),
+    ("changed mount target", |s| {
+        s.commit("").ok();
+        let file = s.file("site", "");
+        let file = file.replace("'db:/var/lib/mysql/d'", "'db:/var/lib/mysql'");
+        s.server.push(&file, "Mount the parent directory");
+        s.run("git sync")
+            .exits(1)
+            .says("`site_db/d`, which is empty");
+        s.commit("").ok();
+    }),
     ("remove and add the source", |s| {
         s.commit("").ok();
         s.all(&["git rm infra"]);
@@ -112,6 +152,8 @@ struct Scenario<'a> {
     /// The working copy of the repository.
     source: std::path::PathBuf,
     random: Random,
+    /// How often a commit has renamed the volume `data`.
+    renames: u32,
 }
 
 impl Scenario<'_> {
@@ -140,14 +182,36 @@ impl Scenario<'_> {
             .zip(&attributes)
             .map(|((service, _), text)| (*service, &**text))
             .collect();
-        stack(&services)
+        let file = stack(&services)
             .replace("shop", name)
-            .replace("STACK", name)
+            .replace("STACK", name);
+        if name == "shop" {
+            return file;
+        }
+        let database = "  db: {<<: *all, volumes: ['db:/var/lib/mysql/d']}\n";
+        let volumes = format!("{{db: , data: {{name: {}}},", self.site_volume());
+        file.replace("{data: ,", &volumes) + database
+    }
+
+    fn site_volume(&self) -> String {
+        format!("site_data{}", self.renames)
+    }
+
+    fn copy_volume(&mut self, from: &str, to: &str) {
+        let file = self.cluster.on(1).work().join("data.tar");
+        self.all(&[
+            &format!("volume export {from} -o {}", file.display()),
+            &format!("volume import {to} {} --replace", file.display()),
+        ]);
+    }
+
+    fn write(&self, file: &str) {
+        (1..=3).for_each(|node| _ = self.cluster.on(node).compose(file));
     }
 
     fn write_files(&mut self, more: &str) {
         let file = self.file("shop", more);
-        (1..=3).for_each(|node| _ = self.cluster.on(node).compose(&file));
+        self.write(&file);
     }
 
     fn up(&mut self) {
@@ -177,10 +241,9 @@ impl Scenario<'_> {
 
     /// Checks the markers of the last step, and writes the next ones.
     fn pass_markers(&self, step: u64) {
-        for (stack, (service, _)) in STACKS
-            .into_iter()
-            .flat_map(|stack| MOUNTS.map(|mount| (stack, mount)))
-        {
+        let usual = STACKS.map(|stack| MOUNTS.map(|(service, _)| (stack, service, "/d/marker")));
+        let database = ("site", "db", "/var/lib/mysql/d/marker");
+        for (stack, service, marker) in usual.into_iter().flatten().chain([database]) {
             let demo = |line: &str| {
                 self.cluster
                     .on(1)
@@ -188,7 +251,7 @@ impl Scenario<'_> {
             };
             let has_run = |read: &Outcome| read.code == 0 || read.stderr.contains("/d/marker");
             let read = eventually_some(&format!("{stack}/{service} runs"), || {
-                Some(demo("cat /d/marker")).filter(has_run)
+                Some(demo(&format!("cat {marker}"))).filter(has_run)
             });
             assert_eq!(
                 read.stdout.trim().parse().ok(),
@@ -196,7 +259,7 @@ impl Scenario<'_> {
                 "the marker of {stack}/{service}"
             );
             eventually("the marker is written", || {
-                demo(&format!("write /d/marker {step}")).code == 0
+                demo(&format!("write {marker} {step}")).code == 0
             });
         }
     }
@@ -215,6 +278,7 @@ fn markers_survive_random_steps() {
         server,
         source: outside.work().join("source"),
         random: Random::new(number_from("ORC_DATA_SEED").unwrap_or(1)),
+        renames: 0,
     };
     scenario.up();
     scenario.push("");

@@ -1,218 +1,273 @@
-//! Refuses a commit that would move a service from its data to empty storage.
+//! Finds the services that a request moves from their data to an empty place, or to one that they have left. A commit
+//! is held back, and a user is warned.
 //!
 //! Nodes compare a mount with its own past, so they cannot notice that it names another volume or path now.
 
-use std::path::Path;
-
 use api::node::{HostFileRequest, VolumePath};
-use cluster::jobs::Location;
-use cluster::view::{Resources, StackView};
-use cluster::{ApplyStack, NodeId, Place, ServiceKey, ServiceSpec};
+use cluster::view::Resources;
+use cluster::{
+    ApplyStack, DataDirectory, DataMove, History, LeftPlace, NodeId, Place, RevisionOrigin,
+    ServiceKey, Volume,
+};
 
 use crate::Client;
 use crate::failure::{Failure, Outcome};
+use crate::report::Report;
 
-/// A mount that leads to other storage after a request.
-struct Change<'a> {
-    service: &'a str,
-    old: Place,
-    /// `None` for a new anonymous volume, or the container's own files.
-    new: Option<Place>,
+/// A move that parts a service from its data.
+struct Risk {
+    moved: DataMove,
+    /// The record of the new place, if that has files from an earlier time. Otherwise it is empty.
+    left: Option<LeftPlace>,
+    /// Whether both places are whole volumes that orc stores.
+    can_export: bool,
 }
 
 impl super::Up {
-    /// Checks that no service leaves a place with files for one without.
+    /// Refuses a commit that parts a service from its data.
     #[doc(hidden)] // Only for GitOps.
     pub async fn check_left_data(&mut self, put: &ApplyStack) -> Outcome {
-        let changes = self.before.as_ref().map(|before| changes(before, put));
-        for Change { service, old, new } in changes.into_iter().flatten() {
-            let client = &mut self.client;
-            let resources = client.resources().await?;
-            // A place has no node once a user has given it up.
-            let Some(node) = node_of(&resources, put, &old) else {
-                continue;
-            };
-            let is_filled = match &new {
-                // Its files appear only when it is mounted.
-                Some(Place::Volume(name))
-                    if put.spec.volumes.values().any(|volume| {
-                        volume.name == *name && !volume.compose.driver_opts.is_empty()
-                    }) =>
-                {
-                    true
-                }
-                Some(new) => {
-                    match node_of(&resources, put, new).or(new.is_on_host().then_some(node)) {
-                        Some(node) => has_files(client.on(node), new).await?,
-                        None => false,
-                    }
-                }
-                None => false,
-            };
-            if !is_filled && has_files(client.on(node), &old).await? {
-                let new = new.map_or("empty storage".to_owned(), |new| {
-                    format!("`{new}`, which is empty")
-                });
-                let message = format!(
-                    "service `{service}` has its data in `{old}`, but would start on {new}"
-                );
-                return Err(Failure::new(message).hint(format!(
-                    "undo that change, copy the data, or start without it after `{}`",
-                    old.forget_command()
-                )));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn changes<'a>(before: &'a StackView, put: &ApplyStack) -> Vec<Change<'a>> {
-    let mut changes = Vec::new();
-    for (name, service) in &before.services {
-        let old = &service.spec;
-        let mut added = put
-            .spec
-            .services
-            .iter()
-            .filter(|(name, _)| !before.services.contains_key(*name));
-        let renamed = || {
-            added
-                .find(|(_, new)| old.image_name().is_some() && new.image_name() == old.image_name())
+        let Some(risk) = self.find_risks(put).await?.into_iter().next() else {
+            return Ok(());
         };
-        let successor = put.spec.services.get_key_value(name).or_else(renamed);
-        let Some((new_name, new)) =
-            successor.filter(|_| old.one_off.is_none() && !service.removing)
-        else {
-            continue;
-        };
-        let mut places = written_places(old);
-        let key = ServiceKey::new(&before.name, name);
-        for task in service.tasks.values().map(|view| &view.task) {
-            for target in old
-                .database_paths()
-                .into_iter()
-                .filter(|target| old.is_database_path(target))
-            {
-                let volume = cluster::VolumeName(cluster::anonymous_name(
-                    &key,
-                    task.slot,
-                    task.volume_renewals,
-                    &target,
-                ));
-                // A mount above it does not replace an anonymous volume.
-                let mut named = written_places(new).into_iter();
-                let is_kept =
-                    new_name == name && named.all(|(path, _)| *Path::new(&path) != target);
-                if !is_kept && task.status.volumes.contains(&volume) {
-                    places.push((target, Place::Volume(volume)));
-                }
-            }
-        }
-        for (target, place) in places {
-            let new_place = place_at(new, &target);
-            let mounts = || new.compose.volumes.iter();
-            let mut kept = mounts().filter(|mount| place_of(new, mount).as_ref() == Some(&place));
-            let is_replaced = match (old.is_database_path(&target), &new_place) {
-                (true, Some(new_place)) => *new_place != place,
-                (true, None) => !kept.any(|mount| new.is_database_path(&mount.target)),
-                // Other mounts can move in the container, or be dropped.
-                (false, _) => {
-                    kept.next().is_none()
-                        && mounts().any(|mount| mount.target == target && !mount.read_only)
-                }
-            };
-            // The state guards the working directories of sources.
-            let is_of_source = [Some(&place), new_place.as_ref()]
-                .iter()
-                .any(|place| matches!(place, Some(Place::Checkout(..))));
-            if is_replaced && !is_of_source {
-                changes.push(Change {
-                    service: name,
-                    old: place,
-                    new: new_place,
-                });
-            }
-        }
+        Err(Failure::new(risk.describe("would start")).hint(format!(
+            "undo that change, or {}; to start without that data, run `{}`",
+            risk.copy_advice(put),
+            risk.moved.from.mount.forget_command()
+        )))
     }
-    changes
-}
 
-fn place_of(spec: &ServiceSpec, mount: &compose_spec::Mount) -> Option<Place> {
-    let place = match spec.location_of(mount)? {
-        Location::Volume(name, _) => Place::Volume(name),
-        Location::Host(path) => Place::Host(path),
-    };
-    Some(spec.place_of(mount).unwrap_or(place))
-}
-
-/// Returns the writable named volumes and paths of a service, each with its path in the container.
-fn written_places(spec: &ServiceSpec) -> Vec<(String, Place)> {
-    let written = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
-    written
-        .filter_map(|mount| Some((mount.target.clone(), place_of(spec, mount)?)))
-        .collect()
-}
-
-/// Returns the place that holds a path of the container.
-fn place_at(spec: &ServiceSpec, target: &str) -> Option<Place> {
-    let outer = written_places(spec)
-        .into_iter()
-        .filter(|(top, _)| Path::new(target).starts_with(top));
-    outer
-        .max_by_key(|(top, _)| top.len())
-        .map(|(_, place)| place)
-}
-
-fn node_of(resources: &Resources, put: &ApplyStack, place: &Place) -> Option<NodeId> {
-    if let Place::Volume(name) = place {
-        let mut volumes = resources.volumes.iter().map(|view| &view.volume);
-        return volumes.find(|volume| volume.spec.name == *name)?.node;
-    }
-    let mut homes = resources.homes.get(&put.spec.name)?.iter();
-    homes
-        .find(|home| home.place == *place && home.node != NodeId::EACH)
-        .map(|home| home.node)
-}
-
-async fn has_files(mut client: Client, place: &Place) -> Outcome<bool> {
-    let ask = async {
-        if let Place::Host(path) = place {
-            // The slash follows a link.
-            let request = client.request(HostFileRequest {
-                path: format!("{path}/"),
+    /// Only warns, because people and scripts switch volumes on purpose. A node that does not answer is no evidence.
+    pub(super) async fn warn_of_left_data(&mut self, put: &ApplyStack, output: &dyn Report) {
+        for risk in self.find_risks(put).await.unwrap_or_default() {
+            let (service, from) = (&risk.moved.service, &risk.moved.from.place);
+            output.warning(&match &risk.left {
+                // This undoes a start without the data, so a copy would overwrite the only good one.
+                Some(left) if !left.is_outdated => format!(
+                    "`{service}` returns to `{}`, without what it has written to `{from}` since r{}",
+                    left.place, left.revision
+                ),
+                _ => format!(
+                    "{}; if that is a mistake, undo the change, or {}",
+                    risk.describe("starts"),
+                    risk.copy_advice(put)
+                ),
             });
+        }
+    }
+
+    /// Also notes the places whose data the user has copied, so that no rollback returns to them.
+    async fn find_risks(&mut self, put: &ApplyStack) -> Outcome<Vec<Risk>> {
+        let is_unchanged = put.spec.services.iter().all(|(name, spec)| {
+            let old = self
+                .before
+                .as_ref()
+                .and_then(|view| view.services.get(name));
+            !put.selects(name) || old.is_some_and(|old| old.spec.has_same_storage(spec))
+        });
+        if is_unchanged {
+            return Ok(Vec::new());
+        }
+        let Some(history) = self.client.history(&put.spec.name.0).await? else {
+            return Ok(Vec::new());
+        };
+        let resources = self.client.resources().await?;
+        let anonymous = |key: &ServiceKey| {
+            let volumes = resources.volumes.iter().map(|view| &view.volume);
+            Vec::from_iter(volumes.filter(|volume| {
+                (volume.tracking.owner.as_ref()).is_some_and(|owner| owner.service == *key)
+            }))
+        };
+        let nodes = Nodes {
+            client: &self.client,
+            resources: &resources,
+            put,
+        };
+        let mut risks: Vec<Risk> = Vec::new();
+        for moved in history.data_moves(put, &anonymous) {
+            // A place has no node once a user has given it up.
+            let node = nodes.node_of(&moved.from.mount);
+            let filled = match &moved.to {
+                Some(to) => match nodes.is_filled(to, node).await {
+                    Err(_) if node.is_none() => None,
+                    is_filled => is_filled?.then_some(to),
+                },
+                None => None,
+            };
+            let left = filled.and_then(|to| history.left_place(&to.place)).cloned();
+            if let Some(to) = filled.filter(|_| left.is_none()) {
+                // The files in a parent directory may be just the old ones.
+                if !to.place.contains(&moved.from.place) {
+                    self.copied_places.push(moved.from.place);
+                }
+            } else if node.is_some()
+                && risks
+                    .iter()
+                    .all(|risk| risk.moved.from.place != moved.from.place)
+                && nodes.has_files(node, &moved.from.place).await?
+            {
+                let can_export = nodes.is_plain_volume(&moved.from.place)
+                    && (moved.to.as_ref()).is_some_and(|to| nodes.is_plain_volume(&to.place));
+                risks.push(Risk {
+                    moved,
+                    left,
+                    can_export,
+                });
+            }
+        }
+        Ok(risks)
+    }
+}
+
+impl Risk {
+    fn describe(&self, starts: &str) -> String {
+        let DataMove {
+            service, from, to, ..
+        } = &self.moved;
+        let new = match (to, &self.left) {
+            (None, _) => "empty storage".to_owned(),
+            (Some(to), None) => format!("`{}`, which is empty", to.place),
+            (Some(to), Some(left)) => {
+                format!("`{}`, which it left in r{}", to.place, left.revision)
+            }
+        };
+        let old = &from.place;
+        format!("service `{service}` has its data in `{old}`, but {starts} on {new}")
+    }
+
+    /// Says how the data gets to the new place. A copy of a running service would miss its last writes.
+    fn copy_advice(&self, put: &ApplyStack) -> String {
+        let (stack, from) = (&put.spec.name, &self.moved.from);
+        let Some(to) = &self.moved.to else {
+            return "mount that data at the path that the service uses".to_owned();
+        };
+        let (stop, start) = match &put.note.origin {
+            RevisionOrigin::Source { source, .. } => {
+                let selection = match *source == stack.0 {
+                    true => source.clone(),
+                    false => format!("{source}/{stack}"),
+                };
+                ("stop --override", format!("orc git resume {selection}"))
+            }
+            _ => ("stop", format!("orc -p {stack} start")),
+        };
+        let (old, new) = (&from.place, &to.place);
+        let copy = match (self.can_export, &self.left) {
+            (true, _) => format!("`orc volume export {old} | orc volume import {new} --replace`"),
+            (false, None) => "a copy of the files".to_owned(),
+            // orc cannot see that the files in the new place were replaced.
+            (false, Some(_)) => format!("a copy of the files, `{}`", from.mount.forget_command()),
+        };
+        format!("move the data with `orc -p {stack} {stop}`, {copy} and `{start}`")
+    }
+}
+
+/// Asks the nodes which places have files.
+struct Nodes<'a> {
+    client: &'a Client,
+    resources: &'a Resources,
+    put: &'a ApplyStack,
+}
+
+impl Nodes<'_> {
+    fn volume(&self, place: &Place) -> Option<&Volume> {
+        let (Place::Volume(name) | Place::Checkout(name, _)) = place else {
+            return None;
+        };
+        let mut volumes = self.resources.volumes.iter().map(|view| &view.volume);
+        volumes.find(|volume| volume.spec.name == *name && !volume.removing)
+    }
+
+    fn has_device(&self, place: &Place) -> bool {
+        let known = self.volume(place).map(|volume| &volume.spec);
+        self.put.spec.volumes.values().chain(known).any(|spec| {
+            Place::Volume(spec.name.clone()).contains(place) && !spec.compose.driver_opts.is_empty()
+        })
+    }
+
+    fn is_plain_volume(&self, place: &Place) -> bool {
+        matches!(place, Place::Volume(_)) && !self.has_device(place)
+    }
+
+    fn node_of(&self, mount: &Place) -> Option<NodeId> {
+        if let Place::Volume(_) = mount {
+            return self.volume(mount)?.node;
+        }
+        let mut homes = self.resources.homes.get(&self.put.spec.name)?.iter();
+        homes
+            .find(|home| home.place == *mount && home.node != NodeId::EACH)
+            .map(|home| home.node)
+    }
+
+    /// `old_node` has the data now, and the service stays there unless it gets a volume of another node.
+    async fn is_filled(&self, new: &DataDirectory, old_node: Option<NodeId>) -> Outcome<bool> {
+        // Its files appear only when it is mounted.
+        if self.has_device(&new.mount) {
+            return Ok(true);
+        }
+        let node = match &new.mount {
+            Place::Volume(_) => match self.volume(&new.mount).and_then(|own| own.nodes().next()) {
+                None => return Ok(false),
+                node => node,
+            },
+            mount => self.node_of(mount).or(old_node),
+        };
+        self.has_files(node, &new.place).await
+    }
+
+    /// Without a node, this asks the engine that the client is connected to.
+    async fn has_files(&self, node: Option<NodeId>, place: &Place) -> Outcome<bool> {
+        let client = node.map_or_else(|| self.client.clone(), |node| self.client.on(node));
+        let is_checkout = (self.volume(place)).is_some_and(|own| own.spec.is_working_directory());
+        let ask = ask_for_files(client, place, is_checkout);
+        let answer = tokio::time::timeout(crate::limits::FILES_QUERY, ask).await;
+        answer.ok().flatten().ok_or_else(|| {
+            Failure::new(format!(
+                "cannot check `{place}` for data: its node does not respond"
+            ))
+            .hint("run `orc git sync` when it is back, or see `orc why`")
+        })
+    }
+}
+
+async fn ask_for_files(mut client: Client, place: &Place, is_checkout: bool) -> Option<bool> {
+    let (name, path) = match place {
+        Place::Host(path) => {
+            // The slash follows a link.
+            let path = format!("{path}/");
+            let request = client.request(HostFileRequest { path });
             return match client.node.list_host_files(request).await {
                 // It is a file, or has too many to list.
                 Err(status) if status.code() == tonic::Code::FailedPrecondition => Some(true),
-                reply => Some(
-                    reply
-                        .ok()?
-                        .get_ref()
-                        .entries
-                        .iter()
-                        .any(|entry| !entry.is_directory),
-                ),
+                reply => Some((reply.ok()?.get_ref().entries.iter()).any(|own| !own.is_directory)),
             };
         }
-        let request = client.request(VolumePath {
-            name: place.to_string(),
-            path: "/".to_owned(),
-        });
-        Some(
-            client
-                .node
-                .volume_written(request)
-                .await
-                .ok()?
-                .get_ref()
-                .is_written,
-        )
+        Place::Checkout(name, path) if is_checkout => (name.0.clone(), path.clone()),
+        Place::Checkout(name, path) => (name.0.clone(), format!("/{path}")),
+        Place::Volume(_) | Place::Copy(_) => (place.to_string(), "/".to_owned()),
     };
-    let answer = tokio::time::timeout(crate::limits::FILES_QUERY, ask).await;
-    answer.ok().flatten().ok_or_else(|| {
-        Failure::new(format!(
-            "cannot check `{place}` for data: its node does not respond"
-        ))
-        .hint("run `orc git sync` when it is back, or see `orc why`")
-    })
+    let request = client.request(VolumePath { name, path });
+    let reply = client.node.volume_written(request).await;
+    Some(reply.ok()?.get_ref().is_written)
+}
+
+impl Client {
+    /// Reports what the engine has added to the message of a rollback: the services whose data has moved since the
+    /// restored revision. `before` is the history before that request.
+    #[doc(hidden)] // Only for the CLI.
+    pub async fn warn_of_moved_data(
+        &mut self,
+        before: &History,
+        put: &ApplyStack,
+        output: &dyn Report,
+    ) -> Outcome {
+        let history = self.history(&put.spec.name.0).await?.unwrap_or_default();
+        let next = before.newest().map_or(1, |newest| newest.number + 1);
+        let message = history.revision(next).map_or("", |new| &new.note.message);
+        let added = message.strip_prefix(&put.note.message).unwrap_or_default();
+        for note in added.split("; ").filter(|note| !note.is_empty()) {
+            output.warning(note);
+        }
+        Ok(())
+    }
 }

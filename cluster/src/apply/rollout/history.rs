@@ -45,6 +45,7 @@ impl Step<'_> {
         request: &ApplyStack,
         before: Before,
     ) -> bool {
+        self.record_left_places(request);
         let name = &request.spec.name;
         let content = content(self.state, name);
         let new_images = &request.newer_images;

@@ -94,7 +94,6 @@ impl Step<'_> {
                 update.state = UpdateState::Paused(reason)
             }
             UpdateStep::RollBack(reason) => {
-                failure = Some(reason.clone());
                 if update.state != UpdateState::Running {
                     return Err(conflict(format!(
                         "service {key} is already being rolled back"
@@ -102,9 +101,11 @@ impl Step<'_> {
                 }
                 self.note_late_rollback(key);
                 std::mem::swap(&mut update.previous_spec, &mut service.spec);
+                let failed = update.previous_spec.clone();
+                let notes = self.stay_in_update(key, &failed, &mut service.spec);
+                failure = Some([vec![reason.clone()], notes].concat().join("; "));
                 (update.state, update.started_at) = (UpdateState::RollingBack(reason), self.at);
                 update.failed.clear();
-                let failed = update.previous_spec.clone();
                 self.return_to_spec(key, &mut service, &failed);
                 self.skip_previous_migration(key, &mut service);
             }

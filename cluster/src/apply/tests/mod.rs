@@ -6,6 +6,7 @@ mod audit;
 mod brought;
 mod history;
 mod membership;
+mod places;
 mod replica;
 mod report;
 mod restricted;
