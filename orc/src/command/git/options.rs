@@ -71,7 +71,7 @@ impl Options {
             ..SourceSettings::default()
         };
         store_variables(&mut settings, global, client, output).await?;
-        self.apply(Some(url), &mut settings, client).await?;
+        self.apply(Some(url), &mut settings, client, output).await?;
         Ok((
             self.name.clone().unwrap_or_else(|| name_of(&settings.url)),
             settings,
@@ -84,6 +84,7 @@ impl Options {
         url: Option<&str>,
         settings: &mut SourceSettings,
         client: &mut Client,
+        output: &Output,
     ) -> Outcome {
         let mut login = (None, None);
         if let Some((url, user, password)) = url.map(split_credentials) {
@@ -91,8 +92,10 @@ impl Options {
             login = (user, password);
         }
         if let Some(reference) = &self.reference {
-            if let Some(range) = reference.strip_prefix("semver:") {
-                check_range(range)?;
+            if let Some(range) = reference.strip_prefix("semver:")
+                && let Some(warning) = check_range(range)?
+            {
+                output.warning(&warning);
             }
             settings.reference =
                 Some(reference.clone()).filter(|name| !name.is_empty() && name != "HEAD");
@@ -200,10 +203,10 @@ fn local_url(path: &Path) -> Outcome<String> {
     })
 }
 
-/// Refuses an invalid range, and a bare version that looks like a pin but also matches later releases.
+/// Refuses an invalid range. Returns a warning for a bare version that looks like a pin but also matches later releases.
 ///
-/// The engine still reads a stored bare version as `^`, because another meaning would roll running stacks back.
-fn check_range(range: &str) -> Outcome {
+/// A bare version keeps the meaning `^`, because another one would roll running stacks back.
+fn check_range(range: &str) -> Outcome<Option<String>> {
     let parsed = VersionReq::parse(range).map_err(|error| {
         Failure::new(format!("`{range}` is not a range of versions: {error}"))
             .hint("write it like `--ref 'semver:>=1.2, <2'`")
@@ -217,12 +220,12 @@ fn check_range(range: &str) -> Outcome {
             (_, Some(_)) => true,
         };
         if is_bare && is_wider_than_written {
-            return Err(Failure::new(format!("the version `{text}` needs an operator")).hint(format!(
-                "write `={text}` for only that version, or `^{text}` to follow later compatible releases"
+            return Ok(Some(format!(
+                "`{text}` means `^{text}`, which also matches later releases; write `={text}` for only that version"
             )));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn parse_variable(text: &str) -> Result<(String, String), &'static str> {
@@ -256,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_must_be_valid_and_unambiguous() {
+    fn invalid_ranges_are_refused_and_ambiguous_ones_get_a_warning() {
         for range in [
             ">=1.2, <2",
             "=1.2.3",
@@ -267,17 +270,17 @@ mod tests {
             "0.2",
             "*",
         ] {
-            assert!(check_range(range).is_ok(), "{range}");
+            assert!(matches!(check_range(range), Ok(None)), "{range}");
         }
         for (range, expected) in [
             ("1.2.3", "`=1.2.3`"),
             ("<2, 1.2", "`^1.2`"),
-            ("0.2.3", "needs an operator"),
-            (">=1.2 <2", "not a range"),
+            ("0.2.3", "later releases"),
         ] {
-            let error = check_range(range).unwrap_err().in_one_line();
-            assert!(error.contains(expected), "{error}");
+            let warning = check_range(range).ok().flatten().unwrap_or_default();
+            assert!(warning.contains(expected), "{range}: {warning}");
         }
+        assert!(check_range(">=1.2 <2").is_err());
     }
 
     #[test]

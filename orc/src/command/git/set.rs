@@ -86,7 +86,7 @@ async fn change(
     }
     store_variables(settings, global, client, output).await?;
     args.options
-        .apply(args.url.as_deref(), settings, client)
+        .apply(args.url.as_deref(), settings, client, output)
         .await
 }
 
