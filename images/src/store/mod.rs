@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use super::config::{self, Parsed};
-use super::{DEMO_REFERENCE, Digest, Error, Image, ImageSummary, Reference, Result, limits};
+use super::{Digest, Error, Image, ImageSummary, Reference, Result, limits};
 
 use crate::blobs::Blobs;
 pub(super) use crate::blobs::{Arriving, Blob};
@@ -118,7 +118,7 @@ impl ImageStore {
         Ok(store)
     }
 
-    /// Sets the executable for [`DEMO_REFERENCE`], usually `/proc/self/exe`.
+    /// Sets the executable for [`crate::DEMO_REFERENCE`], usually `/proc/self/exe`.
     pub fn with_demo(self, executable: &Path) -> ImageStore {
         *locked(&self.inner.demo) = Some(executable.to_owned());
         self

@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 23] = [
+const KEPT_FILES: [&str; 24] = [
     "agent.redb",
     "blobs",
     "build",
@@ -29,6 +29,7 @@ const KEPT_FILES: [&str; 23] = [
     "manager",
     "mounts",
     "path-ids",
+    "backup-serials",
     "restic",
     "run",
     "server",

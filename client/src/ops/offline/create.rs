@@ -75,13 +75,7 @@ pub async fn create(
             relative(&request.working_dir.join(file), &contents.directory)
         )
     }));
-    let (names, mut images) = get_images(client, &loaded, options, output).await?;
-    images.extend(
-        names
-            .values()
-            .filter(|name| !units::is_built_in_image(name))
-            .cloned(),
-    );
+    let (names, images) = get_images(client, &loaded, options, output).await?;
     let index = Index {
         version: VERSION,
         name: project.name.clone(),
@@ -114,7 +108,7 @@ pub async fn create(
     Ok(index)
 }
 
-/// Returns the name of each service's image in the bundle, and the images that they use otherwise.
+/// Returns the name of each service's image in the bundle, and all images that the bundle must contain.
 async fn get_images(
     client: &mut Client,
     loaded: &Loaded,
@@ -167,7 +161,6 @@ async fn get_images(
         );
         names.insert(name.clone(), image);
     }
-    others.retain(|name| !units::is_built_in_image(name));
     if let Some(image) = others.iter().find(|image| image.contains('@')) {
         return Err(Failure::new(format!(
             "cannot bundle `{image}` for a mount or a hook, because archives keep no digests"
@@ -185,6 +178,8 @@ async fn get_images(
         return Err(failure);
     }
     tag_digests(client, &mut names).await?;
+    others.extend(names.values().cloned());
+    others.retain(|name| !units::is_built_in_image(name));
     Ok((names, others))
 }
 

@@ -198,8 +198,13 @@ impl<'p> TroubledServices<'p> {
             };
             if problem.is_error() {
                 services.failing.insert(key);
-            } else if ![Kind::ImageMissing, Kind::UpdateStalled, Kind::PortClosed]
-                .contains(&problem.kind)
+            } else if ![
+                Kind::ImageMissing,
+                Kind::UpdateStalled,
+                Kind::PortClosed,
+                Kind::LogsNotForwarded,
+            ]
+            .contains(&problem.kind)
             {
                 services.degraded.insert(key);
             }

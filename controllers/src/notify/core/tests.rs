@@ -264,9 +264,9 @@ fn a_message_names_the_cause_and_quotes_no_output() {
     assert_eq!(bench.delivered[0]["kind"], "service_unhealthy");
     assert!(!bench.delivered[0].to_string().contains("CANARY"));
 
-    // A new leader repeats nothing, and reports what the repair uncovers.
+    // A new leader repeats only the cause, and reports what the repair uncovers.
     bench.controller = NotifyController::default();
-    assert_eq!(bench.pass(60), NOTHING);
+    assert_eq!(bench.pass(60), ["service_failing shop/db"]);
     bench.container("db").health = Health::Healthy;
     assert_eq!(
         bench.pass(60),
