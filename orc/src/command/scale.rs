@@ -6,7 +6,6 @@ use super::up::{self, parse_scale};
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::Client;
 use client::cluster::access::Role;
 use client::cluster::health::StackHealth;
 use client::cluster::view::StackView;
@@ -30,8 +29,8 @@ pub(crate) struct Args {
     services: Vec<(String, u32)>,
 }
 
-/// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services, unless they
-/// keep their deployed configuration, or the user may not deploy.
+/// Sets the numbers and waits until the replicas run. With a file, this is an `up` of these services, unless a
+/// rollback has restored them, or the user may not deploy.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::stack(global, output).await?;
     let scope = Scope::with_file(stack.clone(), &project::request(global, &[])?);
@@ -57,21 +56,23 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         _ => names.clone(),
     };
-    let is_kept =
-        follows_file && keeps_deployed(&mut client, &stack.name, &affected, output).await?;
+    let keeps_rollback = follows_file
+        && client
+            .keeps_rollback(&stack.name, &affected, output)
+            .await?;
     // `up --no-deps` would remove `depends_on`. That is only needed if new replicas would otherwise wait.
     let needs_no_up = args.no_deps
         && view
             .as_ref()
             .is_some_and(|view| dependencies_work(view, &names));
     // Only the file knows services that were never started, and only `up` can print a plan.
-    if (!follows_file || is_kept || needs_no_up)
+    if (!follows_file || keeps_rollback || needs_no_up)
         && !global.dry_run
         && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
     {
         return Ok(());
     }
-    if is_kept && !global.dry_run {
+    if keeps_rollback && !global.dry_run {
         // `up` would give the added replicas of these services the file's version.
         let exists = |name| {
             view.as_ref()
@@ -92,41 +93,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             sizes,
             completed.unwrap_or_default(),
             args.no_deps,
-            is_kept,
+            keeps_rollback,
         ),
         global,
         output,
     )
     .await
-}
-
-/// Returns whether `scale` and `run` must not apply the Compose file to services that exist, and says so. That is the case
-/// after a rollback, and on a remote engine, which may have been deployed with other files and variables.
-pub(super) async fn keeps_deployed(
-    client: &mut Client,
-    stack: &str,
-    services: &[String],
-    output: &Output,
-) -> Outcome<bool> {
-    if client.keeps_rollback(stack, services, output).await? {
-        return Ok(true);
-    }
-    if client.site().host().is_none() {
-        return Ok(false);
-    }
-    let view = client.stack(stack).await?.filter(|view| !view.removing);
-    let is_deployed = |name: &&String| {
-        view.as_ref()
-            .is_some_and(|view| view.services.contains_key(*name))
-    };
-    let deployed = Vec::from_iter(services.iter().filter(is_deployed).map(String::as_str));
-    if !deployed.is_empty() {
-        output.note(&format!(
-            "keeping the deployed configuration of `{}`; `orc up` applies the Compose file",
-            deployed.join("`, `")
-        ));
-    }
-    Ok(!deployed.is_empty())
 }
 
 /// Returns whether the services have dependencies, and all of these work.

@@ -11,7 +11,6 @@ use client::stack_request::StackRequest;
 use compose_spec::Loaded;
 
 use super::Args;
-use crate::command::scale::keeps_deployed;
 use crate::output::Output;
 use crate::project;
 
@@ -40,8 +39,10 @@ pub(super) async fn stack(
     put.spec.services.retain(|_, _| !args.no_deps);
     let dependencies = Vec::from_iter(put.spec.services.keys().cloned());
 
-    put.no_recreate =
-        keeps_deployed(&mut client.clone(), &project.name, &dependencies, output).await?;
+    put.no_recreate = client
+        .clone()
+        .keeps_rollback(&project.name, &dependencies, output)
+        .await?;
 
     let mut up = Up::check(client.clone(), &request, output).await?;
     let put = &mut request.put;
