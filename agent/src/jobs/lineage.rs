@@ -1,4 +1,4 @@
-//! Remembers the number of this node's last backup in each repository. See `cluster/src/jobs/lineage.rs`.
+//! Remembers the number of this node's last backup of each service. See `cluster/src/jobs/lineage.rs`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,7 +22,8 @@ impl Work {
         old: &[Snapshot],
         new: &mut Snapshot,
     ) -> Option<Reset> {
-        let hash = cluster::stable_hash(order.repository.location.bytes());
+        // The repository's location is no key, because its backups can move to another address.
+        let hash = cluster::stable_hash(self.job.service.to_string().bytes());
         let file = (self.node.data_dir).join(format!("backup-serials/{hash:016x}"));
         let text = fs::read_to_string(&file).unwrap_or_default();
         let (serial, forgotten) = new.follow(old, order.node?, text.parse().unwrap_or_default());

@@ -9,7 +9,7 @@
 //!   reversal-<service> says how to put the previous data back
 //!   revert-<service>   tells whether that is done
 //! <data_dir>/path-ids/<id>        the id that a restored directory of the host has inherited from its backup
-//! <data_dir>/backup-serials/<id>  the number of this node's last backup in a repository
+//! <data_dir>/backup-serials/<id>  the number of this node's last backup of a service
 //! ```
 
 mod command;

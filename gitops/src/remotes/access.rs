@@ -47,6 +47,13 @@ ControlPersist 150
 const SOCKET: &str = "s";
 /// Forges ignore the user of a token, but require one.
 const DEFAULT_USER: &str = "git";
+/// Where distributions keep the certificate authorities that Git trusts by default.
+const SYSTEM_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 
 /// The means to call one server with one set of credentials. Dropping them closes the shared connection.
 pub(super) struct Access {
@@ -81,7 +88,7 @@ impl Access {
                 );
                 match content(sources, &credentials.ca).await? {
                     Some(ca) => access.set("GIT_SSL_CAINFO", access.write("ca", &ca)?),
-                    None => access.use_engine_certificates(),
+                    None => access.use_engine_certificates()?,
                 }
                 if let Some(token) = content(sources, &credentials.token).await? {
                     access.use_token(origin, token);
@@ -99,18 +106,25 @@ impl Access {
         Ok(access)
     }
 
-    /// Passes on the certificate authorities in the engine's environment, which libcurl may ignore.
-    fn use_engine_certificates(&mut self) {
+    /// Adds the certificate authorities in the engine's environment, which libcurl may ignore, to those of the system.
+    fn use_engine_certificates(&mut self) -> io::Result<()> {
         let variable = |name| std::env::var_os(name).unwrap_or_default();
-        let file = PathBuf::from(variable("SSL_CERT_FILE"));
-        if file.is_file() {
-            self.set("GIT_SSL_CAINFO", file);
-        }
+        let own = fs::read(variable("SSL_CERT_FILE")).ok();
         // With GnuTLS, libcurl takes only one directory.
         let directories = variable("SSL_CERT_DIR");
-        if let Some(directory) = std::env::split_paths(&directories).find(|path| path.is_dir()) {
-            self.set("GIT_SSL_CAPATH", directory);
+        match std::env::split_paths(&directories).find(|path| path.is_dir()) {
+            Some(directory) => self.set("GIT_SSL_CAPATH", directory),
+            None if own.is_none() => return Ok(()),
+            None => {}
         }
+        // Each of Git's variables replaces a default, which may be its only source of public authorities.
+        let system = SYSTEM_BUNDLES.iter().find_map(|path| fs::read(path).ok());
+        let bundle = Vec::from_iter(system.into_iter().chain(own)).join(&b'\n');
+        if !bundle.is_empty() {
+            let file = self.write("ca", &String::from_utf8_lossy(&bundle))?;
+            self.set("GIT_SSL_CAINFO", file);
+        }
+        Ok(())
     }
 
     /// Offers the token only to this server, even if it redirects to another.

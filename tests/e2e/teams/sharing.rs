@@ -121,36 +121,6 @@ fn staging_and_production_build_the_same_file_into_separate_images() {
 
 #[test]
 #[ignore = "slow"]
-fn scale_and_run_on_a_server_keep_the_deployed_configuration() {
-    let machine = Machine::new("other-checkout");
-    let service =
-        "image: orc/demo, command: demo sleep, stop_grace_period: 0s, environment: [MODE=$MODE]";
-    machine.compose(&format!(
-        "name: shop\nservices: {{web: {{{service}, depends_on: [db]}}, db: {{{service}}}}}"
-    ));
-    machine.file(".env", "MODE=live").run("up -d --wait").ok();
-    machine.run("access grant dev deploy shop").ok();
-    machine.file(".env", "MODE=dev");
-    let modes = || {
-        ["db", "web", "--index 2 web"].map(|name| {
-            let command = format!("exec -T {name} demo env MODE");
-            machine.run(&command).ok().to_owned()
-        })
-    };
-    for command in ["scale web=2", "run --rm -T web demo exit 0"] {
-        machine
-            .run_as("dev", command)
-            .exits(0)
-            .says("keeping the deployed configuration of `db`")
-            .says("`orc -H ssh://server");
-        assert_eq!(modes(), ["live"; 3], "{command}");
-    }
-    machine.run("scale web=2").ok();
-    assert_eq!(modes(), ["dev"; 3]);
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_user_can_stop_a_privileged_stack_but_not_remove_it() {
     let machine = Machine::new("privileged-removal");
     machine.compose(

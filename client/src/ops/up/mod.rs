@@ -268,7 +268,10 @@ impl Up {
             let left = (condition.timeout).map(|limit| limit.saturating_sub(began.elapsed()));
             several_nodes::await_copies(&mut self.client, &view.name.0, left, output).await?;
         }
-        (self.client.warn_of_containers(condition, watch.view(), output)).await;
+        (self
+            .client
+            .warn_of_containers(condition, watch.view(), output))
+        .await;
         for name in &condition.names {
             let service = watch.view().and_then(|view| view.services.get(name));
             let tasks = service

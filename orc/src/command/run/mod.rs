@@ -215,9 +215,11 @@ fn apply_pull_policy(args: &Args, loaded: &mut Loaded, overrides: &mut RunOverri
             true => Some("missing".to_owned()),
             false => args.pull.clone(),
         };
+        // No registry may have the image of a dependency that can be built.
+        let may_fail = service.build.is_some() && policy.as_deref() == Some("always");
         if *name == args.service {
             overrides.pull = policy;
-        } else if policy.is_some() {
+        } else if policy.is_some() && !may_fail {
             service.pull_policy = policy;
         }
     }
