@@ -62,7 +62,8 @@ pub struct ApplyStack {
     /// For a stack of a source: the inputs that `spec` was loaded from, see [`crate::Definition::inputs`].
     #[serde(default)]
     pub inputs: String,
-    /// Places at which the caller has found no data, so that other files may be mounted instead.
+    /// Places at which the caller has found no data, or whose data it has found in the new place. Other files may be
+    /// mounted instead, and a rollback does not return to such a place.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub without_data: BTreeSet<crate::Place>,
 }

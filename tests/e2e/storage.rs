@@ -474,8 +474,9 @@ fn down_keeps_the_volumes_of_another_project_with_the_same_name() {
     let (a, b) = ("-f a/compose.yaml", "-f b/compose.yaml");
     machine.run(&format!("{a} up -d")).ok();
     for _ in ["running", "removed"] {
-        let refused = machine.run(&format!("{b} down -v"));
-        refused.exits(1).says("another project").says("/a\n");
+        let orc = machine.orc_path();
+        let refused = machine.shell(&format!("script -qec '{orc} {b} down -v' /dev/null"));
+        refused.exits(1).says("another project");
         machine.run(&format!("{a} down")).ok();
     }
     let taken = machine.run(&format!("{b} up -d"));
@@ -484,8 +485,13 @@ fn down_keeps_the_volumes_of_another_project_with_the_same_name() {
     assert_eq!(machine.run("volume ls -q").ok(), "");
 
     machine.run(&format!("{a} up -d")).ok();
+    let in_script = machine.run(&format!("{b} down -v"));
+    in_script.exits(0).says("another project").says("/a\n");
+
+    machine.run(&format!("{a} up -d")).ok();
     machine.shell("mv a moved").ok();
-    machine.run("-f moved/compose.yaml down -v").ok();
+    let after_move = machine.run("-f moved/compose.yaml down -v");
+    after_move.exits(0).never_says("another project");
     assert_eq!(machine.run("volume ls -q").ok(), "");
     machine.compose(DATABASE);
     machine.leaves_nothing();

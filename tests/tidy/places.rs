@@ -3,7 +3,7 @@
 use super::*;
 
 /// The files that may depend on the operating system. Most of them only choose between modules.
-const GATES: [&str; 11] = [
+const GATES: [&str; 12] = [
     "api/src/lib.rs",
     "api/src/limits.rs",
     "client/src/engine/mod.rs",
@@ -14,6 +14,7 @@ const GATES: [&str; 11] = [
     "host-ops/src/lib.rs",
     "images/src/lib.rs",
     "images/src/registry/http.rs",
+    "orc/src/compose/plugin_socket.rs",
     "orc/src/main.rs",
 ];
 

@@ -73,7 +73,7 @@ pub async fn down_at(
     let mut client = site.connect().await?;
     let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
     if options.volumes {
-        volumes::check_project(&scope, watch.stored(), &mut client).await?;
+        volumes::check_project(&scope, watch.stored(), &mut client, output).await?;
     }
     let images = images::select(&scope, watch.view(), options);
     let mut hooks_result = Ok(());

@@ -46,10 +46,7 @@ pub(super) fn stages(
         let text = format!("{exit}, {} ago", ago(exit.at));
         stages.push(match replica.exit_note() {
             _ if container.is_alive() => {
-                let is_recent_crash = container.restarts > 0
-                    && exit.code != 0
-                    && exit.error.is_none()
-                    && now.ms_since(exit.at) < cluster::limits::WATCH_MS;
+                let is_recent_crash = replica.has_recently_crashed(now);
                 // A present fault has its own stage, which must remain the first to be marked.
                 let state = match is_recent_crash && !condition.is_failing() {
                     true => Waiting,

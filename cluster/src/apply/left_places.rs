@@ -15,7 +15,7 @@ use crate::{
 
 /// What a rollback does about the directories that have moved since its revision.
 #[derive(Default)]
-struct Outcome {
+struct Adaptation {
     /// A sentence for the user about each of them.
     notes: Vec<String>,
     /// One of those that stay where they are.
@@ -97,7 +97,7 @@ impl State {
         history: &History,
         (old_key, last): (&ServiceKey, &Arc<ServiceSpec>),
         (key, restored): (&ServiceKey, &mut Arc<ServiceSpec>),
-        outcome: &mut Outcome,
+        outcome: &mut Adaptation,
     ) {
         // The old version keeps writing until the new one is prepared.
         let former = self.service(old_key).and_then(|old| old.former.as_ref());
@@ -247,7 +247,7 @@ impl Step<'_> {
         else {
             return Ok(());
         };
-        let (mut services, mut outcome) = (request.spec.services.clone(), Outcome::default());
+        let (mut services, mut outcome) = (request.spec.services.clone(), Adaptation::default());
         for (name, spec) in services
             .iter_mut()
             .filter(|(name, _)| request.selects(name))
@@ -296,7 +296,7 @@ impl Step<'_> {
         failed: &Arc<ServiceSpec>,
         restored: &mut Arc<ServiceSpec>,
     ) -> Vec<String> {
-        let mut outcome = Outcome::default();
+        let mut outcome = Adaptation::default();
         if let Some(history) = self.history_with_places(&key.stack) {
             self.state
                 .adapt_restored(history, (key, failed), (key, restored), &mut outcome);

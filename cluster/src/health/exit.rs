@@ -71,6 +71,22 @@ impl Replica<'_> {
         })
     }
 
+    /// Returns whether the container was restarted after a failure within the watch period. This needs no facts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_recently_crashed(&self, now: Timestamp) -> bool {
+        let restarted = self
+            .task
+            .container()
+            .filter(|container| container.restarts > 0);
+        let exit = restarted.and_then(|container| container.exit.as_ref());
+        exit.is_some_and(|exit| {
+            exit.code != 0
+                && exit.error.is_none()
+                && now.ms_since(exit.at) < crate::limits::WATCH_MS
+        })
+    }
+
     /// Returns whether the container is on its way back after a reboot or a killed shim.
     pub(crate) fn is_returning_from_host_failure(&self) -> bool {
         matches!(self.present(), Condition::Recovering | Condition::Starting)

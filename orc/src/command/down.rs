@@ -53,6 +53,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => super::lifecycle::existing_scope(global, output).await?,
     };
     scope.set_removes_orphans(args.remove_orphans);
+    scope.set_interactive(crate::terminal::interactive());
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,

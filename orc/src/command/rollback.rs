@@ -110,7 +110,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let reply = client.apply(&request.put, false).await?;
         watch.wait_for_version(reply.version).await?;
     }
-    (client.warn_of_moved_data(&found, &request.put, output)).await?;
+    // The rollback is under way, so a failure to warn must not report it as failed.
+    let _ = (client.warn_of_moved_data(&found, &request.put, output)).await;
     for name in skipped_migrations(&request.put, watch.view()) {
         changed.remove(name);
         output.note(&skipped_note(name, target.number));

@@ -88,6 +88,9 @@ fn events_name_each_change_and_a_dry_run_predicts_them() {
     check("start", &["Starting"]);
     check("kill", &["Killing"]);
     check("rm -fv", &["Removing"]);
+    eventually("the anonymous volume is deleted", || {
+        machine.run("volume ls -q").ok() == "shop_data"
+    });
     let removed = [format!("{network} Removing"), format!("{volume} Removing")];
     check("down -v", &[&removed[0], &removed[1]]);
     check("down -v", &[]);
@@ -286,6 +289,9 @@ services:
         compose(&machine, "up -d")
     };
     deploy(0).ok();
+    eventually("the first revision has succeeded", || {
+        machine.run("history").ok().contains("succeeded")
+    });
     compose(&machine, "exec web demo write /file kept").ok();
     deploy(3).exits(1).says("`web` will still be updated");
     compose(&machine, "stop").ok();

@@ -12,11 +12,12 @@ use crate::ops::scope::Scope;
 use crate::report::Report;
 use crate::{Client, compose_containers};
 
-/// Refuses to delete the volumes of another project with the same name.
+/// Stops a person from deleting the volumes of another project with the same name.
 pub(super) async fn check_project(
     scope: &Scope,
     view: Option<&StackView>,
     client: &mut Client,
+    output: &dyn Report,
 ) -> Outcome {
     let stack = StackName(scope.stack.name.clone());
     let Some(file) = scope.selecting_file() else {
@@ -29,10 +30,15 @@ pub(super) async fn check_project(
     if !volumes.iter().any(|view| view.volume.belongs_to(&stack)) {
         return Ok(());
     }
-    let message = format!(
-        "cannot delete the volumes of stack `{stack}`: it was started from another project, in {}",
+    let origin = format!(
+        "was started from another project, in {}",
         directory.display()
     );
+    if !scope.is_interactive {
+        output.warning(&format!("stack `{stack}` {origin}"));
+        return Ok(());
+    }
+    let message = format!("cannot delete the volumes of stack `{stack}`: it {origin}");
     Err(Failure::new(message).hint(format!(
         "if these are two projects, give one of them another `name:`; `orc -p {stack} down -v` deletes the volumes anyway"
     )))

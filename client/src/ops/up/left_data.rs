@@ -96,8 +96,8 @@ impl super::Up {
             };
             let left = filled.and_then(|to| history.left_place(&to.place)).cloned();
             if let Some(to) = filled.filter(|_| left.is_none()) {
-                // The files in a parent directory may be just the old ones.
-                if !to.place.contains(&moved.from.place) {
+                // The files in a parent directory may be just the old ones, and nobody has seen those of a device.
+                if !to.place.contains(&moved.from.place) && !nodes.has_device(&to.mount) {
                     self.copied_places.push(moved.from.place);
                 }
             } else if node.is_some()
