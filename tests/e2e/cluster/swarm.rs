@@ -83,7 +83,8 @@ fn a_task_without_data_leaves_a_node_that_no_longer_matches() {
 #[test]
 #[ignore = "slow"]
 fn start_first_without_room_fails_and_keeps_the_old_version() {
-    let machine = Machine::new("no-room");
+    let cluster = Cluster::new("no-room", 0);
+    let machine = cluster.on(1);
     let deploy =
         "deploy: {placement: {max_replicas_per_node: 1}, update_config: {order: start-first}}";
     let up = |version| {
@@ -98,7 +99,7 @@ fn start_first_without_room_fails_and_keeps_the_old_version() {
     machine
         .run("exec -T web demo cat /proc/1/environ")
         .says("V=1");
-    machine.leaves_nothing();
+    cluster.leaves_nothing();
 }
 
 #[test]
