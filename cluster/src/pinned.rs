@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{ClusterVersion, ServiceKey, ServiceSpec, State};
+use crate::{ClusterVersion, History, RevisionOrigin, ServiceKey, ServiceSpec, StackName, State};
 
 impl State {
     /// Ties a copy of a service's spec to the image that its deployment chose.
@@ -21,10 +21,32 @@ impl State {
         };
         let current = self
             .tasks_of(key)
-            .filter(|task| service.is_current(task) && task.spec.hash == service.spec.hash);
+            .filter(|task| service.is_current(task) && task.spec.hash == service.spec.hash)
+            // After a restore on a new machine, the images of the old one may be gone.
+            .filter(|task| self.nodes.contains_key(&task.node));
         let images = current.filter_map(|task| Some((task.created_at, &task.container()?.image)));
         if let Some((_, id)) = images.filter(|(_, id)| !id.is_empty()).min() {
             Arc::make_mut(spec).image_id = Some(id.clone());
+        }
+    }
+
+    /// Returns whether a rollback has chosen the images of a stack, so that their names may lead to a rejected release.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn runs_restored_images(&self, stack: &StackName) -> bool {
+        let newest = self.histories.get(stack).and_then(History::newest);
+        newest.is_some_and(|revision| revision.note.origin == RevisionOrigin::Rollback)
+    }
+
+    /// Lets a service of a restored machine use the name of its image, because the backup has not brought the image with
+    /// its id. The tag may have moved in the registry, and saving changes the id of an image with the built-in layer.
+    #[doc(hidden)]
+    pub fn unpin_image(&mut self, key: &ServiceKey) {
+        if !self.runs_restored_images(&key.stack)
+            && let Some(stack) = self.stacks.get_mut(&key.stack)
+            && let Some(service) = stack.services.get_mut(&key.service)
+        {
+            Arc::make_mut(&mut service.spec).image_id = None;
         }
     }
 }
