@@ -44,7 +44,7 @@ fn each_user_of_the_shared_dashboard_gets_exactly_their_role() {
     add_user(&site, "alice", "operate shop");
     add_user(&site, "bob", "read blog");
     let link = |user: &str| site.run_at(&format!("{user}-n{node}"), "ui login");
-    link("alice").exits(1).says("orc ui enable");
+    link("alice").exits(1).says("ui enable HOST");
     server
         .run("ui enable ops.example.org --certificate certificate")
         .exits(0)

@@ -130,7 +130,6 @@ volumes: {data: }",
     );
     machine.run("up -d --wait").ok();
     machine.run("access grant ci deploy shop").ok();
-    machine.run_as("ci", "scale web=2").ok();
     for command in ["down", "down -v", "rm -sf web"] {
         machine
             .run_as("ci", command)
