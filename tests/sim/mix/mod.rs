@@ -319,7 +319,8 @@ fn each_kind_of_request_has_the_same_result_through_a_follower() {
 #[ignore = "slow"]
 fn every_sabotage_of_requests_is_caught() {
     for (sabotage, expect) in [
-        (Sabotage::OldRules, "a single manager has another state"),
+        // Its state or its answer to a request differs, whichever comes first.
+        (Sabotage::OldRules, "a single manager"),
         (Sabotage::RollbacksScaleAll, "a rollback is refused"),
     ] {
         let caught = (0..20).find_map(|seed| run(seed, Some(sabotage)).err());
