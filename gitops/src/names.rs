@@ -1,4 +1,4 @@
-//! Keeps services from leaving their data for a stack with another name. The names of volumes begin with that of their stack.
+//! Keeps services from leaving their data for a stack with another name. A volume's name begins with its stack's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -97,7 +97,7 @@ impl Names {
                 Place::Volume(name) => state
                     .volumes
                     .get(name)
-                    .is_some_and(|own| own.node.is_some()),
+                    .is_some_and(|volume| volume.node.is_some()),
                 _ => (state.homes.get(&key.stack).into_iter().flatten())
                     .any(|home| home.place == place),
             };

@@ -190,7 +190,7 @@ struct Mounted {
     target: String,
     source: Source,
     metadata: Metadata,
-    /// Whether the running container writes to other files than those of the source.
+    /// Whether the running container writes to files other than the source's.
     is_replaced: bool,
 }
 

@@ -162,7 +162,7 @@ pub(super) async fn list(
                         .iter()
                         .map(|(name, value)| format!("{name}={value}"));
                     let mut found = images.list_matching(|id| id == image.id)?;
-                    // A summary has the digest of the first name, which may be that of a build.
+                    // A summary has the first name's digest, and that name may belong to a build.
                     for summary in &mut found {
                         summary.digest = summary.digest.take().or(image.digest.clone());
                     }

@@ -173,7 +173,7 @@ async fn remove(
 ) -> Outcome<bool> {
     let (stack, stop) = (&scope.stack.name, &options.stop);
     let mut exists = send_removal(stack, None, stop, &mut client, &mut watch, output).await?;
-    // The engine finishes a request by itself. This one comes last, so that Ctrl-C saves the data while containers stop.
+    // The engine finishes a request even if the command ends. This one comes last, so that Ctrl-C saves the data while containers stop.
     if options.volumes {
         let kept = BTreeSet::new();
         let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;

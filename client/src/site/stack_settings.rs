@@ -191,7 +191,7 @@ async fn drop_outdated_names(
             None => may_pull || is_running || options.build == BuildPolicy::Never,
             Some(_) if !may_pull => false,
             Some(_) if options.pull.as_deref() == Some("always") => true,
-            // Without a digest, the name in the file may be that of someone else's build.
+            // Without a digest, the name in the file may belong to someone else's build.
             Some((_, built)) => managers.newest(&name).await?.is_some_and(|(_, pulled)| {
                 match pulled.id == built.id {
                     // Another name for the same image would only replace the containers.

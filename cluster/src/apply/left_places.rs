@@ -171,7 +171,10 @@ impl State {
         parts.extend(adapted.volumes.values().map(|name| name.0.as_str()));
         parts.extend(compose.environment.get(PGDATA).and_then(Option::as_deref));
         for mount in &compose.volumes {
-            let subpath = mount.volume.as_ref().and_then(|own| own.subpath.as_deref());
+            let subpath = mount
+                .volume
+                .as_ref()
+                .and_then(|volume| volume.subpath.as_deref());
             parts.push(&mount.target);
             parts.extend(mount.source.as_deref().into_iter().chain(subpath));
         }
@@ -182,7 +185,7 @@ impl State {
 impl ServiceSpec {
     /// Makes a restored spec find a directory where the current one does.
     fn keep_directory(&mut self, current: &Self, moved: &DataMove, keeps_image: bool) {
-        let targets = [Some(&moved.from), moved.to.as_ref()].map(|own| own.map(|own| &own.target));
+        let targets = [Some(&moved.from), moved.to.as_ref()].map(|end| end.map(|end| &end.target));
         let is_replaced = |mount: &compose_spec::Mount| targets.contains(&Some(&mount.target));
         let mounts = &mut self.compose.volumes;
         let index = mounts.iter().position(is_replaced).unwrap_or(mounts.len());
@@ -325,7 +328,9 @@ impl Step<'_> {
     pub(super) fn record_filled(&mut self, place: &Place) {
         let is_affected = |left: &LeftPlace| place.contains(&left.place) || left.leads_to(place);
         let histories = &mut self.state.histories;
-        for (_, history) in histories.select_mut(|own| own.left_places.iter().any(is_affected)) {
+        for (_, history) in
+            histories.select_mut(|history| history.left_places.iter().any(is_affected))
+        {
             history
                 .left_places
                 .retain(|left| !place.contains(&left.place));

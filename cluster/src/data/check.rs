@@ -132,7 +132,7 @@ impl ServiceSpec {
             None if key.stack.is_standalone() => return None,
             None => (key.stack.0.clone(), self.one_off.is_some()),
         };
-        // The name of a built image begins with that of its project.
+        // The name of a built image begins with its project's name.
         let image = self.image_name()?;
         let image = image.strip_prefix(&format!("{project}-")).unwrap_or(image);
         let mut program = vec![image];

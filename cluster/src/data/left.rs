@@ -57,7 +57,7 @@ impl History {
         if found.is_empty() {
             let mut revisions = self.revisions.iter().rev();
             let own = revisions.find_map(|revision| self.spec_in(revision, name));
-            found.extend(own.map(|own| (name, own)));
+            found.extend(own.map(|spec| (name, spec)));
         }
         found
     }

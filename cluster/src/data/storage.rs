@@ -117,7 +117,7 @@ impl<'a> Storage<'a> {
         if mount.kind == MountKind::Volume && mount.source.is_none() {
             return self
                 .anonymous_at(&mount.target)
-                .map(|own| (own.clone(), own));
+                .map(|place| (place.clone(), place));
         }
         match (self.spec.location_of(mount)?, self.spec.place_of(mount)) {
             (_, Some(place)) => Some((place.clone(), place)),
@@ -229,7 +229,7 @@ impl<'a> Storage<'a> {
             // Other mounts can move in the container, or be dropped. A renamed service gets new anonymous volumes.
             (false, _) => {
                 let is_named =
-                    |mount: Option<&Mount>| mount.is_some_and(|own| own.source.is_some());
+                    |mount: Option<&Mount>| mount.is_some_and(|mount| mount.source.is_some());
                 let is_mounted = match new_mount {
                     Some(mount) => !mount.read_only || !is_written,
                     None => to.as_ref().is_some_and(|to| to.target == target),

@@ -106,7 +106,7 @@ impl Access {
         Ok(access)
     }
 
-    /// Adds the certificate authorities in the engine's environment, which libcurl may ignore, to those of the system.
+    /// Adds the certificate authorities in the engine's environment, which libcurl may ignore, to the system's.
     fn use_engine_certificates(&mut self) -> io::Result<()> {
         let variable = |name| std::env::var_os(name).unwrap_or_default();
         let own = fs::read(variable("SSL_CERT_FILE")).ok();

@@ -69,7 +69,7 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         };
         let id = format!(" {}", newest.short_id());
         let (backup, id) = match &put.note.origin {
-            // The update makes a newer one, which a restore chooses by itself.
+            // The update makes a newer one, which a restore chooses automatically.
             _ if is_saved_first(client, put, name, rule.before_update).await => {
                 ("backups".to_owned(), "")
             }

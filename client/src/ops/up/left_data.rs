@@ -96,7 +96,7 @@ impl super::Up {
             };
             let left = filled.and_then(|to| history.left_place(&to.place)).cloned();
             if let Some(to) = filled.filter(|_| left.is_none()) {
-                // The files in a parent directory may be just the old ones, and nobody has seen those of a device.
+                // The files in a parent directory may be just the old ones, and nobody has seen a device's files.
                 if !to.place.contains(&moved.from.place) && !nodes.has_device(&to.mount) {
                     self.copied_places.push(moved.from.place);
                 }
@@ -206,7 +206,10 @@ impl Nodes<'_> {
             return Ok(true);
         }
         let node = match &new.mount {
-            Place::Volume(_) => match self.volume(&new.mount).and_then(|own| own.nodes().next()) {
+            Place::Volume(_) => match self
+                .volume(&new.mount)
+                .and_then(|volume| volume.nodes().next())
+            {
                 None => return Ok(false),
                 node => node,
             },
@@ -218,7 +221,8 @@ impl Nodes<'_> {
     /// Without a node, this asks the engine that the client is connected to.
     async fn has_files(&self, node: Option<NodeId>, place: &Place) -> Outcome<bool> {
         let client = node.map_or_else(|| self.client.clone(), |node| self.client.on(node));
-        let is_checkout = (self.volume(place)).is_some_and(|own| own.spec.is_working_directory());
+        let is_checkout =
+            (self.volume(place)).is_some_and(|volume| volume.spec.is_working_directory());
         let ask = ask_for_files(client, place, is_checkout);
         let answer = tokio::time::timeout(crate::limits::FILES_QUERY, ask).await;
         answer.ok().flatten().ok_or_else(|| {
@@ -239,7 +243,9 @@ async fn ask_for_files(mut client: Client, place: &Place, is_checkout: bool) -> 
             return match client.node.list_host_files(request).await {
                 // It is a file, or has too many to list.
                 Err(status) if status.code() == tonic::Code::FailedPrecondition => Some(true),
-                reply => Some((reply.ok()?.get_ref().entries.iter()).any(|own| !own.is_directory)),
+                reply => {
+                    Some((reply.ok()?.get_ref().entries.iter()).any(|entry| !entry.is_directory))
+                }
             };
         }
         Place::Checkout(name, path) if is_checkout => (name.0.clone(), path.clone()),
