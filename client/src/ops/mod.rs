@@ -16,6 +16,7 @@ pub mod transfer;
 pub mod up;
 pub mod volume;
 pub mod wait;
+mod wait_dependencies;
 mod wait_steps;
 
 use cluster::StopOptions;

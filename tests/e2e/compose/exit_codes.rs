@@ -31,6 +31,45 @@ services:
 }
 
 #[test]
+fn up_and_start_wait_for_the_dependencies_of_a_service_that_keeps_running() {
+    let machine = Machine::new("running-dependent");
+    let set_up = |migration: &str, port: u16| {
+        machine.compose(&format!(
+            "
+services:
+  migrate: {{image: orc/demo, command: demo {migration}, init: true}}
+  db:
+    {{image: orc/demo, command: demo serve, init: true, x-probe: {{http: {port}/healthz}},
+     healthcheck: {{interval: 200ms, retries: 15, start_period: 1ms}}}}
+  web:
+    image: orc/demo
+    command: demo sleep
+    init: true
+    depends_on: {{migrate: {{condition: service_completed_successfully}}, db: {{condition: service_healthy}}}}
+"
+        ))
+    };
+    set_up("exit 0", 80).run("up -d").ok();
+    let pid = machine.container("web")["Pid"].clone();
+    machine.run("up -d").ok();
+    machine.run("start").ok();
+
+    set_up("exit 3", 80);
+    for line in ["up -d", "compose up -d web", "start web"] {
+        machine.run(line).exits(1).says("`migrate`");
+    }
+    set_up("sleep", 80)
+        .run("up -d --wait-timeout 1")
+        .exits(1)
+        .says("timeout waiting for dependencies");
+    machine.run("stop migrate").ok();
+    set_up("exit 0", 81).run("up -d").exits(1).says("`db`");
+    machine.run("up -d --no-deps web").ok();
+    assert_eq!(machine.container("web")["Pid"], pid);
+    machine.leaves_nothing();
+}
+
+#[test]
 fn docker_can_stop_its_compose_plugin() {
     let machine = Machine::new("plugin-socket");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}");

@@ -11,6 +11,7 @@ use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
 use crate::ops::scope::{self, has_containers, required_goal};
 use crate::ops::wait::{self, WaitCondition};
+use crate::ops::wait_dependencies::with_dependencies;
 use crate::pick;
 use crate::report::Report;
 
@@ -52,14 +53,20 @@ impl Target {
         let before = self.watch.view().cloned();
         if engine_knows_order {
             self.apply_action(&RunAction::Start).await?;
+            let started = WaitCondition {
+                timeout: timeout.map(std::time::Duration::from_secs),
+                ..WaitCondition::new(self.services.clone(), goal)
+            };
+            let conditions = with_dependencies(&started, before.as_ref(), self.watch.view());
+            wait::until_each_converged(&mut self.watch, &conditions, output, DOING).await?;
         } else {
             for group in groups(&graph) {
                 self.wait_for_dependencies(&graph, &group, timeout, output, DOING)
                     .await?;
                 self.start_at_once(&group).await?;
             }
+            self.wait_for(goal, timeout, output, DOING).await?;
         }
-        self.wait_for(goal, timeout, output, DOING).await?;
         self.warn_of_lost_data(before.as_ref(), output);
         Ok(())
     }

@@ -15,7 +15,7 @@ use client::watch::StackWatch;
 pub(super) async fn enforce(
     mut client: Client,
     stack: String,
-    mut names: BTreeSet<String>,
+    selected: BTreeSet<String>,
     seconds: Option<u64>,
 ) -> Outcome {
     let Some(seconds) = seconds else {
@@ -23,12 +23,17 @@ pub(super) async fn enforce(
     };
     let mut watch = StackWatch::open(&mut client, &stack).await?;
     let mut waiting_since = BTreeMap::new();
+    let mut names = selected.clone();
     while !names.is_empty() {
         let mut time_left = Duration::MAX;
         if let Some(view) = watch.view() {
-            names.retain(|name| is_pending(view, name, Goal::Started));
+            // The command also waits for the dependencies of a service that keeps running.
+            names.retain(|name| {
+                is_pending(view, name, Goal::Started)
+                    || pending_dependencies(view, name, &selected).next().is_some()
+            });
             for name in &names {
-                let Some(dependency) = awaited_dependency(view, name) else {
+                let Some(dependency) = awaited_dependency(view, name, &selected) else {
                     continue;
                 };
                 let since = waiting_since
@@ -53,7 +58,11 @@ pub(super) async fn enforce(
 
 /// Returns a dependency that does not meet its condition yet. The time only counts once all dependencies have started,
 /// so that it does not include image pulls.
-fn awaited_dependency<'a>(view: &'a StackView, name: &str) -> Option<&'a String> {
+fn awaited_dependency<'a>(
+    view: &'a StackView,
+    name: &str,
+    selected: &BTreeSet<String>,
+) -> Option<&'a String> {
     let dependencies = &view.services.get(name)?.spec.compose.depends_on;
     if dependencies
         .keys()
@@ -61,8 +70,25 @@ fn awaited_dependency<'a>(view: &'a StackView, name: &str) -> Option<&'a String>
     {
         return None;
     }
-    dependencies.iter().find_map(|(other, dependency)| {
-        is_pending(view, other, required_goal(dependency)?).then_some(other)
+    pending_dependencies(view, name, selected).next()
+}
+
+/// Returns the selected dependencies of a service that may still meet their conditions.
+fn pending_dependencies<'a>(
+    view: &'a StackView,
+    name: &str,
+    selected: &BTreeSet<String>,
+) -> impl Iterator<Item = &'a String> {
+    let service = view
+        .services
+        .get(name)
+        .filter(|service| service.replicas > 0);
+    let dependencies = service
+        .into_iter()
+        .flat_map(|service| &service.spec.compose.depends_on);
+    dependencies.filter_map(move |(other, dependency)| {
+        (selected.contains(other) && is_pending(view, other, required_goal(dependency)?))
+            .then_some(other)
     })
 }
 
