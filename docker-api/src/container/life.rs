@@ -24,10 +24,14 @@ pub(crate) async fn start(call: Call) -> Answer {
             status(StatusCode::NOT_MODIFIED)
         }
         _ => {
-            // A container that a failed update has left in place would wait for whatever holds up that update.
-            let action = match view.current || view.task.spec.one_off.is_some() {
-                true => RunAction::Start,
-                false => RunAction::RestartNoDeps(cluster::StopOptions::default()),
+            // Docker knows no `depends_on`, and its clients start one container after another, in any order. A container
+            // that a failed update has left in place would also wait for whatever holds up that update.
+            let has_dependencies = (call.view().service_of(view.task.id))
+                .is_some_and(|(_, service)| !service.spec.compose.depends_on.is_empty());
+            let is_outdated = !view.current && view.task.spec.one_off.is_none();
+            let action = match has_dependencies || is_outdated {
+                true => RunAction::RestartNoDeps(cluster::StopOptions::default()),
+                false => RunAction::Start,
             };
             call.start_task(&view, action).await?;
             no_content()
