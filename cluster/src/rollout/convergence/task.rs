@@ -4,7 +4,7 @@ use super::text::describe;
 use super::{Class, Goal, is_current};
 use crate::health::{Condition, Judge, Replica, Verdict};
 use crate::view::{ServiceView, TaskView, Wait};
-use crate::{ContainerState, DesiredState, Phase, Task, Timestamp};
+use crate::{ContainerState, DesiredState, Gate, Phase, Task, Timestamp};
 
 /// The progress of one task.
 pub(crate) struct TaskProgress {
@@ -131,7 +131,14 @@ pub(super) fn view_progress(
             None => unknown(Class::Waiting).note(&down),
         };
     }
-    task_progress(replica, view.waits.as_ref(), goal, now)
+    // An outdated task that may start waits only for its replacement, which is not part of a restart.
+    let restarts = goal == Goal::Running && !view.current && view.task.gate == Gate::Open;
+    task_progress(
+        replica,
+        view.waits.as_ref().filter(|_| !restarts),
+        goal,
+        now,
+    )
 }
 
 /// Returns whether only a node that is down knows if a task has reached the goal.
