@@ -462,6 +462,21 @@ fn down_deletes_only_the_volumes_of_its_file() {
     assert_eq!(machine.run("volume ls -q").ok(), "shop_data");
     machine.run("down -v").ok();
     assert_eq!(volumes(), 0);
+
+    // This file declares the volume, but a service of the other one uses it.
+    machine.file("backup.yaml", &DATABASE.replace("{db:", "{backup:"));
+    machine.run("up -d").ok();
+    inside(&machine, "db", &["write", "/data/row", "kept"]).ok();
+    for line in ["down -v --dry-run", "down -v"] {
+        machine
+            .run(&format!("-f backup.yaml {line}"))
+            .exits(0)
+            .says("`shop_data` is kept: the file has no service `db`");
+    }
+    machine.run("up -d").ok();
+    assert_eq!(inside(&machine, "db", &["cat", "/data/row"]).ok(), "kept");
+    machine.run("-f backup.yaml down -v --remove-orphans").ok();
+    assert_eq!(volumes(), 0);
     machine.leaves_nothing();
 }
 
@@ -485,6 +500,12 @@ fn down_keeps_the_volumes_of_another_project_with_the_same_name() {
     assert_eq!(machine.run("volume ls -q").ok(), "");
 
     machine.run(&format!("{a} up -d")).ok();
+    for command in ["stop", "down"] {
+        let own = machine.run(&format!("{a} {command} --dry-run"));
+        own.exits(0).never_says("another project");
+        let other = machine.run(&format!("{b} {command}"));
+        other.exits(0).says("another project");
+    }
     let in_script = machine.run(&format!("{b} down -v"));
     in_script.exits(0).says("another project").says("/a\n");
 

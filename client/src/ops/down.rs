@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use cluster::view::StackView;
 use cluster::{RunAction, StopOptions, VolumeName};
 
-use self::volumes::volumes_to_remove;
+use self::volumes::{OrphanVolumes, volumes_to_remove};
 use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
 use super::wait_steps::{check_not_stuck, removal_step};
@@ -74,11 +74,14 @@ pub async fn down_at(
     let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
     if options.volumes {
         volumes::check_project(&scope, watch.stored(), &mut client, output).await?;
+    } else if names.is_empty() {
+        super::other_project::warn(&mut client, &scope, watch.stored(), output).await;
     }
     let images = images::select(&scope, watch.view(), options);
     let mut hooks_result = Ok(());
     if names.is_empty() {
         let kept = part::kept(&scope, watch.view());
+        let of_orphans = volumes::of_orphans(&scope, watch.view());
         let has_containers = watch.view().is_some();
         part::remove_compose_containers(site, &scope, &kept, options, &mut watch, output).await?;
         if !dry_run {
@@ -87,7 +90,8 @@ pub async fn down_at(
         match watch.view() {
             view if dry_run => plan::report(options, &scope, view, &mut client, output).await?,
             _ if kept.is_empty() => {
-                let exists = remove(options, &scope, client.clone(), watch, output).await?;
+                let exists =
+                    remove(options, &scope, &of_orphans, client.clone(), watch, output).await?;
                 if !exists && !has_containers {
                     let stack = &scope.stack.name;
                     output.note(&format!(
@@ -95,7 +99,7 @@ pub async fn down_at(
                     ));
                 }
             }
-            _ => part::remove(options, &scope, client.clone(), watch, output).await?,
+            _ => part::remove(options, &scope, &of_orphans, client.clone(), watch, output).await?,
         }
         if options.volumes && !dry_run {
             crate::logs::remove_kept(&mut client, &scope.stack.name, output).await?;
@@ -167,6 +171,7 @@ async fn run_hooks(
 async fn remove(
     options: &Options,
     scope: &Scope,
+    of_orphans: &OrphanVolumes,
     mut client: Client,
     mut watch: StackWatch,
     output: &dyn Report,
@@ -176,7 +181,8 @@ async fn remove(
     // The engine finishes a request even if the command ends. This one comes last, so that Ctrl-C saves the data while containers stop.
     if options.volumes {
         let kept = BTreeSet::new();
-        let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
+        let volumes =
+            volumes_to_remove(options, scope, &kept, of_orphans, &mut client, output).await?;
         exists |=
             send_removal(stack, Some(&volumes), stop, &mut client, &mut watch, output).await?;
     }

@@ -24,7 +24,7 @@ pub(crate) struct Args {
     timeout: Option<u64>,
     /// Also remove services that are not in the Compose file
     ///
-    /// `orc down` without service names always removes them, but `-v` deletes their anonymous volumes only with this flag.
+    /// `orc down` without service names always removes them, but `-v` deletes their volumes only with this flag.
     #[arg(long)]
     remove_orphans: bool,
     /// Also remove the services' images

@@ -254,7 +254,12 @@ impl Mixed<'_> {
             })?;
             let volume = config.volume;
             let has_volume = volume.starts_with("work_") && state.volumes.contains_key(&volume);
-            check(!(command.has("-v") && has_volume), || {
+            let is_of_orphan = self.before.containers.values().any(|container| {
+                !self.file.services[container.service].is_present
+                    && container.config.volume == volume
+            });
+            let stays = !command.has("-v") || is_of_orphan && !command.has("--remove-orphans");
+            check(stays || !has_volume, || {
                 format!("`down -v` has left the volume {volume}")
             })?;
         }

@@ -236,6 +236,17 @@ impl<'a> Pair<'a> {
             }
             "down" if command.names.is_empty() => {
                 tolerate("`down` always removes orphans");
+                if command.has("-v") && !command.has("--remove-orphans") {
+                    // The volumes that orphans mount must stay, so the orphans go last.
+                    let is_removed = |it: &Container| {
+                        it.is_one_off
+                            && self.file.services[it.service].is_present
+                            && (meant.contains(&it.service) || it.pid.is_none())
+                    };
+                    docker.each("remove", &before.names(is_removed));
+                    docker.execute(&command);
+                    command.flags.retain(|flag| flag != "-v");
+                }
                 command.flags.push("--remove-orphans".to_owned());
                 let is_of_orphan =
                     |it: &Container| it.is_one_off && !self.file.services[it.service].is_present;

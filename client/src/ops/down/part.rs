@@ -7,7 +7,9 @@ use cluster::{
     ApplyStack, ResourceAction, RevisionOrigin, RunAction, StackName, StopOptions, VolumeName,
 };
 
-use super::{Options, STALL, check_nodes, show, volumes_to_remove, warn_of_down_nodes};
+use super::{
+    Options, OrphanVolumes, STALL, check_nodes, show, volumes_to_remove, warn_of_down_nodes,
+};
 use crate::failure::{Failure, Outcome};
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::scope::{Scope, declared_name, has_containers};
@@ -73,13 +75,14 @@ pub(super) async fn remove_compose_containers(
 pub(super) async fn remove(
     options: &Options,
     scope: &Scope,
+    of_orphans: &OrphanVolumes,
     mut client: Client,
     mut watch: StackWatch,
     output: &dyn Report,
 ) -> Outcome {
     let kept = kept(scope, watch.view());
     let removed = remove_services(&kept, &options.stop, &mut client, &mut watch, output).await?;
-    let volumes = volumes_to_remove(options, scope, &kept, &mut client, output).await?;
+    let volumes = volumes_to_remove(options, scope, &kept, of_orphans, &mut client, output).await?;
     remove_volumes(&volumes, &mut client, output).await?;
     warn_of_down_nodes(removed.as_ref(), output);
     output.note(&format!(

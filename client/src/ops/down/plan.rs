@@ -2,7 +2,7 @@
 
 use cluster::view::StackView;
 
-use super::{Options, part, volumes_to_remove};
+use super::{Options, part, volumes, volumes_to_remove};
 use crate::event::{Action, Object};
 use crate::failure::Outcome;
 use crate::ops::scope::Scope;
@@ -18,6 +18,7 @@ pub(super) async fn report(
     output: &dyn Report,
 ) -> Outcome {
     let kept = part::kept(scope, view);
+    let of_orphans = volumes::of_orphans(scope, view);
     let view = view.map(|view| part::without(view, &kept));
     let mut to_remove = Vec::new();
     for (name, service) in view.iter().flat_map(|view| &view.services) {
@@ -29,7 +30,7 @@ pub(super) async fn report(
     for name in view.iter().flat_map(|view| view.networks.keys()) {
         to_remove.push((Object::Network, &name.0, format!("network {name}")));
     }
-    let volumes = volumes_to_remove(options, scope, &kept, client, output).await?;
+    let volumes = volumes_to_remove(options, scope, &kept, &of_orphans, client, output).await?;
     for name in &volumes {
         to_remove.push((Object::Volume, &name.0, format!("volume {name}")));
     }

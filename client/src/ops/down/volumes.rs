@@ -1,6 +1,6 @@
 //! Decides which volumes `down -v` deletes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::{StackView, VolumeView};
 use cluster::{ServiceKey, StackName, Volume, VolumeName};
@@ -8,7 +8,7 @@ use cluster::{ServiceKey, StackName, Volume, VolumeName};
 use super::Options;
 use crate::failure::{Failure, Outcome};
 use crate::ops::other_project;
-use crate::ops::scope::Scope;
+use crate::ops::scope::{Scope, declared_name};
 use crate::report::Report;
 use crate::{Client, compose_containers};
 
@@ -44,12 +44,32 @@ pub(super) async fn check_project(
     )))
 }
 
+/// Named volumes, each with a service that mounts it and is not in the file.
+pub(super) type OrphanVolumes = BTreeMap<VolumeName, String>;
+
+/// Returns the volumes that only `--remove-orphans` deletes. `down` removes the orphans first, so this needs the stack as it
+/// was before.
+pub(super) fn of_orphans(scope: &Scope, view: Option<&StackView>) -> OrphanVolumes {
+    let mut volumes = OrphanVolumes::new();
+    for (name, service) in view.into_iter().flat_map(|view| &view.services) {
+        let name = declared_name(name, service);
+        if scope.deletes_volumes_of(name) || scope.is_disabled(name) {
+            continue;
+        }
+        let tasks = service.tasks.values();
+        let mounted = tasks.flat_map(|view| view.task.spec.volumes.values());
+        volumes.extend(mounted.map(|volume| (volume.clone(), name.to_owned())));
+    }
+    volumes
+}
+
 /// Returns the volumes to remove with the stack: those that the enabled services of the file use; without a file, those
-/// that the stack created. As in Docker Compose, a volume that another stack or a `kept` service uses stays.
+/// that the stack created. As in Docker Compose, a volume that another stack, an orphan or a `kept` service uses stays.
 pub(super) async fn volumes_to_remove(
     options: &Options,
     scope: &Scope,
     kept: &BTreeSet<String>,
+    of_orphans: &OrphanVolumes,
     client: &mut Client,
     output: &dyn Report,
 ) -> Outcome<Vec<VolumeName>> {
@@ -73,7 +93,9 @@ pub(super) async fn volumes_to_remove(
         if service.is_some_and(|service| kept.contains(service) || scope.is_disabled(service)) {
             continue;
         }
-        if is_selected(&volume, is_of_stack, scope) {
+        let orphan = of_orphans.get(name);
+        let is_selected = is_selected(&volume, is_of_stack, scope);
+        if is_selected && orphan.is_none() {
             match users.iter().find(|user| !is_removed(user)) {
                 Some(user) => {
                     output.warning(&format!(
@@ -83,8 +105,8 @@ pub(super) async fn volumes_to_remove(
                 }
                 None => to_remove.push(name.clone()),
             }
-        } else if is_of_stack && !volume.removing {
-            let reason = match service {
+        } else if (is_selected || is_of_stack) && !volume.removing {
+            let reason = match service.or(orphan.filter(|_| is_selected)) {
                 Some(service) => format!(
                     "the file has no service `{service}`; add `--remove-orphans` to delete it"
                 ),
