@@ -100,6 +100,14 @@ fn images_are_pushed_after_a_login_and_only_once() {
     let login = r#"{"auths": {"127.0.0.1:5081": {"auth": "dXNlcjpwYXNz"}}}"#;
     machine.file("../.config/containers/auth.json", login);
     machine.orc(&["build", "--push"]).says("pushed").ok();
+
+    let latest = format!("{REGISTRY}/shop/web:latest");
+    let build = format!("build: {{context: ., tags: ['{latest}']}}");
+    machine.compose(&PROJECT.replace("build: .", &build));
+    machine.run("build").ok();
+    assert_eq!(machine.run("compose push -q").ok(), "");
+    machine.run(&format!("image rm {latest}")).ok();
+    machine.run(&format!("image pull {latest}")).ok();
     machine.leaves_nothing();
 }
 

@@ -20,12 +20,12 @@ pub(crate) struct Args {
     ignore_push_failures: bool,
     /// Do not show progress
     #[arg(short, long)]
-    quiet: bool,
+    pub(crate) quiet: bool,
     /// Services whose images to push [default: all]
     services: Vec<String>,
 }
 
-/// Pushes the images of services that have a `build` section, as docker compose does.
+/// Pushes the images of services that have a `build` section, with their `build.tags`, as docker compose does.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let request = project::request_without_env_files(global, &args.services)?;
     let loaded = project::load_briefly(&request, output)?;
@@ -40,7 +40,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .filter(|(name, _)| is_selected(name))
     {
         match (&service.build, &service.image) {
-            (Some(_), Some(image)) => images.push(image.clone()),
+            (Some(build), Some(image)) => {
+                for name in std::iter::once(image).chain(&build.tags) {
+                    if !images.contains(name) {
+                        images.push(name.clone());
+                    }
+                }
+            }
             (Some(_), None) => {
                 output.warning(&format!(
                     "service `{name}` has no `image:`, so it is not pushed"
