@@ -1,6 +1,7 @@
 //! Converts a loaded project to a request for the engine: reads secrets and configs, and checks host ports.
 
 mod contents;
+pub(crate) mod env_files;
 mod lan;
 
 use api::node::Port;
@@ -67,6 +68,7 @@ impl StackRequest {
         mounts.add_to(&mut spec);
         if site.is_of_local_user() {
             crate::proxies::add_to_services(&mut spec);
+            env_files::add_label(&mut spec, &loaded.env_files);
         }
         let config_files = loaded
             .files

@@ -140,6 +140,7 @@ fn add_include_chain(
 fn run(loader: &mut Loader<'_>, options: LoadOptions, loaded: &mut Loaded) -> Option<()> {
     let found = loader.discover()?;
     loaded.files.clone_from(&found.files);
+    loaded.env_files.clone_from(&found.env_files);
     loaded
         .project_directory
         .clone_from(&found.project_directory);

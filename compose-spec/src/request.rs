@@ -77,6 +77,9 @@ pub struct Loaded {
     pub project_directory: PathBuf,
     /// The Compose files that were loaded, in order of merging.
     pub files: Vec<PathBuf>,
+    /// The files that `--env-file` or `COMPOSE_ENV_FILES` names, as absolute paths.
+    #[doc(hidden)]
+    pub env_files: Vec<PathBuf>,
     /// Services whose profiles are not enabled.
     pub disabled: BTreeSet<String>,
     /// All services in the files, including disabled and unselected ones.

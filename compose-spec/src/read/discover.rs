@@ -54,6 +54,8 @@ pub fn default_files(start: &Path, files: &dyn Files) -> Option<Vec<PathBuf>> {
 pub(crate) struct Found {
     /// Compose files in order.
     pub(crate) files: Vec<PathBuf>,
+    /// The environment files that replace `.env`.
+    pub(crate) env_files: Vec<PathBuf>,
     /// The base directory of relative paths.
     pub(crate) project_directory: PathBuf,
     /// Variables of the caller and of environment files. Those of the caller take precedence.
@@ -113,6 +115,7 @@ impl Loader<'_> {
         }
         Some(Found {
             files,
+            env_files: explicit,
             project_directory,
             environment,
         })
