@@ -28,6 +28,9 @@ pub(crate) struct Args {
     /// Preserve file ownership; when copying to the host, this requires root
     #[arg(short, long)]
     archive: bool,
+    /// Whether files keep their owners in a container even without `--archive`, as in Docker Compose.
+    #[arg(skip)]
+    pub(crate) sends_owners: bool,
     /// Follow the source if it is a symbolic link
     #[arg(short = 'L', long)]
     follow_link: bool,
@@ -178,7 +181,7 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
         task: task.task.id.to_string(),
         path: path.to_owned(),
         content: from_pipe || is_content_path(Path::new(&args.source)),
-        keep_owner: args.archive,
+        keep_owner: args.archive || args.sends_owners,
         replace: CopyReplace::SameKind.into(),
         ..CopyTarget::default()
     };

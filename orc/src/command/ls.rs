@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Filter stacks by part of their name, such as `name=shop`
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
+    /// Whether only `--all` counts the containers that do not run, as in Docker Compose.
+    #[arg(skip)]
+    pub(crate) omits_stopped: bool,
 }
 
 /// Prints the stacks.
@@ -48,11 +51,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .iter()
         .any(|state| status.contains(state))
     };
+    let is_counted = |state: &str| args.all || !args.omits_stopped || is_running(state);
     let mut stacks: Vec<Stack> = client
         .projects()
         .await?
         .iter()
-        .map(|view| Stack::of(view, now))
+        .map(|view| Stack::of(view, &is_counted, now))
         .filter(|stack| args.all || is_running(&stack.status))
         .filter(|stack| names.iter().all(|name| stack.name.contains(name)))
         .collect();
@@ -105,9 +109,9 @@ struct Stack {
 }
 
 impl Stack {
-    fn of(view: &StackView, now: Timestamp) -> Self {
+    fn of(view: &StackView, is_counted: &dyn Fn(&str) -> bool, now: Timestamp) -> Self {
         let config_files = view.config_files.join(",");
-        let mut status = count_states(view, now);
+        let mut status = count_states(view, is_counted, now);
         if view
             .services
             .values()
@@ -124,7 +128,7 @@ impl Stack {
 }
 
 /// Counts containers by state: `exited(1), running(4)`.
-fn count_states(view: &StackView, now: Timestamp) -> String {
+fn count_states(view: &StackView, is_counted: &dyn Fn(&str) -> bool, now: Timestamp) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for task in view
         .services
@@ -135,6 +139,7 @@ fn count_states(view: &StackView, now: Timestamp) -> String {
     }
     counts
         .iter()
+        .filter(|(state, _)| is_counted(state))
         .map(|(state, count)| format!("{state}({count})"))
         .collect::<Vec<_>>()
         .join(", ")

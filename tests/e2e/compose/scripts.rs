@@ -300,6 +300,7 @@ services:
     machine
         .shell(&format!("{curl} http://docker/containers/shop-web-1/start"))
         .ok();
+    compose(&machine, "restart web").ok();
     assert_eq!(compose(&machine, "exec web demo cat /file").ok(), "kept");
     machine.run("rollback").ok();
     assert_eq!(compose(&machine, "exec web demo cat /file").ok(), "kept");
@@ -308,6 +309,93 @@ services:
     compose(&machine, "stop").ok();
     deploy(4).exits(1).never_says("will still be updated");
     compose(&machine, "start").exits(1);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn the_docker_api_starts_a_container_before_its_dependency() {
+    let machine = Machine::new("compose-start-order");
+    machine.compose(
+        "name: shop
+services:
+  db: {image: orc/demo, command: demo sleep, init: true}
+  web: {image: orc/demo, command: demo sleep, init: true, depends_on: [db]}",
+    );
+    machine.run("docker env").ok();
+    let post = |path: &str| {
+        let curl = "curl -fsS -m 20 --unix-socket $ORC_DATA_DIR/run/docker.sock -X POST";
+        let url = format!("http://docker/containers/shop-{path}");
+        machine.shell(&format!("{curl} {url}")).ok();
+    };
+    let status = |line: &str| {
+        machine
+            .run(&format!("{line} --format {{{{.Status}}}}"))
+            .ok()
+            .to_owned()
+    };
+    compose(&machine, "up -d").ok();
+    for path in ["web-1/stop", "db-1/stop", "web-1/start"] {
+        post(path);
+    }
+    assert_eq!(machine.container("web")["State"], "running");
+    assert_eq!(status("compose ls"), "running(1)");
+    assert_eq!(status("compose ls -a"), "exited(1), running(1)");
+    assert_eq!(status("ls"), "exited(1), running(1)");
+    post("db-1/start");
+    assert_eq!(status("ls"), "running(2)");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_label_names_the_env_file_with_which_a_container_was_created() {
+    let machine = Machine::new("compose-env-file");
+    let file = "services: {web: {image: orc/demo, command: demo sleep, init: true, environment: ['X=${X:-default}']}}";
+    machine
+        .compose(file)
+        .file("a.env", "X=1")
+        .file("b.env", "X=1");
+    let labels = || compose(&machine, "ps --format {{.Labels}}");
+    let label = |name: &str| {
+        let path = machine.work().join(name);
+        format!(
+            "com.docker.compose.project.environment_file={}",
+            path.display()
+        )
+    };
+    compose(&machine, "--env-file a.env up -d").ok();
+    labels().says(&label("a.env"));
+    machine.run("--env-file b.env plan").exits(0);
+    compose(&machine, "--env-file b.env up -d")
+        .exits(0)
+        .says("Running");
+    machine.run("history").exits(0).never_says("r2");
+    machine.file("b.env", "X=2");
+    compose(&machine, "--env-file b.env up -d").ok();
+    labels().says(&label("b.env"));
+    compose(&machine, "up -d").ok();
+    labels().exits(0).never_says("environment_file");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn only_compose_keeps_the_owner_of_a_file_that_it_copies_into_a_container() {
+    let machine = Machine::new("compose-cp");
+    machine
+        .compose(STACK)
+        .file("key", "secret")
+        .run("up -d")
+        .ok();
+    machine
+        .shell("tar -cf key.tar --owner 1000 --group 1000 key")
+        .ok();
+    let orc = machine.orc_path();
+    for (command, owner) in [("cp", " 0:0 "), ("compose cp", " 1000:1000 ")] {
+        machine
+            .shell(&format!("{orc} {command} - web:/data <key.tar"))
+            .ok();
+        machine.run("exec web demo stat /data/key").says(owner);
+    }
+    machine.run("down -v").ok();
     machine.leaves_nothing();
 }
 
