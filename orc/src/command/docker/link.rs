@@ -76,11 +76,14 @@ pub(super) async fn link(args: &Args, global: &Global, output: &Output) -> Outco
     if find_command("docker").is_some() {
         offer_cli(&dirs, global, output).await?;
     }
-    if let Some(daemon) = daemon {
-        let socket = daemon.socket.display();
-        output.note(&format!(
-            "programs that open `{socket}` themselves still use Docker"
-        ));
+    match daemon {
+        Some(daemon) => output.note(&format!(
+            "programs that open `{}` themselves still use Docker",
+            daemon.socket.display()
+        )),
+        None => output.note(
+            "programs that ignore Docker's contexts, such as Ansible, need the `DOCKER_HOST` that `orc docker env` prints",
+        ),
     }
     Ok(())
 }
