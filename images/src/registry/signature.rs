@@ -9,6 +9,13 @@ use std::process::Stdio;
 use super::{Access, Registry, certificates, credentials};
 use crate::{Credentials, Reference, chain, limits};
 
+/// The types of a signature in cosign's new and old format. `cosign verify` also accepts attestations, such as the report
+/// of a failed scan.
+const SIGNATURE_TYPES: [&str; 2] = [
+    "https://sigstore.dev/cosign/sign/v1",
+    "cosign container image signature",
+];
+
 /// An image whose signature is in question.
 pub struct Signed<'a> {
     pub name: &'a str,
@@ -67,12 +74,17 @@ impl Signed<'_> {
             write("ca.pem", &authorities)?;
             flags.push("--registry-cacert=ca.pem");
         }
+        // cosign 3 ignores the old format once an image has anything in the new one, even from another key.
+        let old_format = [&flags[..], &["--new-bundle-format=false"]].concat();
         let mut refusal = String::new();
         for key in keys {
             write("key.pem", key.as_bytes())?;
             match cosign(home.path(), &flags, &pinned).await? {
                 Ok(()) => return Ok(key),
                 Err(said) => refusal = said,
+            }
+            if cosign(home.path(), &old_format, &pinned).await?.is_ok() {
+                return Ok(key);
             }
         }
         Err(format!("no trusted key has signed it (cosign: {refusal})"))
@@ -154,7 +166,17 @@ async fn cosign(
     let reason = said.lines().find_map(|line| line.strip_prefix("Error: "));
     let reason = reason.or(said.lines().last()).unwrap_or_default();
     Ok(match output.status.success() {
-        true => Ok(()),
+        true if lists_signature(&output.stdout) => Ok(()),
+        true => Err("found only attestations".to_owned()),
         false => Err(reason.chars().take(200).collect()),
     })
+}
+
+/// Returns whether the output of `cosign verify` contains a signature.
+fn lists_signature(output: &[u8]) -> bool {
+    let verified: serde_json::Value = serde_json::from_slice(output).unwrap_or_default();
+    let entries = verified.as_array().into_iter().flatten();
+    entries
+        .filter_map(|entry| entry["critical"]["type"].as_str())
+        .any(|kind| SIGNATURE_TYPES.contains(&kind))
 }

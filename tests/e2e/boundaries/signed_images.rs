@@ -43,6 +43,19 @@ fn sign(machine: &Machine, tag: &str, key: &str, is_new_format: bool) {
         .ok();
 }
 
+/// Attaches the result of a scan, in cosign's new format.
+fn attest(machine: &Machine, tag: &str, key: &str) {
+    machine.file("scan.json", r#"{"result": "failed"}"#);
+    let flags =
+        "--yes --use-signing-config=false --tlog-upload=false --type custom --predicate scan.json";
+    let image = format!("$(crane digest --full-ref {SHOP}/web:{tag})");
+    machine
+        .shell(&format!(
+            "COSIGN_PASSWORD= cosign attest --key {key}.key {flags} {image}"
+        ))
+        .ok();
+}
+
 fn stack(tag: &str) -> String {
     let program = "{type: image, source: orc/demo, target: /demo}";
     format!(
@@ -62,10 +75,14 @@ fn version(machine: &Machine) -> String {
 fn only_signed_images_run_under_a_trusted_name() {
     let machine = Machine::new("signed-images");
     set_up(&machine);
-    for tag in ["old", "new", "foreign", "none"] {
+    for tag in ["old", "scanned", "new", "foreign", "attested", "none"] {
         push(&machine, tag, tag);
     }
     sign(&machine, "old", "own", false);
+    sign(&machine, "scanned", "own", false);
+    attest(&machine, "scanned", "other");
+    attest(&machine, "attested", "own");
+    attest(&machine, "new", "own");
     sign(&machine, "new", "own", true);
     sign(&machine, "foreign", "other", true);
     machine.compose(&stack("none")).run("up -d --wait").ok();
@@ -78,7 +95,7 @@ fn only_signed_images_run_under_a_trusted_name() {
         .exits(0)
         .says("`shop/web` keep running");
     assert_eq!(machine.run("trust ls --format {{.Prefix}}").ok(), SHOP);
-    for tag in ["old", "new"] {
+    for tag in ["old", "scanned", "new"] {
         machine.compose(&stack(tag)).run("up -d --wait").ok();
         assert_eq!(version(&machine), tag);
     }
@@ -91,6 +108,8 @@ fn only_signed_images_run_under_a_trusted_name() {
     };
     let unsigned = "no trusted key";
     is_refused("rollback 1", unsigned);
+    machine.compose(&stack("attested"));
+    is_refused("up -d", "only attestations");
     machine.compose(&stack("foreign"));
     is_refused("up -d", unsigned);
     is_refused("run --rm -T web", unsigned);
