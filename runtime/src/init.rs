@@ -2,6 +2,7 @@
 //! code of its only child. It has the same restrictions as the container's program.
 
 use std::ffi::OsString;
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -24,9 +25,12 @@ pub fn init_main(args: Vec<OsString>) -> i32 {
     }
     match spawn(&program, command) {
         Ok(child) => serve(child, &all),
-        // Rare, because the step before this program has checked that the command exists.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => 127,
-        Err(_) => 126,
+        Err(error) => {
+            let failure = crate::confine::spawn_failure(&program.to_string_lossy(), error);
+            // The container has started already, so only its log can carry the reason.
+            let _ = writeln!(std::io::stderr(), "init: {}", failure.reason);
+            failure.code.unwrap_or(126)
+        }
     }
 }
 

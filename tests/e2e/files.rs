@@ -190,7 +190,7 @@ fn a_printed_file_loads_again_with_the_same_result() {
 fn a_script_that_cannot_start_names_its_interpreter() {
     let machine = Machine::new("interpreters");
     machine.compose(
-        "services: {app: {image: orc/demo, command: /start, volumes: ['./start:/start']}}",
+        "services: {app: {image: orc/demo, command: /start, init: '${INIT:-false}', volumes: ['./start:/start']}}",
     );
     for (script, expect) in [
         ("#!/bin/demo\r\n", "Windows line endings (CR LF)"),
@@ -202,6 +202,9 @@ fn a_script_that_cannot_start_names_its_interpreter() {
         machine.file("start", script).shell("chmod +x start").ok();
         machine.run("up -d").exits(1).says(expect);
         machine.run("run --rm -T app").exits(127).says(expect);
+        machine.file("init.env", "INIT=true");
+        let with_init = machine.run("--env-file init.env run --rm -T app");
+        with_init.exits(127).says(expect);
         machine.run("down").ok();
     }
     machine.leaves_nothing();

@@ -315,6 +315,19 @@ fn c_strings(strings: impl Iterator<Item = String>) -> Option<Vec<CString>> {
     strings.map(|string| CString::new(string).ok()).collect()
 }
 
+/// Explains why a process in a container could not start a command.
+pub(crate) fn spawn_failure(command: &str, error: io::Error) -> Failure {
+    let is_allowed =
+        |bit: &u64| rustix::thread::capability_is_in_bounding_set(Caps(*bit).set()) == Ok(true);
+    let bits = (0..u64::BITS).map(|number| 1 << number);
+    let caps = Caps(bits.filter(is_allowed).sum());
+    let path = std::env::var("PATH").unwrap_or_default();
+    match search::find(&[command.to_owned()], 0, &path) {
+        Ok(program) => exec_failure(&program, error, caps),
+        Err(failure) => failure,
+    }
+}
+
 fn exec_failure(program: &str, error: io::Error, caps: Caps) -> Failure {
     match error.raw_os_error() {
         // The file was found before, so its interpreter must be missing.
