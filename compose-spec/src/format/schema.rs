@@ -273,6 +273,9 @@ fn type_hint(node: &Node, shape: &Shape, place: &AttributePath<'_>) -> Option<St
         Value::Bool(_) | Value::Int(_) | Value::Large(_) | Value::Float(_) if takes_text => {
             Some(format!("put it in quotes: \"{}\"", node.to_text()?))
         }
+        Value::String(text) if shape.item().is_some() && text.starts_with('-') => {
+            Some("start each entry with `- `, including the space".to_owned())
+        }
         Value::String(text) if shape.item().is_some() => Some(format!("write `{name}: [{text}]`")),
         Value::Map(_) if shape.item().is_some() => Some("start each entry with `- `".to_owned()),
         Value::Null => Some(format!("give `{name}` a value or remove it")),

@@ -77,6 +77,11 @@ fn invalid_signals_and_paths_are_refused() {
         "a path in a container must begin with `/`",
     );
     check("working_dir: ./app", "write `/app`");
+    let drive = refusals("volumes: ['d:/data']");
+    assert!(
+        drive.contains("cannot be `d:/data`") && !drive.contains("write"),
+        "{drive}"
+    );
     check(
         "post_start: [{command: x, working_dir: app}]",
         "`services.web.post_start[0].working_dir`",

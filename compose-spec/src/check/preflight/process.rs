@@ -172,7 +172,11 @@ impl Checker<'_> {
     /// Checks that a path in the container is absolute.
     fn check_path(&mut self, path: &[&str], text: Option<&str>) {
         if let Some(text) = text.filter(|text| !text.is_empty() && !text.starts_with('/')) {
-            let hint = format!("write `/{}`", text.trim_start_matches("./"));
+            let hint = match text.get(1..2) {
+                // A short mount such as `d:/data`, which has its own warning.
+                Some(":") => String::new(),
+                _ => format!("write `/{}`", text.trim_start_matches("./")),
+            };
             self.refuse(
                 path,
                 text,
