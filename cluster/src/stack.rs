@@ -235,6 +235,9 @@ pub struct Service {
     /// Whether dependents with `restart: true` restart when the first task of the old version was removed.
     #[serde(default)]
     pub restarts_dependents: bool,
+    /// The dependencies that `up --no-deps` has left out, until the containers that it asked for have started.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipped_dependencies: BTreeSet<String>,
     /// Whether a rollback has restored this version, whose migration had completed before. A run-once service then has
     /// no replicas, and new tasks of a server skip their shared `pre_start` steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -208,6 +208,44 @@ services:
         pids(&machine).into_keys().collect::<Vec<_>>(),
         ["work-top-1"]
     );
+    machine.run("history").never_says("r2");
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_deps_applies_only_to_its_own_request() {
+    let machine = Machine::new("no-deps-once");
+    machine.compose(
+        "
+services:
+  migrate: {image: orc/demo, command: 'demo exit ${CODE:-0}'}
+  web:
+    image: orc/demo
+    command: [demo, sleep]
+    environment: {RELEASE: '${RELEASE:-one}'}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+",
+    );
+    machine.run("up -d --wait --no-deps web").ok();
+    machine.run("ps -a").never_says("migrate");
+    machine.run("up -d --wait").ok();
+
+    machine.file(".env", "RELEASE=two");
+    machine.run("up -d --wait --no-deps web").ok();
+    machine.run("up -d --wait").ok();
+    machine.run("rollback").ok();
+    assert_eq!(machine.run("exec -T web demo env RELEASE").ok(), "one");
+
+    machine.file(".env", "RELEASE=three\nCODE=1");
+    machine.run("up -d --wait").exits(1);
+    machine.run("up -d --wait --no-deps web").ok();
+    assert_eq!(machine.run("exec -T web demo env RELEASE").ok(), "three");
+    machine.run("stop -t 1 web").ok();
+    machine
+        .run("-p work scale --no-deps web=1 --project-directory /")
+        .exits(1)
+        .says("waiting for `migrate`");
     machine.leaves_nothing();
 }
 

@@ -2,6 +2,7 @@
 
 mod existing;
 mod networks;
+mod no_deps;
 mod redirected;
 mod resize;
 
@@ -62,6 +63,7 @@ impl Step<'_> {
             if request.selects(service) {
                 let key = ServiceKey::new(&name, service);
                 changed |= self.apply_service(&key, spec, &request);
+                changed |= self.skip_unselected_dependencies(&key, &request);
                 let is_attended = request.note.origin == crate::RevisionOrigin::Up;
                 self.set_consent(&key, is_attended.then_some(crate::Consent::Up));
             }
@@ -283,6 +285,7 @@ pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         update: None,
         former: None,
         restarts_dependents: false,
+        skipped_dependencies: Default::default(),
         has_migrated: false,
         undone_revisions: Default::default(),
         data_check: Default::default(),

@@ -55,22 +55,16 @@ impl History {
         earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
     }
 
-    /// Returns whether two revisions have the same content, apart from what depends on who has deployed them and how.
+    /// Returns whether two revisions have the same content, apart from what depends on who has deployed them.
     fn is_same_release(&self, old: &Revision, new: &Revision) -> bool {
         let mut restored = new.clone();
         for (name, spec, _) in self.services(new) {
             if let Some(before) = old.services.get(name)
                 && let Some(before_spec) = self.specs.get(&before.spec)
                 && let Some(service) = restored.services.get_mut(name)
+                && super::history::is_same_spec(&portable(before_spec), &portable(spec))
             {
-                let (mut before_spec, spec) = (portable(before_spec), portable(spec));
-                // `--no-deps` removes them.
-                if spec.compose.depends_on.is_empty() {
-                    Arc::make_mut(&mut before_spec).compose.depends_on.clear();
-                }
-                if super::history::is_same_spec(&before_spec, &spec) {
-                    service.spec = before.spec;
-                }
+                service.spec = before.spec;
             }
         }
         self.has_same_content(old, &restored)

@@ -112,7 +112,7 @@ impl State {
     #[must_use]
     pub fn service_view(&self, key: &ServiceKey, service: &Service, waits: &Waits) -> ServiceView {
         ServiceView {
-            spec: service.spec.clone(),
+            spec: service.effective_spec(),
             replicas: service.size(),
             run: service.run.clone(),
             stopped_slots: service.stopped_slots.clone(),

@@ -60,13 +60,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         && client
             .keeps_rollback(&stack.name, &affected, output)
             .await?;
-    // `up --no-deps` would remove `depends_on`. That is only needed if new replicas would otherwise wait.
-    let needs_no_up = args.no_deps
-        && view
-            .as_ref()
-            .is_some_and(|view| dependencies_work(view, &names));
     // Only the file knows services that were never started, and only `up` can print a plan.
-    if (!follows_file || keeps_rollback || needs_no_up)
+    if (!follows_file || keeps_rollback)
         && !global.dry_run
         && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
     {
@@ -99,16 +94,6 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         output,
     )
     .await
-}
-
-/// Returns whether the services have dependencies, and all of these work.
-fn dependencies_work(view: &StackView, names: &[String]) -> bool {
-    let health = StackHealth::of(view);
-    let services = names.iter().filter_map(|name| view.services.get(name));
-    let needed = services.flat_map(|service| service.spec.compose.depends_on.keys());
-    let mut needed = needed.filter_map(|name| view.services.get(name)).peekable();
-    needed.peek().is_some()
-        && needed.all(|service| health.replicas(service).working() == service.size() as usize)
 }
 
 /// Returns the other services that have completed, such as migrations. More replicas are no reason to run them again.

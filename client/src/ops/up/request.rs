@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::control::VersionRequest;
 use cluster::view::TaskView;
-use cluster::{ApplyStack, RevisionOrigin, StopOptions};
-use compose_spec::{LoadRequest, Loaded};
+use cluster::{ApplyStack, ClusterVersion, RevisionOrigin, StopOptions};
+use compose_spec::{LoadRequest, Loaded, Project};
 
 use super::{guarded, selected_services};
 use crate::failure::{Failure, Outcome};
@@ -177,7 +178,7 @@ pub async fn load_at(
     output: &dyn Report,
 ) -> Outcome<(StackRequest, Loaded)> {
     let files = DiskFiles::new(to_load);
-    let (loaded, findings) = site.load_selected(to_load, options.no_deps, &files, output)?;
+    let (mut loaded, findings) = site.load_selected(to_load, options.no_deps, &files, output)?;
     let services = project::project(&loaded)?.services.keys();
     check(
         &services
@@ -185,6 +186,12 @@ pub async fn load_at(
             .cloned()
             .collect(),
     )?;
+    if options.no_deps && can_skip_dependencies(site).await != Some(true) {
+        // Such an engine would wait for them. The next `up` without the flag restores them.
+        for project in loaded.project.iter_mut() {
+            remove_container_dependencies(project, &options.services);
+        }
+    }
     let mut request = build_request(site, options, &loaded, &ProviderVariables::default())?;
     project::refuse_errors(&findings)?;
     if site
@@ -206,6 +213,33 @@ pub async fn load_at(
     Ok((request, loaded))
 }
 
+/// Returns whether the engine starts services without waiting for the dependencies that a request leaves out.
+async fn can_skip_dependencies(site: &Site) -> Option<bool> {
+    let mut client = site.connect().await.ok()?;
+    let version = match site.is_node() {
+        true => client.cluster().await.ok()?.version,
+        false => {
+            let engine = client.control.version(VersionRequest {}).await.ok()?;
+            ClusterVersion::parse(&engine.get_ref().program)?
+        }
+    };
+    Some(version >= ClusterVersion::SKIPPED_DEPENDENCIES)
+}
+
+/// Leaves these services only their dependencies on providers, whose variables they need.
+fn remove_container_dependencies(project: &mut Project, names: &[String]) {
+    let services = project.services.iter();
+    let providers = services.filter(|(_, service)| service.provider.is_some());
+    let providers = BTreeSet::from_iter(providers.map(|(name, _)| name.clone()));
+    for name in names {
+        if let Some(service) = project.services.get_mut(name) {
+            service
+                .depends_on
+                .retain(|name, _| providers.contains(name));
+        }
+    }
+}
+
 fn build_request(
     site: &Site,
     options: &Options,
@@ -222,16 +256,6 @@ fn build_request(
             .filter(|service| service.image.is_some())
         {
             service.pull_policy = Some(pull.clone());
-        }
-    }
-    if options.no_deps {
-        // Services must not wait for dependencies that are not started. The next `up` without the flag restores them.
-        for service in &options.services {
-            project
-                .services
-                .get_mut(service)
-                .into_iter()
-                .for_each(|service| service.depends_on.clear());
         }
     }
     let mut request = StackRequest::new_at(site, loaded, &project, &DiskFiles::default())?;

@@ -75,3 +75,34 @@ fn only_a_restart_without_dependencies_opens_the_gate() {
         assert_eq!(state.tasks.values().next().unwrap().gate, gate);
     }
 }
+
+#[test]
+fn a_request_skips_the_dependencies_that_it_leaves_out_until_the_containers_have_started() {
+    let service = json!({"image": "x", "network_mode": "host", "depends_on": {"db": {"condition": "service_started"}}});
+    let whole = one_service("shop", service.clone());
+    let no_deps = ApplyStack {
+        partial: true,
+        services: vec!["web".to_owned()],
+        ..whole.clone()
+    };
+    let waits = |state: &State| {
+        let web = state.service(&key("web")).unwrap();
+        assert!(web.spec.compose.depends_on.contains_key("db"));
+        web.effective_spec().compose.depends_on.contains_key("db")
+    };
+    let mut state = running_as(service);
+    state.cluster_version = ClusterVersion(0, 4);
+    up(&mut state, no_deps.clone()).unwrap();
+    assert!(waits(&state));
+
+    state.cluster_version = ClusterVersion::SKIPPED_DEPENDENCIES;
+    for (request, expected) in [(&no_deps, false), (&whole, true), (&no_deps, false)] {
+        up(&mut state, request.clone()).unwrap();
+        assert_eq!(waits(&state), expected);
+    }
+    let started = status(Phase::Started, Some((ContainerState::Running, 1)));
+    report(&mut state, 1, started).unwrap();
+    assert!(waits(&state));
+    up(&mut state, no_deps).unwrap();
+    assert!(waits(&state), "the request starts nothing");
+}
