@@ -58,7 +58,7 @@ impl Client {
 }
 
 /// Returns the number of the rollback that gave a service the spec and image that it has now.
-fn restored_by(history: &History, service: &str) -> Option<u64> {
+pub(crate) fn restored_by(history: &History, service: &str) -> Option<u64> {
     let mut changes = history.revisions.windows(2).rev().filter_map(|pair| {
         let [before, after] = pair else { return None };
         let new = after.services.get(service)?;

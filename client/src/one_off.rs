@@ -1,6 +1,10 @@
 //! Builds the container of `orc run`. The flags are converted to another Compose file and merged over the others, so that
 //! they are checked like any attribute.
 
+mod deployed;
+mod rollback;
+mod volumes;
+
 use std::cell::OnceCell;
 use std::fmt::Write as _;
 use std::io;
@@ -16,6 +20,10 @@ use crate::provider::ProviderVariables;
 use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::{Site, project};
+
+pub use deployed::{of_deployed, of_running, of_running_at};
+pub use rollback::restored_stack;
+pub use volumes::create_volumes;
 
 /// The file name for diagnostics about flags.
 const NAME: &str = "command line";
@@ -82,10 +90,6 @@ pub fn build_request_at(
     files: &FilesWithOverrides,
     output: &dyn Report,
 ) -> Outcome<(ServiceSpec, StackRequest)> {
-    files
-        .line
-        .set(overlay(service, overrides))
-        .map_err(|_| Failure::new("the flags were already applied"))?;
     let project = project::project(loaded)?;
     let shown = site.findings(loaded);
     // With a project directory, the loader would not read the `.env` of the working directory again.
@@ -94,13 +98,19 @@ pub fn build_request_at(
     if !request.env.contains_key("COMPOSE_ENV_FILES") {
         env.remove("COMPOSE_ENV_FILES");
     }
-    let request = LoadRequest {
-        files: loaded.files.iter().cloned().chain([NAME.into()]).collect(),
+    let mut request = LoadRequest {
+        files: loaded.files.clone(),
         project_name: Some(project.name.clone()),
         project_directory: Some(loaded.project_directory.clone()),
         env,
         ..request.clone()
     };
+    let undeclared = volumes::undeclared(&request, overrides, files);
+    files
+        .line
+        .set(overlay(service, overrides) + &volumes::declarations(&undeclared))
+        .map_err(|_| Failure::new("the flags were already applied"))?;
+    request.files.push(NAME.into());
     let (loaded, findings) = site.load_runnable(&request, files, &shown, output)?;
     project::refuse_errors(&findings)?;
     let mut project = project::project(&loaded)?.clone();
@@ -116,93 +126,14 @@ pub fn build_request_at(
     }
     let mut stack_request = StackRequest::new_at(site, &loaded, &project, files)?;
     stack_request.apply_compatibility(&loaded);
+    // They do not belong to the stack, and may not exist yet.
+    (stack_request.put.spec.volumes).retain(|key, _| !undeclared.contains(key.as_str()));
     let spec = stack_request.put.spec.services.get(service);
     let mut spec = (**spec
         .ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?)
     .clone();
     make_one_off(&mut spec, service, overrides);
     Ok((spec, stack_request))
-}
-
-/// For programs written against 0.2; see [`of_running_at`].
-pub fn of_running(
-    running: &ServiceSpec,
-    request: &LoadRequest,
-    service: &str,
-    overrides: &RunOverrides,
-    output: &dyn Report,
-) -> Outcome<ServiceSpec> {
-    let site = Site::of_request(request);
-    of_running_at(&site, running, request, service, overrides, output)
-}
-
-/// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.
-pub fn of_running_at(
-    site: &Site,
-    running: &ServiceSpec,
-    request: &LoadRequest,
-    service: &str,
-    overrides: &RunOverrides,
-    output: &dyn Report,
-) -> Outcome<ServiceSpec> {
-    let keys = running
-        .volumes
-        .keys()
-        .filter(|key| *key != cluster::Bundle::WORKING_DIRECTORY);
-    let (image, volumes) = (
-        json!(running.compose.image),
-        keys.map(|key| (key.clone(), Value::Null)),
-    );
-    let text = format!(
-        "{}    image: {image}\nvolumes: {}\n",
-        overlay(service, overrides),
-        volumes.collect::<Value>()
-    );
-    let request = LoadRequest {
-        files: vec![NAME.into()],
-        ..request.clone()
-    };
-    let files = FilesWithOverrides {
-        line: OnceCell::from(text),
-        ..FilesWithOverrides::new(&request)
-    };
-    let (loaded, findings) = site.load_runnable(&request, &files, &[], output)?;
-    project::refuse_errors(&findings)?;
-    let flags = *project::project(&loaded)?
-        .services
-        .get(service)
-        .cloned()
-        .unwrap_or_default();
-    let mut spec = running.clone();
-    let own = &mut spec.compose;
-    if flags.entrypoint.is_some() || flags.command.is_some() {
-        own.command = flags.command;
-    }
-    own.entrypoint = flags.entrypoint.or(own.entrypoint.take());
-    own.user = flags.user.or(own.user.take());
-    own.working_dir = flags.working_dir.or(own.working_dir.take());
-    own.pull_policy = flags.pull_policy.or(own.pull_policy.take());
-    own.environment.extend(flags.environment);
-    own.labels.extend(flags.labels);
-    own.cap_add.extend(flags.cap_add);
-    own.cap_drop.extend(flags.cap_drop);
-    own.volumes
-        .retain(|old| flags.volumes.iter().all(|new| new.target != old.target));
-    spec.bundles.retain(|bundle| {
-        own.volumes
-            .iter()
-            .any(|mount| mount.target == bundle.target)
-    });
-    own.volumes.extend(flags.volumes);
-    if !overrides.service_ports {
-        own.ports = flags.ports;
-    }
-    (own.container_name, own.restart) = (flags.container_name, flags.restart);
-    (own.tty, own.stdin_open) = (flags.tty, flags.stdin_open);
-    own.depends_on = flags.depends_on;
-    spec.leave_replicas();
-    make_one_off(&mut spec, service, overrides);
-    Ok(spec)
 }
 
 fn make_one_off(spec: &mut ServiceSpec, service: &str, overrides: &RunOverrides) {

@@ -182,6 +182,55 @@ fn scaling_repeats_no_migration_and_is_not_a_release() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn run_uses_the_restored_release_until_the_file_or_the_image_changes() {
+    let machine = Machine::new("run-restored");
+    let file = |release: &str, dependencies: &str| {
+        let other = match dependencies.contains("migrate") {
+            true => "migrate: {image: orc/demo, command: [demo, exit, '0'], x-workload: once}",
+            false => "",
+        };
+        machine.compose(&format!(
+            "services:
+  db: {{image: orc/demo, command: [demo, sleep]}}
+  {other}
+  web:
+    build: .
+    command: [demo, sleep]
+    environment: {{RELEASE: {release}}}
+    depends_on: [{dependencies}]
+"
+        ));
+    };
+    let run = |arguments: &str| machine.run(&format!("run --rm -T {arguments}"));
+    machine.file("Dockerfile", "FROM orc/demo\nCOPY code /code");
+    file("good", "db");
+    machine.file("code", "good").run("up -d --wait").ok();
+    file("bad", "db, migrate");
+    machine.file("code", "bad");
+    machine.run("up -d --wait --build").ok();
+    machine.run("rollback").ok();
+
+    machine.run("stop -t 1 db").ok();
+    let restored = run("web demo env RELEASE");
+    assert_eq!(restored.says("r3 rolled back to").ok(), "good");
+    machine.run("ps").says("db");
+    machine.run("ps -a").never_says("migrate");
+    machine.run("history").never_says("r4");
+
+    // The image name still leads to the rejected build.
+    file("good", "db");
+    assert_eq!(run("web demo cat /code").ok(), "good");
+    file("edited", "db");
+    assert_eq!(run("web demo env RELEASE").ok(), "edited");
+    file("bad", "db");
+    assert_eq!(run("--build web demo env RELEASE").ok(), "bad");
+    machine.file("code", "fixed").run("build").ok();
+    assert_eq!(run("web demo cat /code").ok(), "fixed");
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_published_port_that_leads_nowhere_is_a_warning() {
     let machine = Machine::new("closed-port");
     let file = |ports: &str| {

@@ -303,6 +303,21 @@ fn run_sets_variables_from_its_flags() {
 }
 
 #[test]
+fn run_mounts_an_undeclared_volume_by_its_exact_name() {
+    let machine = Machine::new("run-undeclared");
+    machine.compose("services: {web: {image: orc/demo}}\nvolumes: {data: }");
+    let run = |line: &str| machine.run(&format!("run --rm -T {line}"));
+    run("-v data:/data web demo write /data/row own").ok();
+    assert_eq!(run("-v work_data:/v web demo cat /v/row").ok(), "own");
+    run("-v saved:/v web demo write /v/row kept").says("created volume `saved`");
+    machine.run("-p work down -v").ok();
+    let again = run("-v saved:/v:ro web demo cat /v/row");
+    assert_eq!(again.never_says("created volume").ok(), "kept");
+    machine.run("volume rm saved").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
 fn run_follows_its_flags() {
     let machine = machine("run-flags");
     machine.file("here/note", "from the host");

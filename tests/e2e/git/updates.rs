@@ -151,6 +151,14 @@ fn manual_changes_are_refused_or_suspend_the_stack() {
     }
     let without_files = orc(&machine, "-p shop run --rm -T -e B=flag web demo env");
     without_files.exits(0).says("A=commit").says("B=flag");
+    write_stack(&machine, "shop", "environment: {A: local}");
+    for (flags, expected) in [("", "commit"), (" --build", "local")] {
+        let line = format!("--project-directory source/shop run --rm -T{flags} web demo env A");
+        assert_eq!(orc(&machine, &line).ok(), expected);
+    }
+    shop("run --rm -T -v notes:/notes web demo env A").says("as deployed from Git");
+    orc(&machine, "volume rm notes").ok();
+    write_stack(&machine, "shop", "environment: {A: commit, B: commit}");
     shop("stop --override wbe").exits(1);
     assert_ne!(row(&machine, "shop")["State"], "suspended");
 

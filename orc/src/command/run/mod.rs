@@ -3,11 +3,11 @@
 //! The command line attaches to the container before the engine starts it. So it receives all output and the exit code,
 //! no matter how soon the command exits.
 
+mod deployed;
 mod one_off;
 mod prepare;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::ArgAction::Set;
 use clap::builder::FalseyValueParser;
@@ -24,11 +24,12 @@ use client::cluster::ServiceSpec;
 use client::exec_session;
 use client::failure::{Context, Failure, Outcome};
 use client::one_off::{
-    FilesWithOverrides, RunOverrides, build_request_at, of_running_at, variables,
+    FilesWithOverrides, RunOverrides, build_request_at, create_volumes, variables,
 };
 use client::ops::images::{BuildPolicy, NeededImages};
 use client::ops::up;
 use client::provider::{ProviderVariables, Providers};
+use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 
 /// Flags of `orc run`.
@@ -165,8 +166,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let from_files = variables(&args.env_from_file, &request, output)?;
         overrides.env.splice(..0, from_files);
     }
-    if let Some((one_off, running)) = followed(args, global).await? {
-        let spec = of_running_at(site, &running, &to_load, &args.service, &overrides, output)?;
+    let flags = (&to_load, &overrides);
+    if let Some((one_off, spec)) = deployed::followed(args, flags, global, output).await? {
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
@@ -181,7 +182,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .for_each(|project| provided.add_to_project(project));
     overrides.provider_variables = provided;
     apply_pull_policy(args, &mut loaded, &mut overrides);
-    let (spec, request) = build_request_at(
+    let (spec, own) = build_request_at(
         site,
         (&to_load, &loaded),
         &args.service,
@@ -191,14 +192,30 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     )?;
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
-    build_images(args, &loaded, &mut client, output).await?;
-    let stack = project::project(&loaded)?.name.clone();
+    let mut local = StackRequest::new_at(site, &loaded, project::project(&loaded)?, &files)?;
+    local.apply_compatibility(&loaded);
+    let in_project = LoadRequest {
+        project_directory: Some(loaded.project_directory.clone()),
+        ..to_load
+    };
+    let flags = (&in_project, &overrides);
+    let restored = deployed::restored(args, (&local, &own), flags, &mut client, output).await?;
+    if restored.is_none() {
+        build_images(args, &loaded, &mut client, output).await?;
+    }
+    let stack = local.put.spec.name.0.clone();
     let mut watch = StackWatch::open(&mut client, &stack).await?;
     if args.remove_orphans {
         up::remove_orphans(&loaded, &mut client, &mut watch, output).await?;
     }
-    request.upload_blobs(&mut client).await?;
-    prepare::stack(args, &loaded, &files, request, &client, output).await?;
+    let spec = if let Some((deployed, spec)) = restored {
+        prepare::restored_stack(args, deployed, watch.view(), &client, output).await?;
+        spec
+    } else {
+        own.upload_blobs(&mut client).await?;
+        prepare::stack(args, local, own, &client, output).await?;
+        spec
+    };
     let one_off = OneOff::new(client, watch, stack, &args.service)?;
     start(one_off, &spec, &overrides, args, global, output).await
 }
@@ -225,30 +242,6 @@ fn apply_pull_policy(args: &Args, loaded: &mut Loaded, overrides: &mut RunOverri
     }
 }
 
-/// Returns the spec that the service runs, if `-p` names a followed stack. Its files need not be on this machine.
-async fn followed(args: &Args, global: &Global) -> Outcome<Option<(OneOff, Arc<ServiceSpec>)>> {
-    let (Some(name), [], None) = (&global.project_name, global.files.as_slice(), &args.image)
-    else {
-        return Ok(None);
-    };
-    let mut client = global.connect().await?;
-    if client.followed(name).await.is_none() {
-        return Ok(None);
-    }
-    let watch = StackWatch::open(&mut client, name).await?;
-    let service = watch
-        .view()
-        .and_then(|view| view.services.get(&args.service));
-    let spec = service.map(|service| service.spec.clone()).ok_or_else(|| {
-        Failure::new(format!("stack `{name}` has no service `{}`", args.service))
-            .hint("to run a service of another profile, name its Compose file with `-f`")
-    })?;
-    Ok(Some((
-        OneOff::new(client, watch, name.clone(), &args.service)?,
-        spec,
-    )))
-}
-
 /// Creates the container, and attaches to it unless it runs in the background.
 async fn start(
     mut one_off: OneOff,
@@ -259,6 +252,7 @@ async fn start(
     output: &Output,
 ) -> Outcome {
     let (client, stack, name) = (&mut one_off.client, &one_off.stack, &one_off.name);
+    create_volumes(client, spec, overrides, output).await?;
     let version = client
         .create_one_off(stack, name, spec, !args.detach)
         .await?;
