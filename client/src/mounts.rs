@@ -7,6 +7,7 @@ use api::node::{HostFileRequest, TaskRequest};
 use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::{StackView, TaskView};
 use cluster::{ServiceKey, ServiceSpec, Task};
+use compose_spec::MountKind;
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,7 +27,7 @@ impl Client {
             && task.is_wanted()
             && task.spec.one_off.is_none()
             && !(stack.is_standalone() || stack.is_system() || stack.is_copy())
-            && task.spec.host_mounts().next().is_some()
+            && checked_mounts(&task.spec).next().is_some()
     }
 
     /// Asks the nodes which running containers have other files than those at their host paths. Returns one problem for
@@ -56,18 +57,25 @@ impl Client {
             task: task.id.to_string(),
         });
         let reply = self.node.inspect(request).await.ok()?.into_inner();
-        let is_replaced = |(target, _): &(&str, &str)| {
-            reply
-                .replaced_mounts
-                .iter()
-                .any(|replaced| replaced == target)
+        let is_replaced = |(target, _): &(&str, Option<&str>)| {
+            let mut replaced = reply.replaced_mounts.iter();
+            replaced.any(|replaced| Path::new(replaced) == Path::new(target))
         };
-        let mounts = Vec::from_iter(task.spec.host_mounts().filter(is_replaced));
-        let hint = task.service.replaced_mount_hint(mounts.first()?.0);
-        let paths = Vec::from_iter(mounts.iter().map(|(_, path)| *path)).join("`, `");
+        let mounts = Vec::from_iter(checked_mounts(&task.spec).filter(is_replaced));
+        let (target, path) = mounts.first()?;
+        let mut hint = task.service.replaced_mount_hint(target);
+        if path.is_none() {
+            // A volume's device stays mounted while any container uses it.
+            hint += "; if other containers share the volume, stop them before the restart";
+        }
+        let places = mounts.iter().map(|(target, path)| match path {
+            Some(path) => format!("`{path}`"),
+            None => format!("the host path of its volume for `{target}`"),
+        });
+        let places = Vec::from_iter(places).join(", ");
         let key = task.service.clone();
         let message = format!(
-            "{key} still uses the files that were at `{paths}` when it started, and others or none are there now"
+            "{key} still uses the files that were at {places} when it started, and others or none are there now"
         );
         let problem = Problem::new(
             Kind::MountReplaced,
@@ -140,6 +148,16 @@ impl Target {
             }
         }
     }
+}
+
+/// Returns the target of each mount that nodes compare with the host, and its host path unless it is a volume.
+fn checked_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let mounts = spec.compose.volumes.iter();
+    let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
+    let binds = spec
+        .host_mounts()
+        .map(|(target, path)| (target, Some(path)));
+    binds.chain(volumes.map(|mount| (mount.target.as_str(), None)))
 }
 
 /// Returns whether the last start of a service's container is already in an earlier view.

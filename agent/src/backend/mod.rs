@@ -41,6 +41,9 @@ pub(crate) trait Backend: Send + Sync {
     /// Returns all containers of this engine, sorted by id.
     async fn list(&self) -> Result<Vec<Found>>;
 
+    /// Returns the configuration of a container, if it exists.
+    async fn config(&self, id: &str) -> Result<Option<ContainerConfig>>;
+
     /// Returns whether the containers are subject to the node's [`runtime::Ceilings`].
     fn has_ceilings(&self) -> bool {
         false

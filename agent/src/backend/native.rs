@@ -30,6 +30,10 @@ impl Backend for Native {
         true
     }
 
+    async fn config(&self, id: &str) -> Result<Option<ContainerConfig>> {
+        self.runtime.config(id).await
+    }
+
     async fn has_oci_runtime(&self, name: &str) -> bool {
         self.runtime.has_oci_runtime(name)
     }

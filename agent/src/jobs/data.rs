@@ -10,10 +10,11 @@ use backup::{Source, View};
 use cluster::compose_spec::Consistency;
 use cluster::jobs::{Mark, Save, Saved, Snapshot, data_id};
 use images::volume::{TRACKED, Volume, directory_id};
-use runtime::{ContainerConfig, Found, FoundState, MountSource};
+use runtime::{ContainerConfig, Found, FoundState, Mount, MountSource};
+use tokio::task::block_in_place;
 
 use super::{Done, Failure, Work, failed};
-use crate::replaced_mounts::{may_lack_writes, replaced};
+use crate::replaced_mounts::{MountPoints, source_of};
 
 /// The data that a backup saves.
 pub(super) struct Data {
@@ -46,7 +47,7 @@ impl Work {
             target,
             source,
             metadata,
-            is_replaced,
+            lacks_writes,
         } in &mounts
         {
             let is_dumped = dumped.contains(&target.as_str()) && metadata.is_dir();
@@ -54,7 +55,7 @@ impl Work {
                 continue;
             }
             // A dump comes from the container, so it has the right data.
-            if *is_replaced && !is_dumped {
+            if *lacks_writes && !is_dumped {
                 return Err(self.replaced_mount(target, source));
             }
             labels.mounts.push(Saved {
@@ -86,7 +87,8 @@ impl Work {
         let container = containers.iter().find(|found| found.config.id == id);
         let container = container.ok_or_else(|| failed("its container was removed"))?;
         let mut mounts = Vec::new();
-        for (target, root, inner) in written_mounts(&container.config) {
+        for (mount, source) in written_mounts(&container.config) {
+            let target = mount.target.as_str();
             if order
                 .skipped
                 .iter()
@@ -94,21 +96,23 @@ impl Work {
             {
                 continue;
             }
-            let name = backup::name_of_mount(target);
-            let source = Source { name, root, inner };
-            let on_host = source.metadata();
-            let mounted = match container.state {
-                FoundState::Running(started) => replaced(started.pid, target, &on_host),
-                _ => None,
+            let (is_replaced, lacks_writes) = match container.state {
+                FoundState::Running(started) => block_in_place(|| {
+                    let points = MountPoints::read(started.pid);
+                    let parts = points.replaced(mount);
+                    let lacks_writes = |part| points.may_lack_writes(part, started.started_at_ms);
+                    (!parts.is_empty(), parts.iter().any(lacks_writes))
+                }),
+                _ => (false, false),
             };
-            let metadata = on_host.map_err(|error| match mounted {
-                Some(_) => self.replaced_mount(target, &source),
-                None => failed(format!("cannot open `{target}`: {error}")),
+            let metadata = source.metadata().map_err(|error| match is_replaced {
+                true => self.replaced_mount(target, &source),
+                false => failed(format!("cannot open `{target}`: {error}")),
             })?;
             mounts.push(Mounted {
                 target: target.trim_end_matches('/').to_owned(),
                 source,
-                is_replaced: mounted.is_some_and(|mounted| may_lack_writes(&metadata, &mounted)),
+                lacks_writes,
                 metadata,
             });
         }
@@ -190,29 +194,18 @@ struct Mounted {
     target: String,
     source: Source,
     metadata: Metadata,
-    /// Whether the running container writes to files other than the source's.
-    is_replaced: bool,
+    /// Whether the running container has written to files other than the source's.
+    lacks_writes: bool,
 }
 
-/// Returns the mounts that a container can write to: the path in it, a path of the host, and a path below that.
-fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&str, PathBuf, PathBuf)> {
+/// Returns the mounts that a container can write to, with their host paths. Volumes with a device get no backups.
+fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&Mount, Source)> {
     let mounts = config.mounts.iter().filter(|mount| !mount.read_only);
-    mounts.filter_map(|mount| {
-        let (root, inner) = match &mount.source {
-            MountSource::Bind { path, .. } => (path, ""),
-            MountSource::Volume {
-                path,
-                subpath,
-                device: None,
-                ..
-            } => (path, subpath.as_deref().unwrap_or_default()),
-            _ => return None,
-        };
-        Some((
-            mount.target.as_str(),
-            root.clone(),
-            inner.trim_matches('/').into(),
-        ))
+    mounts.filter_map(|mount| match &mount.source {
+        MountSource::Volume {
+            device: Some(_), ..
+        } => None,
+        _ => Some((mount, source_of(mount)?)),
     })
 }
 
@@ -221,7 +214,8 @@ pub(super) fn writers(all: &[Found], places: &[PathBuf]) -> BTreeMap<String, u32
     let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
     let places = Vec::from_iter(places.iter().cloned().map(real));
     let writes = |config: &ContainerConfig| {
-        let mut own = written_mounts(config).map(|(_, root, inner)| real(root.join(inner)));
+        let mut own =
+            written_mounts(config).map(|(_, source)| real(source.root.join(source.inner)));
         own.any(|own| {
             places
                 .iter()

@@ -3,16 +3,14 @@
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::node::{
     CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, ProxyReply, ProxyRequest,
     TaskRequest,
 };
-use cluster::ServiceSpec;
-use cluster::compose_spec::MountKind;
 use overlay_net::Protocol;
+use runtime::{Mount, MountSource};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
@@ -20,27 +18,27 @@ use super::{Answer, NodeService};
 use crate::chain;
 use crate::core::AgentCore;
 use crate::limits::PORTS;
-use crate::replaced_mounts::replaced;
+use crate::replaced_mounts::MountPoints;
 
 /// The number of containers whose mounts are checked at once.
 const MOUNT_CHECKS: usize = 4;
 /// How long that may delay the other facts about a container.
 const MOUNT_RESPONSE: Duration = Duration::from_secs(1);
 
-/// Returns the targets of the bind mounts whose host paths now lead to other files, unless a disk does not respond.
-async fn replaced_targets(pid: Option<u32>, spec: Arc<ServiceSpec>) -> Option<Vec<String>> {
+/// Returns the targets of the mounts whose host paths now lead to other files, unless a disk does not respond.
+async fn replaced_targets(pid: Option<u32>, mounts: Vec<Mount>) -> Option<Vec<String>> {
     /// A file server that is down must block only a few threads.
     static TURNS: Semaphore = Semaphore::const_new(MOUNT_CHECKS);
 
-    let pid = pid.filter(|_| spec.host_mounts().next().is_some())?;
+    let pid = pid.filter(|_| !mounts.is_empty())?;
     let check = async {
         let turn = TURNS.acquire().await.ok()?;
         let compare = move || {
             let _turn = turn;
-            let mounts = spec
-                .host_mounts()
-                .filter(|(target, path)| replaced(pid, target, &std::fs::metadata(path)).is_some());
-            Vec::from_iter(mounts.map(|(target, _)| target.to_owned()))
+            let points = MountPoints::read(pid);
+            let mounts = mounts.into_iter();
+            let replaced = mounts.filter(|mount| !points.replaced(mount).is_empty());
+            Vec::from_iter(replaced.map(|mount| mount.target))
         };
         host_ops::task::spawn_blocking(compare).await.ok()
     };
@@ -62,22 +60,20 @@ impl NodeService {
         let ports = pid
             .into_iter()
             .flat_map(|pid| overlay_net::listening_ports(pid).1);
-        let mut declared = spec.compose.volumes.iter();
-        let containers = match declared.any(|mount| mount.kind == MountKind::Image) {
-            true => self.runtime.list().await.unwrap_or_default(),
-            false => Vec::new(),
-        };
-        let replaced_mounts = replaced_targets(pid, spec).await.unwrap_or_default();
-        let container = containers
-            .into_iter()
-            .filter(|found| found.config.id == request.task);
-        let mounts = container.flat_map(|found| found.config.mounts);
-        let mounted_images = mounts.filter_map(|mount| match mount.source {
-            runtime::MountSource::Image { image, .. } => Some((mount.target, image)),
+        let config = self.runtime.config(&request.task).await.ok().flatten();
+        let mut mounts = config.map(|config| config.mounts).unwrap_or_default();
+        let images = mounts.iter().filter_map(|mount| match &mount.source {
+            MountSource::Image { image, .. } => Some((mount.target.clone(), image.clone())),
             _ => None,
         });
+        let mounted_images = images.collect();
+        mounts.retain(|mount| {
+            matches!(mount.source, MountSource::Volume { .. })
+                || spec.host_mounts().any(|(target, _)| target == mount.target)
+        });
+        let replaced_mounts = replaced_targets(pid, mounts).await.unwrap_or_default();
         Ok(Response::new(InspectReply {
-            mounted_images: mounted_images.collect(),
+            mounted_images,
             replaced_mounts,
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),

@@ -23,6 +23,15 @@ pub struct VolumeDevice {
     pub options: String,
 }
 
+impl VolumeDevice {
+    /// Returns the host directory, if the volume is a bind mount.
+    #[must_use]
+    pub fn bound_directory(&self) -> Option<&Path> {
+        let is_bind = parse_options(&self.options).bind;
+        is_bind.then(|| Path::new(&self.source))
+    }
+}
+
 /// Mount options in the form that mount(2) requires.
 #[derive(Debug, PartialEq, Eq)]
 struct Options {

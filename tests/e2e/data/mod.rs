@@ -7,6 +7,7 @@ mod lost;
 mod moves;
 mod places;
 mod random;
+mod replaced;
 mod settings;
 
 use crate::support::{Cluster, Machine, Outcome, eventually_some};

@@ -185,6 +185,10 @@ impl Backend for Docker {
         Ok(all)
     }
 
+    async fn config(&self, id: &str) -> Result<Option<ContainerConfig>> {
+        self.store.config(id).await
+    }
+
     async fn has_oci_runtime(&self, name: &str) -> bool {
         let runtimes = self.api.info().await.ok().and_then(|info| info.runtimes);
         runtimes.is_some_and(|all| all.contains_key(name))
