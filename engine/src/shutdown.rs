@@ -62,6 +62,8 @@ pub(crate) fn stop_containers(dirs: &Dirs, id: &str) -> Outcome {
 pub fn restart(dirs: &Dirs) -> Outcome {
     privileges::check()?;
     crate::migrate::refuse_newer(&dirs.data)?;
+    // The old unit still works, so a read-only `/etc` must not stop an upgrade.
+    let _ = crate::install::update_unit(dirs);
     privileges::raise_open_files();
     agent::hold_dns_queries(&dirs.run, || start::restart(dirs))
 }

@@ -130,12 +130,15 @@ fn an_engine_exits_only_when_idle() {
     machine.shows_nothing_left();
 }
 
-/// A `systemctl` that logs its arguments, and starts or stops the engine as the real one does.
+/// A `systemctl` that logs its arguments, and starts or stops the engine as the real one does. The properties of units
+/// are in the files `show/UNIT/PROPERTY`.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 case "$*" in is-system-running) exec cat /run/state ;; *-shutdown.service) exit ;; esac
+[ "$1" != show ] || exec cat "$PWD/show/$6/$4"
 echo "$*" >> "$PWD/calls"
 for name; do :; done
 pid() { tr -dc 0-9 < "$ORC_DATA_DIR/engine.lock"; }
+case "$1 $2" in start*) [ ! -e "$PWD/no-disk" ] || exit 1 ;; esac
 case "$1 $2" in
 "enable --now" | start*) (exec >/dev/null 2>&1; eval "setsid $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$name.service")") &
   until grep -q "engine.sock" /proc/net/unix && kill -0 "$(pid)" 2>/dev/null; do sleep 0.1; done ;;
@@ -258,6 +261,52 @@ fn an_installed_engine_is_a_service_that_leaves_containers_running() {
     orc(&["engine", "stop"]).ok();
     assert_eq!(machine.shell("ls /run/systemd/system").ok(), "");
     machine.leaves_nothing();
+}
+
+#[test]
+fn a_failing_service_is_stopped_and_its_missing_disk_is_named() {
+    let machine = Machine::new("service-failing");
+    pretend_systemd(&machine);
+    machine.run("engine install").ok();
+    machine.run("engine stop").ok();
+    machine.run("engine stop").exits(0).says("not running");
+    machine.shell("! grep ^stop calls").ok();
+
+    let name = machine.shell("basename /etc/systemd/system/orc-* .service");
+    let name = name.ok();
+    machine.file(&format!("show/{name}/ActiveState"), "activating\n");
+    machine.run("engine status").exits(3).says("keeps failing");
+    for command in ["engine stop", "engine shutdown"] {
+        machine.shell("rm calls").ok();
+        machine.run(command).exits(0).says("engine stopped");
+        assert_eq!(machine.shell("cat calls").ok(), format!("stop {name}"));
+    }
+
+    machine.file("no-disk", "");
+    let required = r#"-.mount system.slice "mnt-a\\x2db.mount""#;
+    machine.file(&format!("show/{name}/Requires"), required);
+    machine.file("show/-.mount/ActiveState", "active\n");
+    machine.file(r"show/mnt-a\x2db.mount/Where", "/mnt/a-b\n");
+    machine.run("ls").exits(1).says("mount '/mnt/a-b'");
+    machine.file(r"show/mnt-a\x2db.mount/ActiveState", "active\n");
+    machine.run("ls").exits(1).says("orc engine logs");
+}
+
+#[test]
+fn a_restart_updates_the_unit_of_an_earlier_release_unless_it_was_edited() {
+    let machine = Machine::new("service-updated");
+    pretend_systemd(&machine);
+    machine.run("engine install").ok();
+    let unit = "/etc/systemd/system/orc-*.service";
+    let older = "/^(StartLimit|RestartSec|RestartPrevent)/d";
+    for (edit, is_updated) in [("", true), ("s/^TasksMax=.*/TasksMax=9999/", false)] {
+        let script = format!("sed -Ei '{older}; {edit}' {unit}");
+        machine.shell(&script).ok();
+        machine.run("engine restart").ok();
+        let found = machine.shell(&format!("grep RestartSec {unit}"));
+        found.exits((!is_updated).into());
+    }
+    machine.run("engine uninstall").ok();
 }
 
 #[test]

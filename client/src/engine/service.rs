@@ -89,6 +89,35 @@ impl Service {
         call("systemctl", &[user.as_slice(), args].concat())
     }
 
+    /// Returns a property of a unit. It is empty if systemd does not answer.
+    fn property(&self, unit: &str, name: &str) -> String {
+        let output = Command::new("systemctl")
+            .args(self.is_users().then_some("--user"))
+            .args(["show", "--value", "--property", name, "--", unit])
+            .output();
+        let text = output.map(|output| output.stdout).unwrap_or_default();
+        String::from_utf8_lossy(&text).trim().to_owned()
+    }
+
+    /// Returns whether systemd is starting the service, or is about to try again after a failure.
+    #[doc(hidden)] // Only for orc's own crates.
+    pub fn is_starting(&self) -> bool {
+        self.init == Init::Systemd && self.property(&self.name, "ActiveState") == "activating"
+    }
+
+    /// Returns the mount point of a disk that the service requires, and that is not mounted.
+    fn missing_disk(&self) -> Option<String> {
+        if self.init != Init::Systemd {
+            return None;
+        }
+        // systemd prints a name with a backslash as a shell would quote it.
+        let required = self.property(&self.name, "Requires");
+        let required = required.replace('"', "").replace(r"\\", r"\");
+        let mut mounts = required.split(' ').filter(|unit| unit.ends_with(".mount"));
+        let missing = mounts.find(|unit| self.property(unit, "ActiveState") != "active")?;
+        Some(self.property(missing, "Where")).filter(|path| !path.is_empty())
+    }
+
     /// Returns whether the service runs a program at another path than this process does.
     pub fn has_other_program(&self) -> bool {
         let program = std::env::current_exe().unwrap_or_default();
@@ -110,7 +139,13 @@ impl Service {
             }
             Init::OpenRc => call("rc-service", &[name, "start"]),
         };
-        started.map_err(|failure| failure.hint(&hint))?;
+        started.map_err(|failure| match self.missing_disk() {
+            Some(path) => Failure::new(format!(
+                "cannot start the engine: its disk is not mounted at `{path}`"
+            ))
+            .hint(format!("run `mount '{path}'`, and then `orc status`")),
+            None => failure.hint(&hint),
+        })?;
         // OpenRC does not wait until a service is ready.
         let deadline = Instant::now() + limits::ENGINE_START;
         while super::start::listener(&dirs.socket())?.is_none() {

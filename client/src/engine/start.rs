@@ -247,9 +247,22 @@ pub(super) fn listener(socket: &Path) -> Outcome<Option<Peer>> {
         .doing(|| "cannot identify the process that listens on the socket".to_owned())
 }
 
+/// Stops a service that is starting or keeps failing, and returns whether there was one. It has no socket yet, but would
+/// come up in the middle of a repair.
+fn cancel_start(dirs: &Dirs) -> Outcome<bool> {
+    // During a shutdown, systemd stops the service only after the unit that runs this command.
+    let starting = Service::installed(dirs)
+        .filter(|service| service.is_starting() && !service::is_host_stopping());
+    if let Some(service) = &starting {
+        service.systemctl(&["stop", &service.name])?;
+    }
+    Ok(starting.is_some())
+}
+
 fn end(dirs: &Dirs, signal: Signal, limit: std::time::Duration) -> Outcome<bool> {
+    let was_starting = cancel_start(dirs)?;
     let Some(pid) = pid(dirs)? else {
-        return Ok(false);
+        return Ok(was_starting);
     };
     let process = match pidfd_open(pid, PidfdFlags::empty()) {
         Err(rustix::io::Errno::SRCH) => return Ok(true),

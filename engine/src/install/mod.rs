@@ -69,6 +69,26 @@ pub fn install_if_possible(dirs: &Dirs) -> Outcome<Option<PathBuf>> {
     install(dirs).map(Some)
 }
 
+/// Replaces a unit that is exactly as releases 0.2 to 0.4 wrote it for this program. An edited unit stays.
+pub(crate) fn update_unit(dirs: &Dirs) -> Outcome {
+    let Some(service) = Service::installed(dirs) else {
+        return Ok(());
+    };
+    let variables = Paths::text(&service.variables())?;
+    let current = unit(&Paths::of(dirs)?, &variables, service.is_users());
+    if fs::read_to_string(&service.file).is_ok_and(|text| text == without_retries(&current)) {
+        write(&service.file, &current, 0o644)?;
+        service.systemctl(&["daemon-reload"])?;
+    }
+    Ok(())
+}
+
+/// Turns a unit into that of release 0.4.
+fn without_retries(unit: &str) -> String {
+    let unit = unit.replace("StartLimitIntervalSec=0\n", "");
+    unit.replace("RestartSec=1\nRestartPreventExitStatus=203\n", "")
+}
+
 /// Returns the command that lets an ordinary user's service run without a login, unless that is set up.
 pub fn missing_linger() -> Option<String> {
     let (file, command) = boot::linger()?;
@@ -233,6 +253,36 @@ pub fn notify_ready() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_unit_of_release_0_4_is_recognized() {
+        let paths = Paths {
+            program: "/usr/bin/orc".into(),
+            data: "/var/lib/orc".into(),
+        };
+        let released = r#"[Unit]
+Description=orc engine: runs Compose stacks
+After=network.target network-online.target nss-lookup.target local-fs.target remote-fs.target docker.service
+RequiresMountsFor="/usr/bin/orc" "/var/lib/orc"
+Wants=network-online.target
+
+[Service]
+Type=notify
+EnvironmentFile=-/etc/orc/orc.env
+ExecStart="/usr/bin/orc" "engine" "run" "--idle" "0" "--data-dir" "/var/lib/orc"
+TimeoutStartSec=infinity
+KillMode=process
+Restart=on-failure
+Delegate=yes
+LimitNOFILE=1048576
+TasksMax=infinity
+
+[Install]
+WantedBy=multi-user.target
+"#;
+        let current = unit(&paths, "/etc/orc/orc.env", false);
+        assert_eq!(without_retries(&current), released);
+    }
 
     #[test]
     fn service_files_quote_the_command() {

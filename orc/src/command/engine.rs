@@ -9,6 +9,7 @@ use crate::limits;
 use crate::output::Output;
 use crate::output::form::Form;
 use client::api::node::Done;
+use client::engine::service::Service;
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::now_ms;
@@ -123,7 +124,11 @@ async fn record(choice: Option<&str>, global: &Global, output: &Output) -> Outco
 
 async fn status(site: &Site, format: &Form, output: &Output) -> Outcome {
     let Some(mut client) = site.running().await? else {
+        let service = site.dirs().and_then(Service::installed);
         match format {
+            Form::Table if service.is_some_and(|service| service.is_starting()) => output.line(
+                "engine: not running (its service is starting or keeps failing; see `orc engine logs`)",
+            ),
             Form::Table => output.line("engine: not running (starts automatically when needed)"),
             _ => {
                 let object = json!({"Running": false, "DataDir": site.data_dir()});

@@ -28,6 +28,32 @@ check_crun() {
     wait_until 30 on single "test ! -e /proc/$pid && test ! -e $cgroup"
 }
 
+define_machine service debian12
+
+service_is() { [ "$(on service systemctl show --value -p ActiveState orc)" = "$1" ]; }
+
+register service "debian12 package" "The service retries until it is stopped, and a missing disk is named"
+check_service() {
+    local command
+    use_machines service
+    install_package service current
+    on service "orc engine install; orc engine stop"
+
+    for command in stop shutdown; do
+        on service "mv /var/lib/orc /srv/away; ln -s /srv/orc /var/lib/orc; ! systemctl start orc"
+        holds_for 15 service_is activating
+        assert_contains "status" "$(on service "orc engine status || true")" "keeps failing"
+        on service "orc engine $command; rm /var/lib/orc; mv /srv/away /var/lib/orc"
+        holds_for 5 on service "! pgrep --exact orc"
+    done
+
+    on service "echo 'LABEL=absent /var/lib/orc ext4 nofail,x-systemd.device-timeout=2 0 0' >>/etc/fstab
+        systemctl daemon-reload"
+    assert_contains "error" "$(on service "orc status 2>&1 || true")" "mount '/var/lib/orc'"
+    on service "mount -t tmpfs -o mode=700 none /var/lib/orc; orc status"
+    wait_until 30 service_is active
+}
+
 register selinux "selinux package" "\`orc doctor\` warns that SELinux does not separate containers, which is true"
 check_selinux() {
     local report engine_context container_context

@@ -43,6 +43,7 @@ check_upgrade() {
     for node in "${NODES[@]}"; do
         install_package "$node" current
         assert_contains "engine of $node" "$(on "$node" orc engine status)" "$new_version"
+        assert_equal "retry pause of $node" "$(on "$node" systemctl show --value -p RestartUSec orc)" 1s
         wait_until 120 has_ready_nodes ${#NODES[@]}
     done
     wait_until 120 has_cluster_version "${new_version%.*}"
