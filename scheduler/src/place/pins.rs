@@ -244,8 +244,17 @@ pub(crate) fn blocker(round: &Round<'_>, pins: &[Pin]) -> Option<WaitReason> {
     let describe = |pin: &Pin| pin.cause.describe(round.name_of(pin.node));
     if let Some(other) = pins.iter().find(|pin| pin.node != first.node) {
         let text = format!("{}, but {}", describe(first), describe(other));
-        let text = match first.cause.volume().or(other.cause.volume()) {
-            Some(name) => format!("{text}; `orc volume move {name} NODE` brings them together"),
+        // A volume must move to the node of the other pin, because a move to its own node does nothing.
+        let to_other = first.cause.volume().map(|name| (name, other.node));
+        let text = match to_other.or(other.cause.volume().map(|name| (name, first.node))) {
+            Some((name, node)) => {
+                let node = round
+                    .state
+                    .nodes
+                    .get(&node)
+                    .map_or("NODE", |node| node.name());
+                format!("{text}; `orc volume move {name} {node}` brings them together")
+            }
             None => text,
         };
         return Some(WaitReason::permanent(text));
