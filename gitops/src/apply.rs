@@ -105,7 +105,7 @@ impl Follower {
 
     /// Runs the checks of `orc up`. Returns all warnings about the stack, also after a failure.
     pub(crate) async fn check(&self, prepared: &Prepared) -> (Outcome<Up>, Vec<String>) {
-        let messages = Messages::default();
+        let mut messages = Messages::default();
         let up = async {
             let mut up = Up::check(self.client().await?, &prepared.request, &messages).await?;
             let put = &prepared.request.put;
@@ -121,7 +121,9 @@ impl Follower {
                 .map_err(|status| Failure::new(status.message()))?;
             // A preview has only test data.
             if !is_preview {
-                up.check_left_data(put).await?;
+                // The other checks have described a start on the new storage, which will not happen.
+                let checked = up.check_left_data(put).await;
+                checked.inspect_err(|_| messages = Messages::default())?;
             }
             if is_taken_over {
                 up.check_variables(&prepared.request).await?;

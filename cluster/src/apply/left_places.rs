@@ -107,7 +107,7 @@ impl State {
         }
         let storage = |key, spec| Storage::new(key, spec, self.existing_anonymous(key));
         let original = restored.clone();
-        let moves = storage(old_key, current).moves_to(&storage(key, &original), &old_key.service);
+        let moves = storage(old_key, current).moves_to(&storage(key, &original));
         for moved in moves {
             let (name, place) = (&key.service, &moved.from.place);
             if self.is_restored(key, &moved) || self.has_never_started(history, old_key, place) {
@@ -120,7 +120,7 @@ impl State {
                 // Another major version cannot open the files, and expects them at another path.
                 let keeps_image = moved.is_database
                     && moved.is_written
-                    && current.compose.image != restored.compose.image
+                    && moved.changes_image
                     && (moved
                         .to
                         .as_ref()
@@ -284,7 +284,7 @@ impl Step<'_> {
                     from.place
                 ),
                 &format!(
-                    "to give up that data, run `{}` first",
+                    "to roll back anyway, first run `{}`, which deletes no files",
                     from.mount.forget_command()
                 ),
             )),
@@ -317,10 +317,29 @@ impl Step<'_> {
             return;
         };
         let moves = history.data_moves(request, &|key| self.state.existing_anonymous(key));
+        for moved in &moves {
+            self.remember_node(&moved.from.mount);
+        }
         if !moves.is_empty()
             && let Some(history) = self.state.histories.get_mut(&request.spec.name)
         {
             history.record_moves(moves, request);
+        }
+    }
+
+    /// Ends the effect of `orc volume forget` on a volume that a service has left. Otherwise, a service that returns
+    /// could start on another node, with an empty volume of that name.
+    fn remember_node(&mut self, left: &Place) {
+        let Place::Volume(name) = left else { return };
+        let volume = self.state.volumes.get(name);
+        let is_forgotten = volume.is_some_and(|volume| {
+            let has_one_copy = volume.node.is_none() && volume.further_nodes.len() == 1;
+            has_one_copy && volume.nodes().all(|node| self.state.is_up(node))
+        });
+        if is_forgotten {
+            self.change_volume(name, |volume| {
+                volume.node = volume.further_nodes.pop_first();
+            });
         }
     }
 

@@ -50,7 +50,19 @@ impl History {
         {
             let is_declared = request.spec.services.contains_key(old_name)
                 || request.declared_services.contains(old_name);
-            if !is_declared && old.image_name().is_some() && old.image_name() == spec.image_name() {
+            let has_old_image = |new: &ServiceSpec| {
+                old.image_name().is_some() && old.image_name() == new.image_name()
+            };
+            // Among several new services, the one with its data is the renamed one.
+            let is_heir = |(other, new): (&String, &Arc<ServiceSpec>)| {
+                let is_added = |newest: &Revision| !newest.services.contains_key(other);
+                self.newest().is_some_and(is_added)
+                    && has_old_image(new)
+                    && new.shares_data_with(old)
+            };
+            let has_other_heir =
+                !spec.shares_data_with(old) && request.spec.services.iter().any(is_heir);
+            if !is_declared && has_old_image(spec) && !has_other_heir {
                 found.push((old_name, old));
             }
         }
@@ -89,13 +101,13 @@ impl History {
                     continue;
                 }
                 let old_storage = storage(old_name, old);
-                let mut found = old_storage.moves_to(&storage(name, spec), old_name);
+                let mut found = old_storage.moves_to(&storage(name, spec));
                 // Another service with the same image may be the renamed one.
                 let others = request.spec.services.iter().filter(|(other, new)| {
                     old_name != name && *other != name && new.image_name() == old.image_name()
                 });
                 for (other, new) in others {
-                    let left = old_storage.moves_to(&storage(other, new), old_name);
+                    let left = old_storage.moves_to(&storage(other, new));
                     found.retain(|moved| {
                         let is_left = left.iter().any(|also| also.from == moved.from);
                         is_left || new.mount_at(&moved.from.target).is_none()

@@ -34,10 +34,12 @@ pub struct DataDirectory {
 pub struct DataMove {
     /// The name that the service had before.
     pub service: String,
+    pub new_service: String,
     pub from: DataDirectory,
     /// `None` for a new anonymous volume, or the container's own files.
     pub to: Option<DataDirectory>,
     pub is_database: bool,
+    pub changes_image: bool,
     pub(crate) is_written: bool,
     /// Whether the history records the old place. Other paths often hold code, which a rollback must restore.
     pub(crate) is_remembered: bool,
@@ -45,6 +47,7 @@ pub struct DataMove {
 
 /// One version of a service, with the anonymous volumes that exist for it.
 pub(crate) struct Storage<'a> {
+    service: String,
     spec: Arc<ServiceSpec>,
     anonymous: Vec<&'a Volume>,
 }
@@ -97,8 +100,11 @@ impl<'a> Storage<'a> {
         spec: &Arc<ServiceSpec>,
         anonymous: Vec<&'a Volume>,
     ) -> Self {
-        let spec = Templates::of_slot(key, spec, FIRST_SLOT).spec();
-        Self { spec, anonymous }
+        Self {
+            service: key.service.clone(),
+            spec: Templates::of_slot(key, spec, FIRST_SLOT).spec(),
+            anonymous,
+        }
     }
 
     fn anonymous_at(&self, target: &str) -> Option<Place> {
@@ -184,18 +190,18 @@ impl<'a> Storage<'a> {
     }
 
     /// Returns the data directories that lead to other files in a new version of the service.
-    pub(crate) fn moves_to(&self, new: &Self, service: &str) -> Vec<DataMove> {
+    pub(crate) fn moves_to(&self, new: &Self) -> Vec<DataMove> {
         let mounts = (self.spec.compose.volumes.iter()).chain(&new.spec.compose.volumes);
         let mut targets = BTreeSet::from_iter(mounts.map(|mount| mount.target.clone()));
         targets.extend(self.spec.database_paths());
         let without_data = self.spec.targets_without_data();
         let targets = targets.difference(&without_data);
         targets
-            .filter_map(|target| self.move_of(new, service, target))
+            .filter_map(|target| self.move_of(new, target))
             .collect()
     }
 
-    fn move_of(&self, new: &Self, service: &str, target: &str) -> Option<DataMove> {
+    fn move_of(&self, new: &Self, target: &str) -> Option<DataMove> {
         let (old_directory, new_directory) = self.directories(new, target);
         let from = self.resolve(old_directory);
         let from = from.filter(|from| from.target == target)?;
@@ -240,7 +246,9 @@ impl<'a> Storage<'a> {
             }
         };
         is_replaced.then(|| DataMove {
-            service: service.to_owned(),
+            service: self.service.clone(),
+            new_service: new.service.clone(),
+            changes_image: self.spec.compose.image != new.spec.compose.image,
             is_remembered: (is_database || !from.mount.is_on_host())
                 && (keeps_mount || !is_of_source),
             from,

@@ -2,18 +2,37 @@
 
 use super::{demo, files, stack};
 use crate::jobs::add_directory;
-use crate::support::{GitServer, Machine, Outcome, eventually};
+use crate::support::{Cluster, GitServer, Machine, Outcome, eventually};
 
 const DB: &str = "/var/lib/mysql";
 
-/// Runs the three commands with which a message moves the data.
-fn move_data(machine: &Machine, outcome: &Outcome) {
+/// Returns the commands in the part of a message that begins with these words.
+fn commands_after(outcome: &Outcome, words: &str) -> Vec<String> {
     let text = outcome.stdout.clone() + &outcome.stderr;
-    let (_, advice) = text.split_once("move the data with").expect("advice");
-    for command in advice.split('`').skip(1).step_by(2).take(3) {
-        let script = format!("orc() {{ '{}' \"$@\"; }}; {command}", machine.orc_path());
-        machine.shell(&script).ok();
+    let (_, advice) = text.split_once(words).expect("advice");
+    let advice = advice.split([';', '\n']).next().unwrap_or_default();
+    let quoted = advice.split('`').filter(|part| part.starts_with("orc "));
+    quoted.map(str::to_owned).collect()
+}
+
+fn shell(machine: &Machine, command: &str) -> Outcome {
+    machine.shell(&format!(
+        "orc() {{ '{}' \"$@\"; }}; {command}",
+        machine.orc_path()
+    ))
+}
+
+/// Runs the commands with which a message moves the data.
+fn move_data(machine: &Machine, outcome: &Outcome) {
+    for command in commands_after(outcome, "move the data with") {
+        shell(machine, &command).ok();
     }
+}
+
+/// Returns the names of the files that [`write`] has created in an exported volume.
+fn archived_files(machine: &Machine, archive: &str) -> String {
+    let script = format!("mkdir unpacked && tar -C unpacked -xf {archive} && ls unpacked");
+    machine.shell(&script).ok().replace('\n', " ")
 }
 
 fn write(machine: &Machine, service: &str, name: &str) {
@@ -47,6 +66,7 @@ fn rollbacks_and_reverts_do_not_return_to_the_volume_before_a_rename() {
     revert.exits(1).says("`shop_data`, which it left in r2");
     move_data(&machine, &revert);
     assert_eq!(files(&machine, "db", DB), "a b");
+    assert_eq!(archived_files(&machine, "shop_data.tar"), "a");
 
     // Neither a stack that is down nor a new name for the service hides the move.
     write(&machine, "db", "c");
@@ -64,6 +84,51 @@ fn rollbacks_and_reverts_do_not_return_to_the_volume_before_a_rename() {
 
 #[test]
 #[ignore = "slow"]
+fn a_stale_copy_holds_a_commit_back_and_no_hint_overwrites_data() {
+    let cluster = Cluster::new("places-stale", 1);
+    let n1 = cluster.on(1);
+    let server = GitServer::local(n1);
+    let push = |volume: &str, more: &str| {
+        let placement = "deploy: {placement: {constraints: [node.hostname == n2]}}";
+        let db = format!("volumes: ['{volume}:{DB}'], {placement}, {more}");
+        server.push(&stack(&[("db", &db)]), "Change");
+    };
+    push("data", "");
+    n1.run(&format!("git add {}", server.url)).ok();
+    write(n1, "db", "a");
+    push("more", "image: 'mariadb:12'");
+    n1.run("git sync").exits(1).says("load a dump");
+    push("more", "");
+    let empty = n1.run("git sync");
+    empty.exits(1).says("--node n2").never_says("load a dump");
+    move_data(n1, &empty);
+    write(n1, "db", "b");
+
+    // The same advice is refused now. The user makes a copy, but starts the service again before the commit.
+    let advice = commands_after(&empty, "move the data with");
+    shell(n1, &advice[0]).ok();
+    shell(n1, &advice[1]).exits(1).says("it has files");
+    let copy = "orc volume export shop_more | orc volume import shop_data --replace";
+    shell(n1, copy).ok();
+    shell(n1, &advice[2]).ok();
+    write(n1, "db", "c");
+    push("data", "");
+    let stale = n1.run("git sync");
+    stale.exits(1).says("may lack its latest writes");
+    assert_eq!(files(n1, "db", DB), "a b c");
+
+    shell(n1, &commands_after(&stale, "to start without that data")[0]).ok();
+    n1.run("git sync").ok();
+    assert_eq!(files(n1, "db", DB), "a b");
+    push("more", "");
+    let revert = n1.run("git sync");
+    shell(n1, &commands_after(&revert, "to return to the data")[0]).ok();
+    n1.run("git sync").ok();
+    assert_eq!(files(n1, "db", DB), "a b c");
+}
+
+#[test]
+#[ignore = "slow"]
 fn up_warns_about_data_that_it_leaves_and_keeps_it() {
     let machine = Machine::new("places-up");
     let mount = |source: &str, more: &str| {
@@ -74,6 +139,9 @@ fn up_warns_about_data_that_it_leaves_and_keeps_it() {
     };
     mount("", "").run("up -d --wait").ok();
     write(&machine, "db", "a");
+    let renamed = stack(&[("store", &format!("volumes: ['{DB}']"))]);
+    let plan = machine.compose(&renamed).run("plan");
+    plan.says("but `store` starts on").says("a named volume");
     let warning = "has its data in `shop.db.1.";
     mount("data:", "").run("plan").says(warning);
     machine.run("up -d").exits(0).says(warning);
@@ -89,7 +157,9 @@ fn up_warns_about_data_that_it_leaves_and_keeps_it() {
         .run("up -d --force-recreate -V")
         .exits(0)
         .never_says("has its data");
+    write(&machine, "db", "since");
     move_data(&machine, second.exits(0));
+    assert_eq!(archived_files(&machine, "shop_more.tar"), "since");
     write(&machine, "db", "b");
     machine
         .run("rollback r1")
@@ -186,4 +256,39 @@ fn the_advice_for_a_new_volume_restores_the_backup_that_the_update_makes() {
         .exits(0)
         .says("which it left");
     assert_eq!(files(&machine, "db", DB), "a b");
+}
+
+#[test]
+#[ignore = "slow"]
+fn commits_move_a_database_to_a_new_volume_through_a_backup() {
+    let machine = Machine::new("places-upgrade");
+    add_directory(&machine, "vault");
+    let server = GitServer::local(&machine);
+    let push = |volume: &str, clients: u32| {
+        let backup = "x-backup: {to: vault, schedule: '0 0 1 1 *'}";
+        let db = format!("volumes: ['{volume}:{DB}'], {backup}");
+        let web = format!("depends_on: [db], deploy: {{replicas: {clients}}}");
+        server.push(&stack(&[("db", &db), ("web", &web)]), "Change");
+    };
+    push("data", 1);
+    machine.run(&format!("git add {}", server.url)).ok();
+    write(&machine, "db", "a");
+    push("data", 0);
+    machine.run("git sync").ok();
+    machine.run("-p shop backup run db").ok();
+    push("more", 0);
+    let (held, advice) = (machine.run("git sync"), "orc backup restore db");
+    held.exits(1).never_says(advice);
+    machine.run("volume forget shop_data").ok();
+    machine.run("git sync").exits(0).says(advice);
+    machine.run("-p shop backup restore db -y").ok();
+    push("more", 1);
+    machine.run("git sync").ok();
+    write(&machine, "db", "b");
+    assert_eq!(files(&machine, "db", DB), "a b");
+
+    push("data", 1);
+    machine.run("volume forget shop_more").ok();
+    machine.run("git sync").exits(0).never_says("empty volume");
+    assert_eq!(files(&machine, "db", DB), "a");
 }

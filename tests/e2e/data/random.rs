@@ -22,7 +22,7 @@ const UP: &str = "-f /srv/compose.yaml up -d";
 
 type Step = fn(&mut Scenario);
 
-const STEPS: [(&str, Step); 17] = [
+const STEPS: [(&str, Step); 18] = [
     ("up on any manager", |s| s.up()),
     ("commit", |s| _ = s.commit("").ok()),
     ("failed commit", |s| {
@@ -101,6 +101,15 @@ const STEPS: [(&str, Step); 17] = [
         s.all(&["-p site exec -T named demo rm /d/newer"]);
         s.server.push(&before, "Revert");
         s.run("git sync").exits(1).says("which it left");
+        s.commit("").ok();
+    }),
+    ("commit long after a copy", |s| {
+        s.commit("").ok();
+        s.copy_volume("site_db", "site_copy");
+        let file = s.file("site", "");
+        let file = file.replace("{db: ,", "{db: {name: site_copy},");
+        s.server.push(&file, "Use the copy");
+        s.run("git sync").exits(1).says("its latest writes");
         s.commit("").ok();
     }),
     ("changed mount target", |s| {

@@ -1,5 +1,5 @@
-//! Finds the services that a request moves from their data to an empty place, or to one that they have left. A commit
-//! is held back, and a user is warned.
+//! Finds the services that a request moves from their data to an empty place, or to an outdated copy. A commit is held
+//! back, and a user is warned.
 //!
 //! Nodes compare a mount with its own past, so they cannot notice that it names another volume or path now.
 
@@ -14,13 +14,24 @@ use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::report::Report;
 
+const UPGRADE_GUIDE: &str =
+    "docs/guides/restoring-backups.md#upgrade-postgresql-to-a-new-major-version";
+
 /// A move that parts a service from its data.
 struct Risk {
     moved: DataMove,
-    /// The record of the new place, if that has files from an earlier time. Otherwise it is empty.
-    left: Option<LeftPlace>,
-    /// Whether both places are whole volumes that orc stores.
-    can_export: bool,
+    content: Content,
+    /// Says how the service keeps its data.
+    remedy: String,
+}
+
+/// What the new place of a service contains.
+enum Content {
+    Empty,
+    /// The files from the time before the service left it.
+    Earlier(LeftPlace),
+    /// Files that cannot be a current copy, because the database still runs on the old place.
+    Stale,
 }
 
 impl super::Up {
@@ -30,30 +41,43 @@ impl super::Up {
         let Some(risk) = self.find_risks(put).await?.into_iter().next() else {
             return Ok(());
         };
-        Err(Failure::new(risk.describe("would start")).hint(format!(
-            "undo that change, or {}; to start without that data, run `{}`",
-            risk.copy_advice(put),
-            risk.moved.from.mount.forget_command()
-        )))
+        let (remedy, forget) = (&risk.remedy, risk.moved.from.mount.forget_command());
+        let forget = format!("run `{forget}`, which deletes no files");
+        let hint = match &risk.content {
+            // Only the user knows which of the two places has the good data.
+            Content::Earlier(left) => format!(
+                "to return to the data in `{}`, {forget}; to keep the current data, {remedy}",
+                left.place
+            ),
+            _ => format!("{remedy}; to start without that data, {forget}"),
+        };
+        Err(Failure::new(risk.describe("would start")).hint(hint))
     }
 
     /// Only warns, because people and scripts switch volumes on purpose. A node that does not answer is no evidence.
     pub(super) async fn warn_of_left_data(&mut self, put: &ApplyStack, output: &dyn Report) {
         for risk in self.find_risks(put).await.unwrap_or_default() {
-            let (service, from) = (&risk.moved.service, &risk.moved.from.place);
-            output.warning(&match &risk.left {
-                // This undoes a start without the data, so a copy would overwrite the only good one.
-                Some(left) if !left.is_outdated => format!(
+            let (service, from) = (&risk.moved.new_service, &risk.moved.from.place);
+            output.warning(&match &risk.content {
+                // This undoes a start without the data, so it is probably no mistake.
+                Content::Earlier(left) if !left.is_outdated => format!(
                     "`{service}` returns to `{}`, without what it has written to `{from}` since r{}",
                     left.place, left.revision
                 ),
                 _ => format!(
-                    "{}; if that is a mistake, undo the change, or {}",
+                    "{}; if that is a mistake, {}",
                     risk.describe("starts"),
-                    risk.copy_advice(put)
+                    risk.remedy
                 ),
             });
         }
+    }
+
+    /// Returns whether a service has a container that may still write.
+    fn is_running(&self, service: &str) -> bool {
+        let view = (self.before.as_ref()).and_then(|view| view.services.get(service));
+        let mut tasks = view.into_iter().flat_map(|view| view.tasks.values());
+        tasks.any(|view| view.task.is_alive() && !view.is_node_down)
     }
 
     /// Also notes the places whose data the user has copied, so that no rollback returns to them.
@@ -94,24 +118,29 @@ impl super::Up {
                 },
                 None => None,
             };
-            let left = filled.and_then(|to| history.left_place(&to.place)).cloned();
-            if let Some(to) = filled.filter(|_| left.is_none()) {
+            let from = &moved.from.place;
+            let content = match filled.map(|to| (to, history.left_place(&to.place))) {
+                None => Content::Empty,
+                Some((_, Some(left))) => Content::Earlier(left.clone()),
                 // The files in a parent directory may be just the old ones, and nobody has seen a device's files.
-                if !to.place.contains(&moved.from.place) && !nodes.has_device(&to.mount) {
-                    self.copied_places.push(moved.from.place);
+                Some((to, None)) if to.place.contains(from) || nodes.has_device(&to.mount) => {
+                    continue;
                 }
-            } else if node.is_some()
-                && risks
-                    .iter()
-                    .all(|risk| risk.moved.from.place != moved.from.place)
-                && nodes.has_files(node, &moved.from.place).await?
-            {
-                let can_export = nodes.is_plain_volume(&moved.from.place)
-                    && (moved.to.as_ref()).is_some_and(|to| nodes.is_plain_volume(&to.place));
+                Some((to, None)) => {
+                    self.copied_places.push(from.clone());
+                    let is_live = moved.is_database && self.is_running(&moved.service);
+                    if !is_live || nodes.may_share_files(from, &to.place) {
+                        continue;
+                    }
+                    Content::Stale
+                }
+            };
+            let is_new = risks.iter().all(|risk| risk.moved.from.place != *from);
+            if node.is_some() && is_new && nodes.has_files(node, from).await? {
                 risks.push(Risk {
+                    remedy: nodes.remedy(&moved, &content),
                     moved,
-                    left,
-                    can_export,
+                    content,
                 });
             }
         }
@@ -121,27 +150,40 @@ impl super::Up {
 
 impl Risk {
     fn describe(&self, starts: &str) -> String {
-        let DataMove {
-            service, from, to, ..
-        } = &self.moved;
-        let new = match (to, &self.left) {
+        let moved = &self.moved;
+        let new = match (&moved.to, &self.content) {
             (None, _) => "empty storage".to_owned(),
-            (Some(to), None) => format!("`{}`, which is empty", to.place),
-            (Some(to), Some(left)) => {
+            (Some(to), Content::Empty) => format!("`{}`, which is empty", to.place),
+            (Some(to), Content::Earlier(left)) => {
                 format!("`{}`, which it left in r{}", to.place, left.revision)
             }
+            (Some(to), Content::Stale) => {
+                format!("`{}`, which may lack its latest writes", to.place)
+            }
         };
-        let old = &from.place;
-        format!("service `{service}` has its data in `{old}`, but {starts} on {new}")
+        let name = match moved.service == moved.new_service {
+            true => String::new(),
+            false => format!("`{}` ", moved.new_service),
+        };
+        let (service, old) = (&moved.service, &moved.from.place);
+        format!("service `{service}` has its data in `{old}`, but {name}{starts} on {new}")
     }
+}
 
-    /// Says how the data gets to the new place. A copy of a running service would miss its last writes.
-    fn copy_advice(&self, put: &ApplyStack) -> String {
-        let (stack, from) = (&put.spec.name, &self.moved.from);
-        let Some(to) = &self.moved.to else {
-            return "mount that data at the path that the service uses".to_owned();
+impl Nodes<'_> {
+    /// Says how a service keeps its data. It stops first, because a copy would otherwise miss its last writes.
+    fn remedy(&self, moved: &DataMove, content: &Content) -> String {
+        let Some(to) = &moved.to else {
+            let volume = self.volume(&moved.from.mount);
+            let is_anonymous = volume.is_some_and(|volume| volume.tracking.owner.is_some());
+            let advice = match is_anonymous && moved.service != moved.new_service {
+                true => "and give the service a named volume before you rename it",
+                false => "or mount that data at the path that the service uses",
+            };
+            return format!("undo the change, {advice}");
         };
-        let (stop, start) = match &put.note.origin {
+        let stack = &self.put.spec.name;
+        let (stop, start) = match &self.put.note.origin {
             RevisionOrigin::Source { source, .. } => {
                 let selection = match *source == stack.0 {
                     true => source.clone(),
@@ -151,14 +193,51 @@ impl Risk {
             }
             _ => ("stop", format!("orc -p {stack} start")),
         };
-        let (old, new) = (&from.place, &to.place);
-        let copy = match (self.can_export, &self.left) {
-            (true, _) => format!("`orc volume export {old} | orc volume import {new} --replace`"),
-            (false, None) => "a copy of the files".to_owned(),
-            // orc cannot see that the files in the new place were replaced.
-            (false, Some(_)) => format!("a copy of the files, `{}`", from.mount.forget_command()),
+        let dump = match moved.is_database && moved.changes_image {
+            true => format!("load a dump if this is another major version (see {UPGRADE_GUIDE}), "),
+            false => String::new(),
         };
-        format!("move the data with `orc -p {stack} {stop}`, {copy} and `{start}`")
+        let copy = self.copy_steps(&moved.from, &to.place, content);
+        format!(
+            "undo the change, {dump}or move the data with `orc -p {stack} {stop}`, {copy} and `{start}`"
+        )
+    }
+
+    /// Returns the steps that copy a directory. Users may take them much later, or twice, so none of them overwrites
+    /// files that have not been saved.
+    fn copy_steps(&self, from: &DataDirectory, new: &Place, content: &Content) -> String {
+        let old = &from.place;
+        // Only a commit is held back. After a warning, the service writes to the new place.
+        let is_empty =
+            matches!(content, Content::Empty) && self.put.note.origin != RevisionOrigin::Up;
+        if self.is_plain_volume(old) && self.is_plain_volume(new) {
+            let pipe = format!("orc volume export {old} | orc volume import {new}");
+            if !is_empty {
+                return format!("`orc volume export {new} -o {new}.tar`, `{pipe} --replace`");
+            }
+            // A new volume would be created on the connected manager, away from the service's other data.
+            let exists = (self.volume(new)).is_some_and(|volume| volume.nodes().next().is_some());
+            let node = self.node_of(old).filter(|_| !exists);
+            return match node.and_then(|node| self.resources.node_names.get(&node)) {
+                Some(node) => format!("`{pipe} --node {node}`"),
+                None => format!("`{pipe}`"),
+            };
+        }
+        let mut steps = Vec::new();
+        steps.extend((!is_empty).then(|| format!("a backup of `{new}`")));
+        steps.push(if self.is_plain_volume(old) {
+            format!("the files from `orc volume export {old} -o {old}.tar`")
+        } else if self.is_plain_volume(new) {
+            let flag = if is_empty { "" } else { " --replace" };
+            format!("`orc volume import {new} FILE{flag}` with a tar archive of the files")
+        } else {
+            "a copy of the files".to_owned()
+        });
+        // Only after an import does orc know that the earlier files were replaced.
+        if matches!(content, Content::Earlier(_)) && !self.is_plain_volume(new) {
+            steps.push(format!("`{}`", from.mount.forget_command()));
+        }
+        steps.join(", ")
     }
 }
 
@@ -187,6 +266,11 @@ impl Nodes<'_> {
 
     fn is_plain_volume(&self, place: &Place) -> bool {
         matches!(place, Place::Volume(_)) && !self.has_device(place)
+    }
+
+    /// Returns whether two places can be the same directory, for example through a link.
+    fn may_share_files(&self, old: &Place, new: &Place) -> bool {
+        old.contains(new) || self.has_device(old) || old.is_on_host() && new.is_on_host()
     }
 
     fn node_of(&self, mount: &Place) -> Option<NodeId> {

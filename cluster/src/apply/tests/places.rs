@@ -171,6 +171,17 @@ fn a_rollback_stays_on_a_copy_and_undoes_a_start_without_the_data() {
 }
 
 #[test]
+fn a_forgotten_volume_gets_its_node_back_when_the_service_leaves_it() {
+    for (settings, expect) in [("new:PG", Some(NodeId(1))), ("old:PG V=2", None)] {
+        let mut state = deployed("x", "old:PG");
+        let forget = DataAction::Forget(Place::parse("old"));
+        change(&mut state, ResourceAction::Data(forget));
+        up(&mut state, web("x", settings)).unwrap();
+        assert_eq!(state.volumes[&volume("old")].node, expect, "{settings}");
+    }
+}
+
+#[test]
 fn a_rollback_restores_code_in_a_path_but_keeps_a_moved_database_with_its_image() {
     let moved = "new:/var/lib/postgresql PGDATA=/var/lib/postgresql/18";
     for (old, new, from, image, expect) in [
