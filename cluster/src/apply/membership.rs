@@ -180,7 +180,7 @@ impl Step<'_> {
                     other.name()
                 ),
                 &format!(
-                    "choose another name with `--name`, or run `orc node rm {}` first",
+                    "choose another name with `--name`; to join a running cluster under this one, first run `orc node rm {}` on a manager",
                     other.name()
                 ),
             ));

@@ -166,8 +166,15 @@ impl State {
             return Ok(());
         };
         let ServiceKey { stack, service } = &rival.service;
+        let (flag, next) = match self.owner_of(stack) {
+            Some((source, ..)) => (
+                " --override",
+                format!(", and then `orc git resume {source}`"),
+            ),
+            None => ("", String::new()),
+        };
         let hint = format!(
-            "stack `{stack}` runs a server on these files; give each stack its own volume or directory, or run `orc -p {stack} stop {service}` first"
+            "stack `{stack}` runs a server on these files; give each stack its own volume or directory, or run `orc -p {stack} stop {service}{flag}` first{next}"
         );
         spec.refuse_second_server(&key.service, &hint)
     }

@@ -22,7 +22,8 @@ fn a_renamed_project_gets_no_second_database_server() {
     machine.kill_engine();
     machine.shell("mv shop store").ok();
     let store = |line: &str| machine.run(&format!("-p store -f store/compose.yaml {line}"));
-    store("up -d").exits(1).says(IN_USE);
+    let refused = store("up -d");
+    refused.exits(1).says(IN_USE).says("starts automatically");
     store("run --rm db demo exit 0").ok();
     machine.run("-p shop down").ok();
     store("up -d").ok();
