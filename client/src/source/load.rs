@@ -14,6 +14,9 @@ use crate::limits::MANIFEST_ERRORS;
 use crate::project::mention_attributes_without_effect;
 use crate::report::{Messages, Report};
 
+const UNCOMMITTED_SECRETS: &str =
+    "if it holds passwords, do not commit it, but see docs/guides/secrets.md#secrets-with-gitops";
+
 /// Reads the `orc.yaml` in a directory of a repository, if there is one.
 pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
     let read = read_manifest(repository, path, &|name, _| name.to_owned(), false)?;
@@ -164,8 +167,15 @@ impl StackLoader<'_> {
         let mut all = site
             .for_source(self.root, self.settings.restricted)
             .findings(&loaded);
-        if let Some(error) = first_error(&all, &loaded.sources, self.root) {
-            return Err(error);
+        if let Some(error) = all.iter().find(|finding| finding.is_error()) {
+            let text = located(error, &loaded, self.root);
+            // Git usually ignores an environment file, and committing it is the wrong correction.
+            let is_unreadable =
+                error.code == Code::File && error.span.is_some() && error.hint.is_none();
+            return Err(match is_unreadable {
+                true => format!("{text}; {UNCOMMITTED_SECRETS}"),
+                false => text,
+            });
         }
         // The host need not have the paths of the repository.
         let mounts = crate::host::mounts_below(&loaded, self.root);
@@ -297,6 +307,10 @@ mod tests {
         check(
             "--- web/compose.yaml\nservices: {db: {provider: {type: sh}}}",
             "web/compose.yaml:1:27: service `db`: `provider` runs an executable",
+        );
+        check(
+            "--- web/compose.yaml\nservices: {web: {image: a, env_file: .env}}",
+            "web/compose.yaml:1:38: cannot read the environment file .env: it does not exist; if it holds passwords",
         );
         check(
             "services: {web: {image: a}}\n--- web/README\n",

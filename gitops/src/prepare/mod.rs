@@ -118,9 +118,15 @@ fn check_secrets(origin: Origin<'_>, project: &Project) -> Result<(), String> {
                 .strip_prefix(origin.files.commit().root())
                 .unwrap_or(path)
                 .display();
+            let advice = match (section, error.kind()) {
+                ("secrets", std::io::ErrorKind::NotFound) => {
+                    "; do not commit it, but see docs/guides/secrets.md#secrets-with-gitops"
+                }
+                _ => "",
+            };
             return Err(origin.error(
                 &[section, key, "file"],
-                format!("cannot read `{path}`: {error}"),
+                format!("cannot read `{path}`: {error}{advice}"),
             ));
         }
     }
