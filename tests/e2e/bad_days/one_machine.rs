@@ -111,5 +111,11 @@ fn a_build_that_copies_live_data_says_so() {
         .run("up -d --build")
         .exits(0)
         .never_says("pgdata");
+    // A restore keeps the replaced files in such a directory.
+    machine
+        .file("pgdata-before-20260101-120000/row", "x")
+        .run("build")
+        .exits(0)
+        .says("add the line `pgdata-before-20260101-120000`");
     machine.leaves_nothing();
 }
