@@ -206,6 +206,8 @@ impl Target {
         if self.report_if_empty(output) {
             return Ok(());
         }
+        let stored = self.watch.stored();
+        super::other_project::warn(&mut self.client, &self.scope, stored, output).await;
         if self.dry_run {
             return self.plan("stop", |task| task.task.is_alive(), output);
         }

@@ -4,7 +4,27 @@ use std::path::{Path, PathBuf};
 
 use cluster::view::StackView;
 
+use super::scope::Scope;
 use crate::Client;
+use crate::report::Report;
+
+/// Warns if a command is about to stop the containers of another project with the same name.
+pub(super) async fn warn(
+    client: &mut Client,
+    scope: &Scope,
+    view: Option<&StackView>,
+    output: &dyn Report,
+) {
+    let stack = &scope.stack.name;
+    if let Some(file) = scope.selecting_file().filter(|_| view.is_some())
+        && let Some(directory) = find(client, stack, view, file).await
+    {
+        output.warning(&format!(
+            "stack `{stack}` was started from another project, in {}",
+            directory.display()
+        ));
+    }
+}
 
 /// Returns the directory of another project on this machine that has deployed a stack, given the first Compose file of this
 /// one. A project that was moved, and a checkout on someone else's machine, are not other projects.
