@@ -249,7 +249,7 @@ impl crate::jobs::Action {
             | Self::Resume { .. }
             | Self::Abort { .. }
             | Self::Revert { .. } => ClusterVersion::CHECKED_BACKUPS,
-            Self::StartWith { .. } => ClusterVersion::DATA_CHECKS,
+            Self::StartWith { .. } | Self::Warn { .. } => ClusterVersion::DATA_CHECKS,
             _ => ClusterVersion::JOBS,
         }
     }

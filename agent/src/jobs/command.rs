@@ -9,7 +9,7 @@ use runtime::ExecConfig;
 use tokio::io::AsyncWriteExt;
 use tokio::process::ChildStdin;
 
-use super::{Done, Failure, Work, failed};
+use super::{Done, Failure, Work, command_failed, failed};
 use crate::backend::{Command, ExecEvent};
 
 impl Work {
@@ -17,10 +17,10 @@ impl Work {
     pub(super) fn begin_once(&self, service: &str) -> Done<()> {
         let file = self.create_directory()?.join(format!("began-{service}"));
         match File::create_new(&file) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(Failure(
-                Verdict::Unknown,
-                "the engine on its node restarted during the run".to_owned(),
-            )),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(Failure {
+                verdict: Verdict::Unknown,
+                ..failed("the engine on its node restarted during the run")
+            }),
             created => {
                 created?;
                 Ok(file
@@ -73,7 +73,9 @@ impl Work {
                 (ExecEvent::Stdout(bytes) | ExecEvent::Stderr(bytes), _) => output.write(&bytes),
                 (ExecEvent::Ended(0), _) => return Ok(count),
                 (ExecEvent::Ended(code), _) => {
-                    return Err(failed(format!("its command exited with code {code}")));
+                    return Err(command_failed(format!(
+                        "its command exited with code {code}"
+                    )));
                 }
             }
         }

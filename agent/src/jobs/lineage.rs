@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use cluster::jobs::{RESET_NOTE, Save, Snapshot};
+use cluster::jobs::{BackupWarnings, Save, Snapshot};
 
 use super::Work;
 
@@ -42,9 +42,12 @@ impl Work {
 
 impl Reset {
     /// Returns the end of the run's summary. Until a backup has succeeded, each one notices the reset again.
-    pub(super) fn acknowledge(self) -> String {
+    pub(super) fn acknowledge(self, warnings: &mut BackupWarnings) -> String {
         remember(&self.file, self.serial);
-        format!("{RESET_NOTE}{}", self.forgotten_id)
+        let id = warnings.forgotten_id.insert(self.forgotten_id);
+        format!(
+            "; its node's disk was reset to an earlier state, so the data may be older than backup {id}"
+        )
     }
 }
 

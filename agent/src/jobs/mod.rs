@@ -28,8 +28,7 @@ use std::time::Duration;
 
 use api::node::WorkProgress;
 use backup::Restic;
-use cluster::compose_spec::Consistency;
-use cluster::jobs::{FAILED_DUMP_NOTE, JobKey, Order, Repository, Save, Step, Verdict};
+use cluster::jobs::{BackupWarnings, JobKey, Order, OrderResult, Repository, Save, Step, Verdict};
 use futures_util::Stream;
 use images::volume::Replacement;
 use tokio::sync::watch;
@@ -61,7 +60,12 @@ struct Work {
 }
 
 /// The end of a step that has not succeeded.
-struct Failure(Verdict, String);
+struct Failure {
+    verdict: Verdict,
+    reason: String,
+    /// Whether the user's command has failed, rather than orc or the backup target.
+    is_from_command: bool,
+}
 
 /// The result of a step, in words.
 type Done<T = String> = Result<T, Failure>;
@@ -73,7 +77,18 @@ impl<E: std::error::Error> From<E> for Failure {
 }
 
 fn failed(text: impl Into<String>) -> Failure {
-    Failure(Verdict::Failed, text.into())
+    Failure {
+        verdict: Verdict::Failed,
+        reason: text.into(),
+        is_from_command: false,
+    }
+}
+
+fn command_failed(text: impl Into<String>) -> Failure {
+    Failure {
+        is_from_command: true,
+        ..failed(text)
+    }
 }
 
 impl NodeService {
@@ -147,17 +162,18 @@ fn name_of(step: &Step) -> Option<String> {
 
 impl Work {
     async fn perform(self, step: Step, timeout_ms: u64) {
-        let work = Box::pin(self.dispatch(step));
-        let end = match tokio::time::timeout(Duration::from_millis(timeout_ms), work).await {
-            Ok(Ok(text)) => (Verdict::Succeeded, text),
-            Ok(Err(Failure(verdict, text))) => (verdict, text),
-            Err(_) => (Verdict::Failed, "it has reached its time limit".to_owned()),
+        let mut warnings = BackupWarnings::default();
+        let work = Box::pin(self.dispatch(step, &mut warnings));
+        let result = tokio::time::timeout(Duration::from_millis(timeout_ms), work).await;
+        let end = match result.unwrap_or_else(|_| Err(failed("it has reached its time limit"))) {
+            Ok(text) => OrderResult(Verdict::Succeeded, text, warnings),
+            Err(failure) => OrderResult(failure.verdict, failure.reason, Default::default()),
         };
         self.progress
             .send_modify(|own| own.end_json = api::convert::to_json(&end));
     }
 
-    async fn dispatch(&self, step: Step) -> Done {
+    async fn dispatch(&self, step: Step, warnings: &mut BackupWarnings) -> Done {
         match step {
             Step::Check(repository) => self.restic(repository, "").check().await?,
             Step::CheckRoom { repository, bytes } => {
@@ -177,7 +193,7 @@ impl Work {
                 let command = self.start_command(task, command, false).await?;
                 self.finish_command(command, None).await?;
             }
-            Step::Save(save) => return self.save_with_fallback(*save).await,
+            Step::Save(save) => return self.save_with_fallback(*save, warnings).await,
             Step::Fetch(fetch) => self.fetch(*fetch).await?,
             Step::Switch(service) => return self.switch(&service).await,
             Step::KeepDump {
@@ -199,21 +215,20 @@ impl Work {
     }
 
     /// Saves the files if the order allows that, and the dump command has failed rather than the target.
-    async fn save_with_fallback(&self, mut order: Save) -> Done {
-        let is_dump = matches!(order.consistency, Consistency::Dump { .. });
-        match (self.save(&order).await, order.fallback.take()) {
-            (Err(Failure(_, reason)), Some(fallback))
-                if is_dump && reason.starts_with("its command ") =>
-            {
+    async fn save_with_fallback(&self, mut order: Save, warnings: &mut BackupWarnings) -> Done {
+        match (self.save(&order, warnings).await, order.fallback.take()) {
+            (Err(failure), Some(fallback)) if failure.is_from_command => {
                 order.consistency = fallback;
-                let summary = self.save(&order).await;
-                let summary = summary.map_err(|Failure(verdict, second)| {
-                    Failure(
-                        verdict,
-                        format!("{reason}; cannot save the files instead: {second}"),
-                    )
+                let reason = &failure.reason;
+                let summary = self.save(&order, warnings).await;
+                let summary = summary.map_err(|second| Failure {
+                    reason: format!("{reason}; cannot save the files instead: {}", second.reason),
+                    ..second
                 })?;
-                Ok(format!("{summary}{FAILED_DUMP_NOTE}{reason}"))
+                warnings.dump_failure = Some(reason.clone());
+                Ok(format!(
+                    "{summary}; the files were saved instead of the dump, because {reason}"
+                ))
             }
             (result, _) => result,
         }

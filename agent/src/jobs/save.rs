@@ -3,12 +3,12 @@
 use backup::{Listing, Parent, ReadData, Restic, View, Written};
 use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Mark, SHRUNK_NOTE, Save, Snapshot};
+use cluster::jobs::{BackupWarnings, Mark, Save, Snapshot};
 use cluster::step::Transfer;
 use tokio::task::block_in_place;
 
 use super::data::Data;
-use super::{Done, Failure, Work, failed};
+use super::{Done, Failure, Work, command_failed, failed};
 
 /// The snapshots of one attempt, which do not count yet.
 #[derive(Default)]
@@ -39,10 +39,12 @@ struct Completed {
     upload: Upload,
     /// What is wrong with older backups in the repository.
     damage: Option<backup::Error>,
+    /// See [`BackupWarnings::shrinkage`].
+    shrinkage: Option<(u64, u64)>,
 }
 
 impl Work {
-    pub(super) async fn save(&self, order: &Save) -> Done {
+    pub(super) async fn save(&self, order: &Save, warnings: &mut BackupWarnings) -> Done {
         let mut data = self.data_of(order).await?;
         let restic = self.restic(order.repository.clone(), "saving");
         self.show("opening the repository".to_owned());
@@ -71,7 +73,7 @@ impl Work {
             .attempt(order, &restic, &data, old, parent(&listing, series))
             .await
         {
-            Err(Failure(_, reason)) if backup::is_out_of_space(&reason) => {
+            Err(Failure { reason, .. }) if backup::is_out_of_space(&reason) => {
                 self.show("removing unused data from the full target".to_owned());
                 if let Err(error) = restic.free_space(series).await {
                     return Err(failed(format!(
@@ -102,7 +104,8 @@ impl Work {
         let mut summary = self
             .remove_expired(order, &restic, &listing, &completed)
             .await;
-        summary.extend(block_in_place(|| reset.map(|reset| reset.acknowledge())));
+        summary.extend(reset.map(|reset| block_in_place(|| reset.acknowledge(warnings))));
+        warnings.shrinkage = completed.shrinkage;
         let backup = &completed.backup;
         // Files are saved as they are, but such a dump may not allow a rollback.
         if backup.has(Mark::Shrunk) && backup.is_dump() && backup.is_before_update {
@@ -146,12 +149,11 @@ impl Work {
         }
         backup.bytes = upload.main.bytes;
         let files_bytes = upload.files.as_ref().map(|files| files.bytes);
-        if order.checks_size
-            && let Some((before, now)) = backup::shrinkage(old, &backup, files_bytes)
-        {
+        let shrinkage = backup::shrinkage(old, &backup, files_bytes).filter(|_| order.checks_size);
+        if let Some((before, now)) = shrinkage {
             backup.mark(Mark::Shrunk);
             upload.note += &format!(
-                "{SHRUNK_NOTE}{} to {}, so all earlier backups are kept",
+                "; it has shrunk from {} to {}, so all earlier backups are kept",
                 size(before),
                 size(now)
             );
@@ -163,6 +165,7 @@ impl Work {
             backup,
             upload,
             damage,
+            shrinkage,
         })
     }
 
@@ -215,7 +218,7 @@ impl Work {
         // After a failure the input stays open until `restic` is dead, so it writes no snapshot.
         let feed = async {
             if self.finish_command(command, input.as_mut()).await? == 0 {
-                return Err(failed("its command has printed an empty dump"));
+                return Err(command_failed("its command has printed an empty dump"));
             }
             input = None;
             Ok(())

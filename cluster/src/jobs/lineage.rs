@@ -12,14 +12,6 @@ const AFTER_FAILED_RELEASE: &str = "after-failed-release";
 /// How many of the backups that a node has forgotten stay, whatever `keep` says.
 const FORGOTTEN_KEPT: usize = 3;
 
-/// Precedes the ID of the newest forgotten backup in the result of a run. The list of problems recognizes this text.
-#[doc(hidden)] // Only for agents.
-pub const RESET_NOTE: &str =
-    "; its node's disk was reset to an earlier state, so the data may be older than backup ";
-/// Precedes the error of a dump in the result of a run. The list of problems recognizes this text.
-#[doc(hidden)] // Only for agents.
-pub const FAILED_DUMP_NOTE: &str = "; the files were saved instead of the dump, because ";
-
 impl Snapshot {
     /// Numbers a new backup of a node, and makes it keep the backups after the one that the node remembers. Returns the
     /// number, and the newest forgotten backup. `old` begins with the oldest snapshot.

@@ -27,12 +27,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
 pub use self::coverage::DumpScope;
 pub use self::data::{Destination, Location, Saved, Snapshot};
-pub use self::lineage::{FAILED_DUMP_NOTE, RESET_NOTE};
-pub use self::notes::{Mark, SHRUNK_NOTE, data_id};
-pub use self::orders::{Call, Fetch, Order, Repository, Save, SavedFile, Step};
+pub use self::notes::{Mark, data_id};
+pub use self::orders::{Call, Fetch, Order, OrderResult, Repository, Save, SavedFile, Step};
 pub use self::recovery::Recovery;
 pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
-pub use self::run::{Cause, RestorePhase, RestoreProgress, Run, RunOptions, Verdict};
+pub use self::run::{
+    BackupWarnings, Cause, RestorePhase, RestoreProgress, Run, RunOptions, Verdict,
+};
 pub use self::site::{RepositoryName, RestoredSite};
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
@@ -133,6 +134,12 @@ pub enum Action {
     Target(String, Option<Target>),
     /// Begins a run for a user.
     StartWith { job: JobKey, options: RunOptions },
+    /// Records what a backup has noticed.
+    Warn {
+        job: JobKey,
+        number: u64,
+        warnings: BackupWarnings,
+    },
     /// Asks the leader to stop a run.
     Cancel { job: JobKey, number: u64 },
     /// Starts the services of a restore on the restored data.

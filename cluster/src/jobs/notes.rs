@@ -15,10 +15,6 @@ const MIGRATED: &str = "migrated=";
 const POLICY: &str = "keep=";
 const REPOSITORY: &str = "repository=";
 
-/// Follows the size in the result of a backup with [`Mark::Shrunk`]. The list of problems recognizes this text.
-#[doc(hidden)] // Only for agents.
-pub const SHRUNK_NOTE: &str = "; it has shrunk from ";
-
 /// A property of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -7,7 +7,7 @@ use compose_spec::{Consistency, Keep};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Destination, JobKey, RepositoryName, Snapshot};
+use super::{BackupWarnings, Destination, JobKey, RepositoryName, Snapshot, Verdict};
 use crate::{ServiceKey, TaskId, Timestamp, VolumeName};
 
 /// The address and the keys of a target, or of one repository in it.
@@ -63,6 +63,16 @@ pub struct Order {
     /// The work.
     pub step: Step,
 }
+
+/// The result of an [`Order`]: its verdict, a text, and the warnings of a backup. Leaders before 0.5 expect only the first
+/// two, but their orders never lead to warnings.
+#[doc(hidden)] // Only for agents and the job controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderResult(
+    pub Verdict,
+    pub String,
+    #[serde(default, skip_serializing_if = "BackupWarnings::is_empty")] pub BackupWarnings,
+);
 
 /// The work of an [`Order`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -240,4 +250,19 @@ pub struct SavedFile {
     pub permissions: String,
     /// The time of the last modification, in the format of RFC 3339.
     pub mtime: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_without_warnings_has_the_form_of_earlier_releases() {
+        let released = r#"["succeeded","saved"]"#;
+        let mut result: OrderResult = serde_json::from_str(released).unwrap();
+        assert_eq!(serde_json::to_string(&result).unwrap(), released);
+        result.2.shrinkage = Some((9, 1));
+        let json = serde_json::to_string(&result).unwrap();
+        assert_eq!(serde_json::from_str::<OrderResult>(&json).unwrap(), result);
+    }
 }

@@ -36,6 +36,42 @@ pub struct Run {
     /// The flags of the user's command.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub options: RunOptions,
+    /// What a backup has noticed.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub warnings: BackupWarnings,
+}
+
+/// The signs that a successful backup may not have the right data.
+#[doc(hidden)] // Only for agents and orc's front ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupWarnings {
+    /// The earlier and the new size in bytes, if the backup has shrunk.
+    pub shrinkage: Option<(u64, u64)>,
+    /// Why the dump has failed, if the files were saved instead.
+    pub dump_failure: Option<String>,
+    /// The ID of the newest backup that the node has forgotten, because its disk was reset to an earlier state.
+    pub forgotten_id: Option<String>,
+}
+
+impl BackupWarnings {
+    /// Returns whether there is nothing to warn about.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        crate::is_default(self)
+    }
+
+    /// Describes the loss of size: `from 20 MB to 1 kB`.
+    #[must_use]
+    pub fn shrinkage_text(&self) -> Option<String> {
+        let size = |done_bytes| crate::step::Transfer {
+            done_bytes,
+            total_bytes: 0,
+        };
+        let (before, now) = self.shrinkage?;
+        Some(format!("from {} to {}", size(before), size(now)))
+    }
 }
 
 /// The flags of a command that starts a run.

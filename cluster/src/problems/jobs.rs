@@ -1,17 +1,9 @@
 //! The problems of jobs, backups and rollbacks with data.
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::jobs::{
-    Cause, FAILED_DUMP_NOTE, Job, JobKey, RESET_NOTE, RESTORE, RollbackStatus, Run, SHRUNK_NOTE,
-    Verdict,
-};
+use crate::jobs::{Cause, Job, JobKey, RESTORE, RollbackStatus, Verdict};
 use crate::limits::HARMLESS_FAILURE_MS;
 use crate::{RevisionOrigin, ServiceKey, StackName, State};
-
-/// Returns the text that follows a note in the result of a run.
-fn text_after<'a>(run: &'a Run, note: &str) -> Option<&'a str> {
-    run.detail.split_once(note)?.1.split(';').next()
-}
 
 impl Survey {
     /// Checks the last run of a job.
@@ -59,8 +51,8 @@ impl Survey {
 
     fn check_backup_size(&mut self, key: &JobKey, job: &Job) {
         let Some(run) = &job.last_success else { return };
-        if let Some(sizes) = text_after(run, SHRUNK_NOTE) {
-            let message = format!("the backup of {} has shrunk from {sizes}", key.service);
+        if let Some(sizes) = run.warnings.shrinkage_text() {
+            let message = format!("the backup of {} has shrunk {sizes}", key.service);
             let subject = Subject::Service {
                 key: key.service.clone(),
             };
@@ -76,7 +68,7 @@ impl Survey {
             .as_ref()
             .filter(|_| job.failure().is_none());
         if let Some((run, reason)) =
-            run.and_then(|run| Some((run, text_after(run, FAILED_DUMP_NOTE)?)))
+            run.and_then(|run| Some((run, run.warnings.dump_failure.as_ref()?)))
         {
             let ServiceKey { stack, service } = &key.service;
             let message = format!(
@@ -93,7 +85,8 @@ impl Survey {
     /// Checks whether a recent backup has found that its node's disk was reset, and nobody has restored the data since.
     fn check_reset(&mut self, state: &State, key: &JobKey, job: &Job) {
         let mut runs = job.history.iter().rev();
-        let Some((run, id)) = runs.find_map(|run| Some((run, text_after(run, RESET_NOTE)?))) else {
+        let Some((run, id)) = runs.find_map(|run| Some((run, run.warnings.forgotten_id.as_ref()?)))
+        else {
             return;
         };
         let restore = state.jobs.get(&JobKey::new(&key.service, RESTORE));

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::node::WorkOrder;
-use cluster::jobs::{JobKey, Location, Order, Step, Verdict};
+use cluster::jobs::{JobKey, Location, Order, OrderResult, Step, Verdict};
 use cluster::{NodeId, VolumeName};
 use manager::WholeState;
 use tokio::sync::watch;
@@ -139,12 +139,8 @@ impl Jobs {
         let mut messages = client.node.work(request).await?.into_inner();
         while let Some(message) = messages.message().await? {
             if !message.end_json.is_empty() {
-                return Ok(
-                    match api::convert::from_json(&message.end_json, "the result")? {
-                        (Verdict::Succeeded, text) => Ok(decode_reply(&order.step, text)),
-                        (verdict, reason) => Err(RunError { verdict, reason }),
-                    },
-                );
+                let result = api::convert::from_json(&message.end_json, "the result")?;
+                return Ok(decode_result(&order.step, result));
             }
             self.show(&order.job, message.text);
         }
@@ -168,17 +164,27 @@ impl Jobs {
 }
 
 /// The protocol with the nodes, which includes those of release 0.3, carries each result as text.
-fn decode_reply(step: &Step, text: String) -> Reply {
+fn decode_result(step: &Step, OrderResult(verdict, text, warnings): OrderResult) -> Outcome {
+    if verdict != Verdict::Succeeded {
+        return Err(RunError {
+            verdict,
+            reason: text,
+        });
+    }
     let location = |line: &str| match line.starts_with('/') {
         true => Location::Host(line.to_owned()),
         false => Location::Volume(VolumeName(line.to_owned()), String::new()),
     };
-    match step {
+    Ok(match step {
+        Step::Save(_) => Reply::Saved {
+            summary: text,
+            warnings,
+        },
         Step::Switch(_) | Step::Revert { .. } => Reply::Switched {
             kept: text.lines().map(location).collect(),
         },
         _ => Reply::Done { summary: text },
-    }
+    })
 }
 
 impl From<Status> for RunError {

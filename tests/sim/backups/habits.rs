@@ -81,10 +81,16 @@ impl Life {
         self.write_and_back_up(0)?;
         let newer = (self.vault().last_id.clone(), self.files()?.rows.clone());
         let key = (format!("stacks/{}", self.key), self.world.rng.next());
+        let warning = format!("backup {} may have newer data", newer.0);
         self.promised.insert(key, newer);
         *self.files()? = snapshot.0;
         self.vault().serials = snapshot.1;
-        self.write_and_back_up(0)
+        self.write_and_back_up(0)?;
+        let mut problems = self.world.problems().into_iter();
+        match problems.any(|problem| problem.message.contains(&warning)) {
+            true => Ok(()),
+            false => Err("the reset is not listed as a problem".to_owned()),
+        }
     }
 
     /// Lets the dumps of some weeks lose their rows, although they exit with 0.

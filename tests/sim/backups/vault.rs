@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::jobs::{Fetch, Location, Order, Save, Saved, Snapshot, Step};
+use cluster::jobs::{BackupWarnings, Fetch, Location, Order, Save, Saved, Snapshot, Step};
 use cluster::{Timestamp, VolumeName};
 use controllers::jobs::core::{Reply, RunError};
 
@@ -39,7 +39,7 @@ impl Vault {
         order: &Order,
     ) -> Result<Reply, RunError> {
         match &order.step {
-            Step::Save(save) => self.save(world, host, save)?,
+            Step::Save(save) => return Ok(self.save(world, host, save)?),
             Step::Fetch(fetch) => self.fetch(fetch)?,
             Step::Revert { .. } if world.has(Sabotage::IgnoredReverts) => {}
             Step::Switch(_) | Step::Revert { .. } => {
@@ -61,7 +61,7 @@ impl Vault {
         Ok(Reply::DONE)
     }
 
-    fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<(), String> {
+    fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<Reply, String> {
         let spec = &world.leader_state()?.tasks[&save.task].spec;
         let location = spec
             .location_of(&spec.compose.volumes[0])
@@ -83,13 +83,15 @@ impl Vault {
         let repository = &save.repository.location;
         let old = self.repositories.entry(repository.clone()).or_default();
         let serial = self.serials.entry(repository.clone()).or_default();
-        *serial = snapshot.follow(old, save.node.ok_or("no node")?, *serial).0;
-        self.upload(
-            &save.repository.location,
-            snapshot,
-            files.clone(),
-            save.keep,
-        )
+        let (next, forgotten) = snapshot.follow(old, save.node.ok_or("no node")?, *serial);
+        *serial = next;
+        let mut warnings = BackupWarnings::default();
+        warnings.forgotten_id = forgotten.map(|backup| backup.id.clone());
+        self.upload(repository, snapshot, files.clone(), save.keep)?;
+        Ok(Reply::Saved {
+            summary: String::new(),
+            warnings,
+        })
     }
 
     pub(super) fn upload(

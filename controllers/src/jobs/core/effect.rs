@@ -1,7 +1,7 @@
 //! The work that the job controller asks for, and its results.
 
 use cluster::jobs::{
-    Action, JobKey, Location, Order, Repository, RepositoryName, Snapshot, Verdict,
+    Action, BackupWarnings, JobKey, Location, Order, Repository, RepositoryName, Snapshot, Verdict,
 };
 use cluster::{ChangeKind, NodeId, ResourceAction, ServiceKey};
 
@@ -55,6 +55,10 @@ pub enum Reply {
     Done {
         summary: String,
     },
+    Saved {
+        summary: String,
+        warnings: BackupWarnings,
+    },
     /// The node has put other data in place, and the data that it replaced is at these locations.
     Switched {
         kept: Vec<Location>,
@@ -103,7 +107,7 @@ impl Reply {
 
     pub(super) fn summary(self) -> String {
         match self {
-            Self::Done { summary } => summary,
+            Self::Done { summary } | Self::Saved { summary, .. } => summary,
             _ => String::new(),
         }
     }

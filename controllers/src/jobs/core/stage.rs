@@ -9,6 +9,7 @@ pub enum Stage {
     Place,
     /// The command or the backup itself.
     Main,
+    RecordWarnings,
     Open {
         service: String,
     },

@@ -314,7 +314,7 @@ async fn warn_if_shrunk(client: &mut Client, key: &JobKey, output: &Output) -> O
     let run = overview
         .job(key)
         .and_then(|view| view.job.last_success.as_ref());
-    if run.is_some_and(|run| run.detail.contains(client::cluster::jobs::SHRUNK_NOTE)) {
+    if run.is_some_and(|run| run.warnings.shrinkage.is_some()) {
         output.warning(&format!(
             "the backup of `{}` may be incomplete; {}",
             key.service.service,
