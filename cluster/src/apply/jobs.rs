@@ -1,11 +1,10 @@
 //! Keeps the records of jobs, and begins and ends their runs.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{Action, Cause, Job, JobKey, MARK, RestoreProgress, Run, Verdict, Work};
-use crate::{Event, OneOff, Refusal, RunState, Service, ServiceKey, ServiceSpec, TaskId, limits};
+use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, Verdict, Work};
+use crate::{Event, Refusal, RunState, Service, ServiceKey, limits};
 
 impl Step<'_> {
     pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
@@ -19,11 +18,8 @@ impl Step<'_> {
             Action::Start(key, cause) => self.start_run(&key, cause)?,
             Action::StartWith { job, options } => {
                 let backups = self.state.backups_of(&job.service.stack);
-                if !options
-                    .services
-                    .iter()
-                    .all(|name| backups.contains_key(name))
-                {
+                let has_backups = |name| backups.contains_key(name);
+                if !options.services.iter().all(has_backups) {
                     return Err(conflict(
                         "only services with `x-backup` can be tested".to_owned(),
                     ));
@@ -54,6 +50,17 @@ impl Step<'_> {
                 self.set_run(&services, &crate::RunAction::Stop(Default::default()))?
             }
             Action::Target(name, target) => self.set_target(name, target)?,
+            Action::Warn {
+                job,
+                number,
+                mut warnings,
+            } => {
+                let texts = [&mut warnings.dump_failure, &mut warnings.forgotten_id];
+                for text in texts.into_iter().flatten() {
+                    *text = text.chars().take(limits::RUN_DETAIL_CHARS).collect();
+                }
+                self.running(&job, number)?.warnings = warnings;
+            }
             Action::Cancel { job, number } => self.running(&job, number)?.is_cancelled = true,
             Action::Resume { job, number } => self.resume_after_restore(&job, number)?,
             Action::Abort {
@@ -167,6 +174,7 @@ impl Step<'_> {
             is_cancelled: false,
             restore,
             options: Default::default(),
+            warnings: Default::default(),
         };
         if let Some(detail) = obstacle {
             job.record(Run {
@@ -186,42 +194,6 @@ impl Step<'_> {
             self.finish_run(key, Verdict::Failed, format!("it cannot start: {refusal}"));
         }
         Ok(())
-    }
-
-    fn create_run_container(
-        &mut self,
-        key: &JobKey,
-        number: u64,
-        command: Vec<String>,
-    ) -> Result<(), Refusal> {
-        let service = self.find_active_service(&key.service)?;
-        let mut deployed = service.spec.clone();
-        self.state.pin_deployed_image(&key.service, &mut deployed);
-        let (spec, home) = (spec_of_run(key, &deployed, command), service.home);
-        let name = key.container(number);
-        self.state.check_one_off(&name, &spec)?;
-        self.create_one_off(name.clone(), spec, false)?;
-        if let Some(created) = self
-            .state
-            .service(&name)
-            .filter(|_| home.is_some())
-            .cloned()
-        {
-            self.store_service(&name, Service { home, ..created });
-        }
-        Ok(())
-    }
-
-    /// Records the task of a run's container.
-    pub(super) fn place_run(&mut self, id: TaskId) {
-        let Some(task) = self.state.tasks.get(&id) else {
-            return;
-        };
-        let key = task.spec.job_of_run(&task.service.stack);
-        let job = key.and_then(|key| self.state.jobs.get_mut(&key));
-        if let Some(run) = job.and_then(|own| own.running.as_mut()) {
-            run.place.get_or_insert((id, task.node));
-        }
     }
 
     pub(super) fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
@@ -328,39 +300,4 @@ impl Job {
                 .remove(usize::from(Some(self.history[0].number) == failure));
         }
     }
-}
-
-/// Returns the container of a run. It is not a replica, so it has no ports, names or health checks.
-fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -> ServiceSpec {
-    let mut spec = ServiceSpec::clone(service);
-    spec.leave_replicas();
-    let own = &mut spec.compose;
-    own.command = Some(command)
-        .filter(|words| !words.is_empty())
-        .or(own.command.take());
-    (own.container_name, own.mac_address, own.ports) = Default::default();
-    (own.pre_start, own.post_start, own.pre_stop) = Default::default();
-    own.restart = Some("no".to_owned());
-    own.healthcheck = Some(compose_spec::Healthcheck {
-        disable: true,
-        ..Default::default()
-    });
-    // A late run after a reboot waits for the database. It must not run again when that restarts.
-    own.depends_on
-        .values_mut()
-        .for_each(|own| own.restart = false);
-    let extensions = &mut own.extensions.0;
-    extensions.retain(|name, _| name == ServiceSpec::KEPT_FROM_HOST);
-    extensions.insert(MARK.to_owned(), key.name.as_str().into());
-    // Proxies such as Traefik would send requests to a container with the labels of the service.
-    own.labels.clear();
-    for attachment in spec.networks.values_mut() {
-        (attachment.mac, attachment.aliases) = Default::default();
-    }
-    spec.one_off = Some(OneOff {
-        service: key.service.service.clone(),
-        auto_remove: true,
-        standalone: None,
-    });
-    spec
 }

@@ -21,6 +21,7 @@ mod followed;
 mod forget;
 mod homes;
 mod import;
+mod job_containers;
 mod jobs;
 pub(crate) mod lan;
 mod left_places;
@@ -285,7 +286,9 @@ impl Step<'_> {
             return;
         };
         let mut networks: Vec<NetworkName> = service.networks().cloned().collect();
-        if let Some(old) = stack.services.get(&key.service) {
+        let old = stack.services.get(&key.service);
+        let has_new_code = old.is_some_and(|old| job_containers::has_other_code(old, &service));
+        if let Some(old) = old {
             self.state.lookup.remove_service(key, old);
             networks.extend(old.networks().cloned());
         }
@@ -298,6 +301,9 @@ impl Step<'_> {
         }
         self.state.touched.capacity_freed = true;
         self.touch_service(key);
+        if has_new_code {
+            self.skip_waiting_runs(key);
+        }
     }
 
     /// Applies `change` to each task of a service. `change` returns whether it changed the task.
