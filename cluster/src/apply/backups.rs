@@ -213,6 +213,19 @@ impl Step<'_> {
         changed
     }
 
+    /// Repeats a service's failed backup that an update waits for, because a restart may fix the cause.
+    pub(super) fn retry_awaited_backup(&mut self, service: &ServiceKey) {
+        let key = JobKey::new(service, BACKUP);
+        if self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS
+            && let Some(job) = self.state.jobs.get_mut(&key)
+            && let Some(update) = job.update.as_mut().filter(|update| update.has_failed)
+        {
+            update.has_failed = false;
+            self.release_update(&key, true);
+            self.events.insert(Event::Jobs);
+        }
+    }
+
     /// Makes the scheduler look at a stack again, if the wait for one of its backups has changed.
     pub(super) fn release_update(&mut self, key: &JobKey, has_changed: bool) {
         if has_changed && self.state.stacks.contains_key(&key.service.stack) {
@@ -253,7 +266,13 @@ impl Step<'_> {
             .chain(needed)
             .filter(|name| request.spec.services.contains_key(*name));
         request.services = started.cloned().collect();
-        self.apply_stack(request, crate::access::Deployer::Engine)
+        self.apply_stack(request, crate::access::Deployer::Engine)?;
+        for (name, snapshot) in backups.iter().filter(|_| !only_dumps) {
+            if !self.state.is_replicated(&ServiceKey::new(stack, name)) {
+                self.restart_after_load(&ServiceKey::new(&stack.copy(), name), snapshot);
+            }
+        }
+        Ok(())
     }
 
     /// Removes the copy of a stack with all its data, also if only its volumes exist.

@@ -21,7 +21,7 @@ impl Step<'_> {
             .into_iter()
             .partition(|service| self.state.migrating_service(service).is_some());
         for service in migrations.iter().chain(others.intersection(stopped)) {
-            // A database that has just loaded its dump keeps running.
+            // A database that has just loaded its dump keeps its container.
             if service != key || migrations.contains(key) {
                 self.start_as_new(service);
             }

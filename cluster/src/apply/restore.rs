@@ -138,7 +138,11 @@ impl Step<'_> {
         if run.has_switched && run.restore.phase == RestorePhase::Replacing {
             run.restore.phase = RestorePhase::Starting;
             let (stopped, cause) = (run.stopped.clone(), run.cause.clone());
+            let is_in_place = run.restore.is_in_place;
             if let Cause::Restore(snapshot, _) = cause {
+                if !is_in_place {
+                    self.restart_after_load(&key.service, &snapshot);
+                }
                 self.running(key, number)?.restore.migrations =
                     self.migrate_restored(&key.service, &snapshot, &stopped);
             }
@@ -148,6 +152,26 @@ impl Step<'_> {
             self.announce_endpoints(&key.service);
         }
         Ok(())
+    }
+
+    /// Restarts a service that has loaded a dump, because `load` may have replaced files that its program has open or reads
+    /// only at its start. A well-known database server receives the dump itself, and may not have written it to disk.
+    pub(super) fn restart_after_load(&mut self, key: &ServiceKey, snapshot: &Snapshot) {
+        let needs_restart = |service: &Service| {
+            let mut emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
+            service.run == RunState::Started
+                && !emptied.any(|mount| service.spec.is_database_path(&mount.target))
+        };
+        if self.state.cluster_version >= ClusterVersion::DATA_CHECKS
+            && snapshot.is_dump()
+            && self.state.service(key).is_some_and(needs_restart)
+        {
+            self.change_tasks(key, |task| {
+                task.generation += 1;
+                task.restart_options = StopOptions::default();
+                true
+            });
+        }
     }
 
     /// Stops the services again, so that the node can put the previous data back.

@@ -2,20 +2,24 @@
 
 use crate::apply::{conflict, conflict_with_hint};
 use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Run, Snapshot};
-use crate::{ClusterVersion, Refusal, RunState, ServiceKey, StackName, State};
+use crate::{ClusterVersion, Refusal, RunState, ServiceKey, StackName, State, Task};
 
 impl State {
-    /// Returns whether a service runs on empty storage to load a dump. Clients must not reach it then.
-    pub(crate) fn is_loading_dump(&self, service: &ServiceKey) -> bool {
+    /// Returns whether a task runs on empty storage to load a dump, or has yet to restart after that. Clients must not reach
+    /// it then.
+    pub(crate) fn is_loading_dump(&self, task: &Task) -> bool {
         if self.jobs.is_empty() || self.cluster_version < ClusterVersion::CHECKED_BACKUPS {
             return false;
         }
-        let job = self.jobs.get(&JobKey::new(service, RESTORE));
+        let awaits_restart = self.cluster_version >= ClusterVersion::DATA_CHECKS
+            && task.is_serving()
+            && !task.is_running();
+        let job = self.jobs.get(&JobKey::new(&task.service, RESTORE));
         job.and_then(|job| job.running.as_ref()).is_some_and(|run| {
             matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
                 && run.has_switched
                 && !run.restore.is_in_place
-                && run.restore.phase != RestorePhase::Starting
+                && (run.restore.phase != RestorePhase::Starting || awaits_restart)
         })
     }
 

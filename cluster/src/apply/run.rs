@@ -304,6 +304,7 @@ impl Step<'_> {
 
     fn restart(&mut self, key: &ServiceKey, options: &StopOptions) {
         self.disarm_watch(key);
+        self.retry_awaited_backup(key);
         self.set_service_run(key, RunState::Started);
         let superseded = self.state.superseded_migrations(key);
         self.change_tasks(key, |task| {

@@ -163,7 +163,7 @@ impl State {
     /// same address, and the other nodes send packets to only one of them.
     pub(crate) fn task_endpoint(&self, task: &Task) -> TaskEndpoint {
         let mut endpoint = task_endpoint(task);
-        endpoint.is_withheld = self.is_loading_dump(&task.service);
+        endpoint.is_withheld = self.is_loading_dump(task);
         let is_lan = |name: &&NetworkName| {
             self.networks
                 .get(*name)

@@ -1,13 +1,13 @@
 //! The run that backs up a service.
 
-use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS};
+use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
-use cluster::jobs::{Cause, Mark, Save, Snapshot, Step};
-use cluster::{ClusterVersion, RevisionOrigin, Rollout, Task, Timestamp};
+use cluster::jobs::{Action, Cause, Mark, Save, Snapshot, Step};
+use cluster::{ClusterVersion, DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
 
-use super::Stage;
 use super::run::{Flow, Runner, check_node, ready_replica};
+use super::{Effect, Reply, Stage};
 
 impl Runner<'_> {
     pub(super) fn back_up(&mut self, rule: Backup) -> Flow<String> {
@@ -70,7 +70,23 @@ impl Runner<'_> {
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
         })?;
+        self.record_warnings(&reply)?;
         Ok(reply.summary())
+    }
+
+    fn record_warnings(&mut self, reply: &Reply) -> Flow<()> {
+        if let Reply::Saved { warnings, .. } = reply
+            && !warnings.is_empty()
+            && self.state.cluster_version >= ClusterVersion::DATA_CHECKS
+        {
+            let action = Action::Warn {
+                job: self.job.clone(),
+                number: self.run.number,
+                warnings: warnings.clone(),
+            };
+            self.perform(Stage::RecordWarnings, Effect::submit(action))?;
+        }
+        Ok(())
     }
 
     /// Waits for other operations on the data, but fails immediately if the data or its node is gone.
@@ -89,6 +105,11 @@ impl Runner<'_> {
                 service.stack
             )
             .into());
+        }
+        // A restart repeats the failed backup that an update waits for.
+        if self.run.cause == Cause::Update && state.tasks_of(service).any(is_restarting) {
+            let reason = "its container has not restarted".to_owned();
+            return self.wait_until(&Stage::AwaitStart, START_WAIT_MS, Err(reason));
         }
         self.await_volumes()
     }
@@ -144,6 +165,13 @@ impl Runner<'_> {
             ),
         }
     }
+}
+
+/// Returns whether a node has yet to carry out a requested restart.
+pub(super) fn is_restarting(task: &Task) -> bool {
+    let is_due = task.desired == DesiredState::Run && task.gate == Gate::Open;
+    let generation = task.container().map(|container| container.generation);
+    is_due && task.problem().is_none() && generation.is_some_and(|own| own < task.generation)
 }
 
 /// Returns whether a container has worked for long enough that a failing service counts as recovered.

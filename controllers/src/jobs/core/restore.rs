@@ -8,6 +8,7 @@ use cluster::jobs::{
 use cluster::{ClusterVersion, NodeId, RolloutProgress, RunState, ServiceKey, State, Task};
 
 use super::Stage;
+use super::backup::is_restarting;
 use super::dump::load_command;
 use super::run::{Flow, Halt, Runner, ignore_failure};
 use super::{Effect, Reply};
@@ -171,7 +172,16 @@ impl Runner<'_> {
         progress: RolloutProgress,
         tasks: impl Iterator<Item = &'t Task>,
     ) -> RolloutProgress {
-        let now = self.input.now;
+        let (now, tasks) = (self.input.now, Vec::from_iter(tasks));
+        // On a node that is lost, the program that has loaded a dump would still count as ready.
+        if let Some(task) = tasks.iter().find(|task| is_restarting(task))
+            && progress == RolloutProgress::Ready
+        {
+            return RolloutProgress::Starting {
+                look_again: None,
+                reason: format!("`{}` has not restarted", task.service.service),
+            };
+        }
         let steady_at = |task: &'t Task| {
             let run_ms = task.spec.monitor_ms().unwrap_or(STEADY_RUN_MS);
             let started_at = task.container()?.started_at?;
@@ -180,11 +190,8 @@ impl Runner<'_> {
                 &task.service.service,
             ))
         };
-        match tasks
-            .filter(|task| task.is_running())
-            .filter_map(steady_at)
-            .max()
-        {
+        let running = tasks.into_iter().filter(|task| task.is_running());
+        match running.filter_map(steady_at).max() {
             Some((at, name)) if progress == RolloutProgress::Ready && now < at => {
                 RolloutProgress::Starting {
                     look_again: Some(at),
