@@ -88,6 +88,10 @@ impl<'a> Blame<'a> {
                 let is_awaited = matches!(progress, RolloutProgress::Starting { .. });
                 delay = delay.or_else(|| is_awaited.then(|| stopped(&key.service)));
             } else if progress != RolloutProgress::Ready {
+                if let Some(pause) = failed_backup(round, &key) {
+                    excuse = excuse.or(Some(pause));
+                    continue;
+                }
                 if let Some((needed, kind)) = awaited_outage(round, &outages, &key, service)
                     .or_else(|| has_outside.then(|| outside_outage(round, &outages, &key))?)
                 {
@@ -126,6 +130,15 @@ fn lasting_pause(round: &mut Round<'_>, stack: &StackName, outages: &Outages) ->
     round.wake_at(outage.ends_at);
     let was_failing = round.state.is_excused(&ServiceKey::new(stack, needed));
     (outage.is_brief || outage.is_outside() || was_failing).then(|| pause.clone())
+}
+
+/// Returns the pause for a service whose new version has not started, because the backup before the update has failed.
+fn failed_backup(round: &Round<'_>, key: &ServiceKey) -> Option<Pause> {
+    let (job, has_failed) = round.state.awaited_backup(key)?;
+    let ServiceKey { stack, service } = &job.service;
+    let reason =
+        format!("the backup of `{service}` has failed; run `orc -p {stack} backup run {service}`");
+    has_failed.then(|| outside(round, &reason))
 }
 
 /// Returns the outage that keeps a service from starting.

@@ -1,7 +1,7 @@
 //! What users do before, during and after a run, and what the state makes of it.
 
 use cluster::problems::{Kind, Survey};
-use cluster::{Change, RunAction, Task, Timestamp};
+use cluster::{Change, Rollout, RolloutPolicy, RunAction, Task, Timestamp};
 
 use super::*;
 
@@ -146,4 +146,78 @@ fn a_deployment_at_any_step_of_a_restore_is_refused_or_follows_it() {
         accepted.contains(&true) && accepted.contains(&false),
         "{accepted:?}"
     );
+}
+
+const TIMEOUT_MS: u64 = 30_000;
+
+/// Lets the engine roll a release back if it fails.
+fn supervised(mut release: ChangeKind) -> ChangeKind {
+    if let ChangeKind::ApplyStack(request) = &mut release {
+        let timeout = std::time::Duration::from_millis(TIMEOUT_MS);
+        request.rollout = Some(RolloutPolicy::new(timeout, true));
+    }
+    release
+}
+
+impl Scenario {
+    /// Returns the result of the third revision, once it has one.
+    fn third_result(&self) -> Option<Rollout> {
+        let history = &self.world.leader_state().ok()?.histories[&stack()];
+        let result = history.revision(3)?.rollout.clone();
+        (!matches!(result, Rollout::Running(_))).then_some(result)
+    }
+}
+
+#[test]
+fn a_release_waits_for_a_failed_backup_until_another_one_succeeds() {
+    let mut scenario =
+        Scenario::with_releases(1, Operation::Backup, None, guarded_release).unwrap();
+    scenario.driver.nodes.is_target_missing = true;
+    scenario.world.submit(&supervised(guarded_release(3)));
+    let end = scenario.world.now.plus_ms(2 * TIMEOUT_MS);
+    let is_over = |scenario: &Scenario| (scenario.world.now > end).then_some(());
+    scenario.run_until("the timeout is over", is_over).unwrap();
+    assert_eq!(scenario.third_result(), None);
+
+    scenario.driver.nodes.is_target_missing = false;
+    let state = scenario.world.leader_state().expect("a leader");
+    let retry = Operation::Backup.request(state, NodeId(4));
+    scenario.world.submit(&retry);
+    let result = scenario.run_until("the update ends", Scenario::third_result);
+    assert_eq!(result, Ok(Rollout::Succeeded));
+}
+
+/// Returns a release with a job that needs its migration.
+fn release_with_job(version: u32, migration: &str) -> ChangeKind {
+    release_edited(version, |services| {
+        let migrated = json!({"migrate": {"condition": "service_completed_successfully"}});
+        services["migrate"] = json!({"image": format!("{migration}:{version}")});
+        services["app"]["depends_on"] = migrated.clone();
+        services["reports"] = json!({
+            "image": format!("job:{version}"), "scale": 0, "depends_on": migrated, "x-jobs": {"daily": {"schedule": "0 0 29 2 *"}},
+        });
+    })
+}
+
+#[test]
+fn a_job_that_waits_for_a_migration_runs_only_if_that_succeeds() {
+    for (migration, expected) in [
+        ("migration", Verdict::Succeeded),
+        ("crashing", Verdict::Skipped),
+    ] {
+        let releases = |version| release_with_job(version, "migration");
+        let mut scenario = Scenario::with_releases(1, Operation::Backup, None, releases).unwrap();
+        let job = JobKey::new(&service("reports"), "daily");
+        let start = Action::Start(job.clone(), Cause::Command);
+        let world = &mut scenario.world;
+        world.submit(&supervised(release_with_job(3, migration)));
+        world.submit(&ChangeKind::SetResource(ResourceAction::Jobs(Box::new(
+            start,
+        ))));
+        let verdict = |scenario: &Scenario| {
+            let state = scenario.world.leader_state().ok()?;
+            state.jobs[&job].history.last()?.verdict()
+        };
+        assert_eq!(scenario.run_until("the run ends", verdict), Ok(expected));
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::VolumeName;
 use cluster::jobs::{Location, Order, Saved, Snapshot, Step, VERIFY, Verdict};
+use cluster::{State, TaskId, VolumeName};
 use controllers::jobs::core::{Reply, RunError};
 
 use crate::sabotage::Sabotage;
@@ -36,6 +36,9 @@ pub(super) struct Nodes {
     pub(super) failing_loads: u32,
     /// The loads that have failed.
     failed: BTreeSet<Slot>,
+    /// The generation that each container had when it loaded a dump.
+    loaders: BTreeMap<TaskId, u64>,
+    pub(super) is_target_missing: bool,
 }
 
 /// The backup of `db` is a dump, and all others are files.
@@ -53,6 +56,11 @@ pub(super) fn snapshot_of(service: &str) -> Snapshot {
     }
 }
 
+fn restarted(verdict: Verdict) -> Option<Result<Reply, RunError>> {
+    let reason = "its engine has restarted".to_owned();
+    Some(Err(RunError { verdict, reason }))
+}
+
 impl Nodes {
     /// Returns `None` if the node is out of the leader's reach.
     pub(super) fn perform(
@@ -67,13 +75,10 @@ impl Nodes {
         }
         let engine = world.agents[host].stops;
         let slot = |service: &String| (host, order.run.clone(), service.clone());
-        let restarted = |verdict| {
-            Some(Err(RunError {
-                verdict,
-                reason: "its engine has restarted".to_owned(),
-            }))
-        };
         match &order.step {
+            Step::Save(_) if self.is_target_missing => {
+                return Some(Err("the target is missing".to_owned().into()));
+            }
             Step::Fetch(fetch) => {
                 self.fetched.insert(slot(&fetch.service), engine);
             }
@@ -99,7 +104,7 @@ impl Nodes {
                 self.contents.remove(service);
                 return Some(Ok(Reply::Switched { kept: Vec::new() }));
             }
-            Step::Load(service, ..) => match self
+            Step::Load(service, task, ..) => match self
                 .loaded
                 .get(&slot(service))
                 .filter(|_| !world.has(Sabotage::ForgottenLoads))
@@ -107,6 +112,7 @@ impl Nodes {
                 Some(loader) if *loader == engine => return Some(self.result_of(&slot(service))),
                 Some(_) => return restarted(Verdict::Unknown),
                 None => {
+                    self.note_loader(world, leader, *task);
                     self.loaded.insert(slot(service), engine);
                     *self
                         .loads
@@ -132,6 +138,24 @@ impl Nodes {
             _ => {}
         }
         Some(Ok(Reply::DONE))
+    }
+
+    fn note_loader(&mut self, world: &World, leader: usize, id: TaskId) {
+        let core = world.managers[leader].as_leader();
+        let task = core.and_then(|core| core.state().tasks.get(&id));
+        self.loaders.extend(task.map(|task| (id, task.generation)));
+    }
+
+    /// A program that ran during a load may still use the files that `load` has replaced.
+    pub(super) fn check_loaders_ended(&self, state: &State) -> Result<(), String> {
+        for (id, generation) in &self.loaders {
+            let task = state.tasks.get(id).filter(|task| task.is_alive());
+            let container = task.and_then(|task| task.container());
+            if container.is_some_and(|container| container.generation == *generation) {
+                return Err("the program that has loaded the dump still runs".to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Lets a load fail halfway, if any should.
