@@ -31,6 +31,14 @@ impl ServiceSpec {
         written.filter_map(|mount| self.location_of(mount))
     }
 
+    /// Returns whether two services write to the same files, as they do if one is the other under a new name.
+    #[doc(hidden)] // Only for orc's front ends.
+    #[must_use]
+    pub fn shares_data_with(&self, other: &Self) -> bool {
+        let mut written = self.written_locations();
+        written.any(|place| other.written_locations().any(|theirs| place.meets(&theirs)))
+    }
+
     /// Returns the paths in the container of the declared mounts that the service writes data to.
     pub(super) fn written_targets(&self) -> Vec<&str> {
         let skipped = self.targets_without_data();

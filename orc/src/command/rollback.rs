@@ -51,7 +51,7 @@ pub(crate) struct Args {
     /// Revision to restore, such as `r2` [default: the last different successful one]
     ///
     /// By default, orc restores the newest successful revision that differs from the running stack.
-    /// After the rollback of a failed release, `--with-data` keeps the restored revision.
+    /// After a rollback, `--with-data` keeps the restored revision.
     /// `orc history` lists the revisions.
     revision: Option<String>,
 }
@@ -73,11 +73,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut put = history::restore(&found, target, watch.view(), &stack, note);
     put.stop_options = client::ops::grace(args.timeout);
     let data = match args.with_data {
-        true => Some(RevisionData::find(&mut client, &stack, target).await?),
+        true => Some(RevisionData::find(&mut client, &stack, &found, target, output).await?),
         false => None,
     };
     data.iter().for_each(|data| data.show(output));
     warn_of_ended_backups(&put, watch.view(), target, output);
+    (client.check_restored_images(&put, global.dry_run, output)).await?;
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         // A plan of the containers alone would say that there is nothing to do.
@@ -237,13 +238,14 @@ fn target_of<'a>(
 }
 
 /// Returns the revisions that ran before each of the failed releases that the history ends with, the newest first, if
-/// the stack was rolled back to them. The data still has the changes of those releases.
+/// the stack was rolled back to them. The data still has the changes of those releases. A user's rollback counts as the
+/// failure of the last release.
 fn restored_after_failures(history: &History) -> Vec<&Revision> {
     let mut found = Vec::new();
     let mut revisions = &history.revisions[..];
     while let [earlier @ .., failed, rollback] = revisions
         && rollback.note.origin == RevisionOrigin::Rollback
-        && failed.rollout != Rollout::Succeeded
+        && (found.is_empty() || failed.rollout != Rollout::Succeeded)
         && let Some(index) = earlier.iter().rposition(|revision| {
             revision.rollout == Rollout::Succeeded && history.has_same_content(revision, rollback)
         })

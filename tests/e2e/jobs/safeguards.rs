@@ -63,6 +63,116 @@ fn a_rollback_with_data_after_an_automatic_one_undoes_only_the_failed_release() 
 
 #[test]
 #[ignore = "slow"]
+fn a_rollback_with_data_after_a_manual_one_keeps_its_revision() {
+    let machine = Machine::new("data-after-manual-rollback");
+    add_directory(&machine, "vault");
+    let good = start_box(&machine, "", ", before_update: true");
+    machine.run("up -d --wait").ok();
+    in_box(&machine, "echo good >/data/rows");
+    let bad = good.replace("sleep 1000", "sleep 2000");
+    machine.compose(&bad).run("up -d --wait").ok();
+    in_box(&machine, "echo damaged >/data/rows");
+    machine.run("job run box/backup").ok();
+    machine.run("rollback").exits(0).says("restores r1");
+    machine.run("rollback --with-data -y").ok();
+    assert_eq!(in_box(&machine, "cat /data/rows"), "good");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_with_data_restores_a_renamed_service_but_not_a_removed_one() {
+    let machine = Machine::new("data-after-rename");
+    add_directory(&machine, "vault");
+    let first = start_box(&machine, "", ", before_update: true");
+    let with_files = format!(
+        "{first}  files: {{image: localhost/box, command: sleep 1000, stop_signal: SIGKILL,
+    volumes: ['uploads:/data'], x-backup: {{to: vault, schedule: {NEVER}, before_update: true}}}}"
+    );
+    machine.compose(&with_files).run("up -d --wait").ok();
+    in_box(&machine, "echo good >/data/rows");
+    machine.run("backup run").ok();
+    machine.run("exec -T files touch /data/newer").ok();
+    machine
+        .compose(&first.replace("  box:", "  store:"))
+        .run("up -d --wait --remove-orphans")
+        .ok();
+    machine.run("exec -T store rm /data/rows").ok();
+    machine
+        .run("rollback --with-data -y")
+        .exits(0)
+        .says("`box` goes back to backup")
+        .says("`files` keeps the data");
+    assert_eq!(in_box(&machine, "cat /data/rows"), "good");
+    assert_eq!(machine.run("exec -T files ls /data").ok(), "newer");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_restarts_after_its_dump_is_loaded_unless_it_is_a_database_server() {
+    let machine = Machine::new("restart-after-load");
+    add_directory(machine.with_box(), "vault");
+    // Like SQLite, the program keeps its file open.
+    let file = |directory: &str, covered: &str| {
+        format!("name: shop
+volumes: {{data: }}
+services:
+  box:
+    build: box
+    image: localhost/box
+    working_dir: {directory}
+    command: [sh, -c, 'echo start >>/starts; exec sleep 1000 3>>app.db']
+    healthcheck: {{test: 'test -e /proc/1/fd/3', interval: 100ms, retries: 100}}
+    stop_signal: SIGKILL
+    volumes: ['data:{directory}']
+    x-backup:
+      to: vault
+      schedule: {NEVER}
+      consistency: {{dump: [echo, rows], load: [sh, -c, 'rm app.db; cat >app.db'], covers: {directory}{covered}}}
+      verify_command: [grep, rows, /proc/1/fd/3]")
+    };
+    machine.compose(&file("/data", "/app.db"));
+    for command in [
+        "up -d --wait",
+        "job run box/backup",
+        "backup verify",
+        "backup restore box",
+    ] {
+        machine.run(command).ok();
+    }
+    assert_eq!(in_box(&machine, "cat /proc/1/fd/3"), "rows");
+
+    machine.compose(&file("/var/lib/mysql", ""));
+    for command in ["up -d --wait", "job run box/backup", "backup restore box"] {
+        machine.run(command).ok();
+    }
+    // The first start was before the restore.
+    assert_eq!(in_box(&machine, "grep -c start /starts"), "2");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restart_lets_an_update_proceed_after_a_bind_mount_was_replaced() {
+    let machine = Machine::new("replaced-before-update");
+    add_directory(&machine, "vault");
+    machine.shell("mkdir dist").ok();
+    let file = start_box(&machine, ", './dist:/dist'", ", before_update: true");
+    machine.run("up -d --wait").ok();
+    machine.shell("mv dist old; mkdir dist").ok();
+    in_box(&machine, "echo row >/dist/rows");
+    let restart = "-p shop restart box";
+    machine
+        .compose(&format!("{file}    environment: [RELEASE=2]"))
+        .run("up -d --wait")
+        .exits(1)
+        .says(restart);
+    machine.run(restart).ok();
+    eventually("the new release runs", || {
+        machine.run("exec -T box env").stdout.contains("RELEASE=2")
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_update_saves_files_instead_of_a_dump_only_if_the_database_is_unhealthy() {
     let machine = Machine::new("unhealthy-dump");
     add_directory(&machine, "vault");

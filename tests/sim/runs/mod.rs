@@ -71,7 +71,18 @@ fn release_edited(version: u32, edit: impl FnOnce(&mut serde_json::Value)) -> Ch
     let project = json!({"name": "books", "services": services, "volumes": volumes});
     let project = serde_json::from_value(project).expect("a project");
     let spec = StackSpec::from_project(&project, &FileDigests::default()).expect("a valid project");
-    ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec)))
+    ChangeKind::ApplyStack(Box::new(ApplyStack {
+        remove_orphans: true,
+        ..ApplyStack::new(spec)
+    }))
+}
+
+/// Renames `files` in the second release.
+fn renaming_release(version: u32) -> ChangeKind {
+    release_edited(version, |services| {
+        let files = services.as_object_mut().and_then(|all| all.remove("files"));
+        services[if version == 1 { "files" } else { "media" }] = files.expect("a service");
+    })
 }
 
 impl Operation {
@@ -236,6 +247,10 @@ impl Scenario {
         {
             return Err("it has succeeded without restoring the database".to_owned());
         }
+        if verdict == Verdict::Succeeded {
+            let state = self.world.leader_state()?;
+            self.driver.nodes.check_loaders_ended(state)?;
+        }
         self.run_until("each service runs or has a listed problem", |scenario| {
             scenario.is_settled(verdict).then_some(())
         })?;
@@ -322,7 +337,11 @@ fn try_steps(
 ) -> Result<usize, Violation> {
     let mut faults = 0;
     for step in steps {
-        let result = Scenario::new(seed, operation, sabotage)?.run(fault, step);
+        let releases = match operation == Operation::Rollback && step % 4 < 2 {
+            true => renaming_release,
+            false => release,
+        };
+        let result = Scenario::with_releases(seed, operation, sabotage, releases)?.run(fault, step);
         if !result
             .map_err(|why| format!("in a {operation:?} with {fault:?} after step {step}: {why}"))?
         {

@@ -1,7 +1,7 @@
 //! Leads a rollback with data: waits for the stack to stop, restores each backup, and starts the old revision.
 //! All progress is in the state, so any leader can take the next step.
 
-use cluster::jobs::{BACKUP, JobKey, RollbackPlan, RollbackStatus, RollbackStep, Verdict};
+use cluster::jobs::{BACKUP, JobKey, RESTORE, RollbackPlan, RollbackStatus, RollbackStep, Verdict};
 use cluster::{ChangeKind, ServiceKey, StackName, State, Timestamp};
 
 use super::restore::check_stopped;
@@ -86,10 +86,19 @@ fn next_step(
         .backups
         .keys()
         .filter(|service| !status.restores.contains_key(*service));
+    // A service that has been renamed, or has lost its `x-backup`, gets its restore job back with the old revision.
+    let has_job = |service: &str| {
+        let job = JobKey::new(&ServiceKey::new(stack, service), RESTORE);
+        state.jobs.contains_key(&job)
+    };
     // Files come first, because the old revision may lack the `x-backup` that restores them.
-    let Some(service) = remaining.min_by_key(|service| plan.needs_old_version(service)) else {
+    let comes_late = |service: &&String| plan.needs_old_version(service) || !has_job(service);
+    let Some(service) = remaining.min_by_key(comes_late) else {
         return Some(RollbackStep::Complete);
     };
+    if !has_job(service) && !status.is_prepared {
+        return Some(RollbackStep::Prepare);
+    }
     let key = ServiceKey::new(stack, service);
     if state
         .jobs

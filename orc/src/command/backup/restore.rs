@@ -1,12 +1,15 @@
 //! Brings data back: that of a service, or that of a revision.
 
+use std::collections::BTreeMap;
+
 use client::Client;
+use client::cluster::compose_spec::Backup;
 use client::cluster::jobs::{
-    Action, BACKUP, JobKey, JobView, Mark, RESTORE, RollbackPlan, Snapshot, Verdict,
+    Action, BACKUP, JobKey, JobView, Mark, RESTORE, RepositoryName, RollbackPlan, Snapshot, Verdict,
 };
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{
-    ApplyStack, NodeState, ResourceAction, Revision, RunAction, ServiceKey, StackName,
+    ApplyStack, History, NodeState, ResourceAction, Revision, RunAction, ServiceKey, StackName,
 };
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
@@ -143,6 +146,37 @@ pub(super) async fn service(
     job::finish(client, &JobKey::new(key, RESTORE), number, output).await
 }
 
+/// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one.
+fn saved_services<'a>(
+    view: Option<&StackView>,
+    history: &'a History,
+    revision: &'a Revision,
+    output: &Output,
+) -> Vec<(&'a String, Backup)> {
+    let services = view.into_iter().flat_map(|view| &view.services);
+    let current = services.filter(|(_, service)| !service.removing);
+    let current = BTreeMap::from_iter(current.map(|(name, service)| (name, &service.spec)));
+    let mut saved = Vec::new();
+    for (name, old, _) in history.services(revision) {
+        let new = current.get(name);
+        let Some(rule) = new.and_then(|spec| spec.backup()).or_else(|| old.backup()) else {
+            continue;
+        };
+        // The data of a renamed service is still in use. That of a removed one is newer than any backup.
+        if new.is_some() || current.values().any(|spec| spec.shares_data_with(old)) {
+            saved.push((name, rule));
+        } else {
+            output.note(&format!(
+                "`{name}` keeps the data that it had when it was removed"
+            ));
+        }
+    }
+    if saved.iter().any(|(_, rule)| rule.before_update) {
+        saved.retain(|(_, rule)| rule.before_update);
+    }
+    saved
+}
+
 /// The last backups of the data that a revision has written.
 pub(crate) struct RevisionData(Vec<(ServiceKey, Snapshot)>);
 
@@ -151,46 +185,50 @@ impl RevisionData {
     pub(crate) async fn find(
         client: &mut Client,
         stack: &str,
+        history: &History,
         revision: &Revision,
+        output: &Output,
     ) -> Outcome<Self> {
-        let (overview, stack, mut found) = (
-            client.jobs().await?,
-            StackName(stack.to_owned()),
-            Vec::new(),
-        );
+        let overview = client.jobs().await?;
+        let view = client.stack(stack).await?;
+        let number = revision.number;
+        let hint = "run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`";
         // Numbers begin again after `down`.
-        let fits = |own: &Snapshot| {
-            own.series == overview.series
-                && own.revision == revision.number
-                && own.at >= revision.at
-                && !own.has(Mark::Damaged)
-                && !own.has(Mark::Shrunk)
+        let fits = |backup: &Snapshot| {
+            backup.series == overview.series
+                && backup.revision == number
+                && backup.at >= revision.at
+                && !backup.has(Mark::Damaged)
+                && !backup.has(Mark::Shrunk)
         };
-        let services = client
-            .stack(&stack.0)
-            .await?
-            .into_iter()
-            .flat_map(|view| view.services);
-        let guarded =
-            services.filter(|(_, own)| own.spec.backup().is_some_and(|rule| rule.before_update));
-        let guarded = Vec::from_iter(guarded.map(|(name, _)| name));
-        for view in select(&overview, &stack, &guarded)? {
-            let key = &view.key.service;
-            if !revision.services.contains_key(&key.service) {
-                continue;
-            }
-            let missing = || {
-                Failure::new(format!("`{}` has no backup of the data of r{}", key.service, revision.number))
-                    .hint("run `orc rollback` alone, and then `orc backup restore` with one from `orc backup ls`; `before_update: true` makes one before each update")
+        let mut found = Vec::new();
+        for (name, rule) in saved_services(view.as_ref(), history, revision, output) {
+            let key = ServiceKey::new(&StackName(stack.to_owned()), name);
+            let job = overview.job(&JobKey::new(&key, BACKUP));
+            let job = job.filter(|job| job.is_backup());
+            let backups = match job {
+                Some(job) => Backups::of_job(client, job).await?,
+                None => {
+                    let repository = RepositoryName::new(&rule.to, &format!("stacks/{key}"));
+                    Backups::of_repository(client, repository).await?
+                }
             };
-            let backups = Backups::of_job(client, view).await?;
-            backups.require_whole().map_err(|failure| {
-                failure.hint("run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`")
+            backups
+                .require_whole()
+                .map_err(|failure| failure.hint(hint))?;
+            let mut backup = backups.all.into_iter().rfind(fits).ok_or_else(|| {
+                Failure::new(format!("`{name}` has no backup of the data of r{number}")).hint(
+                    format!("{hint}; `before_update: true` makes one before each update"),
+                )
             })?;
-            found.push((
-                key.clone(),
-                backups.all.into_iter().rfind(fits).ok_or_else(missing)?,
-            ));
+            if job.is_none() {
+                backup.set_repository(backups.repository.as_ref());
+            }
+            found.push((key, backup));
+        }
+        if found.is_empty() {
+            let message = format!("r{number} has no service with `x-backup` to restore");
+            return Err(Failure::new(message).hint("run `orc rollback` without `--with-data`"));
         }
         Ok(Self(found))
     }
