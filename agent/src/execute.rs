@@ -8,15 +8,16 @@ mod routes;
 mod sockets;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{NetworkName, TaskId};
 use images::volume::Volumes;
-use images::{Credentials, Image, ImageStore, PullPolicy};
+use images::{Credentials, Digest, Image, ImageStore, PullPolicy};
 use overlay_net::{DnsView, Net, ZoneChanges};
 use runtime::{ExecConfig, UserNamespace};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::transport::Channel;
 
 use crate::backend::{Backend, Containers, ExecEvent};
@@ -43,6 +44,8 @@ use failures::{image_failure, net_failure, of_net, of_runtime, runtime_failure};
 pub(crate) struct Tools {
     pub(crate) runtime: Containers,
     pub(crate) images: ImageStore,
+    /// On a single machine, the name under which a registry may have each image that a service runs.
+    pub(crate) sources: watch::Sender<BTreeMap<String, String>>,
     pub(crate) net: Net,
     pub(crate) volumes: Volumes,
     pub(crate) store: Store,
@@ -153,8 +156,8 @@ impl Tools {
                 reference,
                 policy,
                 signed_as,
-                source,
-            } => (self.image_for_task(reference, policy, signed_as, source)).await,
+                takes_newest,
+            } => (self.image_for_task(reference, policy, signed_as, takes_newest)).await,
             Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
@@ -288,14 +291,24 @@ impl Tools {
         reference: String,
         policy: PullPolicy,
         signed_as: Option<String>,
-        source: Option<String>,
+        takes_newest: bool,
     ) -> ActionResult {
-        // In a cluster, the leader decides which node gets a lost image back.
-        let source = source.filter(|_| !self.peers.is_in_cluster());
-        let image = match (self.obtain_image(reference.clone(), policy).await, source) {
-            (Err(failure), Some(name)) if failure.kind == crate::core::FailureKind::Gone => {
-                let pulled = self.obtain_image(name, PullPolicy::Missing).await?;
-                (pulled.id == reference).then_some(pulled).ok_or(failure)?
+        if takes_newest {
+            let refreshed = self.peers.refresh(&self.images, &reference).await;
+            refreshed.map_err(|error| image_failure(&error))?;
+        }
+        let found = self.obtain_image(reference.clone(), policy).await;
+        let source = self.sources.borrow().get(&reference).cloned();
+        let is_lost = |failure: &Failure| {
+            failure.kind == FailureKind::Gone && reference.parse::<Digest>().is_ok()
+        };
+        let image = match (found, source) {
+            (Err(lost), Some(source)) if is_lost(&lost) => {
+                match self.obtain_image(source, PullPolicy::Missing).await {
+                    Ok(pulled) if pulled.id == reference => pulled,
+                    Err(failure) if failure.kind != FailureKind::Gone => return Err(failure),
+                    _ => return Err(lost),
+                }
             }
             (found, _) => found?,
         };

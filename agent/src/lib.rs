@@ -193,6 +193,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let executor = Executor::new(execute::Tools {
         runtime: runtime.clone(),
         images: containers.images().clone(),
+        sources: Default::default(),
         net: net.clone(),
         volumes: images::volume::Volumes::open(&config.data_dir)?,
         store: store.clone(),

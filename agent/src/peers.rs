@@ -185,7 +185,28 @@ impl Peers {
             .map(|()| true)
     }
 
-    /// Does the same, and gives the copy this name.
+    /// Replaces the store's image of a name if a manager has given that name to another image since. Specs have no ids for
+    /// the images of hooks and mounts, so a node would otherwise keep its first copy.
+    ///
+    /// # Errors
+    ///
+    /// As [`Peers::copy`].
+    pub(crate) async fn refresh(&self, store: &ImageStore, name: &str) -> images::Result<()> {
+        let is_shared = self.exist() && cluster::pinned::can_move(name);
+        let Some(id) = store.id_of(name).filter(|_| is_shared) else {
+            return Ok(());
+        };
+        let own = store.entries().remove(&id).unwrap_or_default();
+        let newest = self.offers(name, From::Managers).await.next().await;
+        let is_newer =
+            |offer: Offer| offer.image.id != id && offer.image.named_at_ms > own.named_at_ms;
+        if newest.is_some_and(is_newer) {
+            self.copy(store, name, From::Managers, &|_| {}).await?;
+        }
+        Ok(())
+    }
+
+    /// Does the same as [`Peers::copy`], and gives the copy this name.
     pub(crate) async fn copy_as(
         &self,
         store: &ImageStore,

@@ -1,54 +1,88 @@
 //! Reads and writes [`crate::ServiceSpec::image_id`]. It names one image, or one for each kind of processor:
 //! `amd64=sha256:…,arm64=sha256:…`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::{ClusterVersion, History, RevisionOrigin, ServiceKey, ServiceSpec, StackName, State};
+use crate::{ClusterVersion, ServiceKey, ServiceSpec, State};
 
 impl State {
-    /// Ties a copy of a service's spec to the image that its deployment chose.
+    /// Stores the image of a service's first container in its spec. Returns whether the spec has changed.
     ///
     /// On a single machine, a deployment may leave the pull to the engine, so that it overlaps with the start of other
     /// services. Its request has no id then, and the first container makes the choice.
-    pub(crate) fn pin_deployed_image(&self, key: &ServiceKey, spec: &mut Arc<ServiceSpec>) {
-        let is_open = spec.image_id.is_none()
-            && spec.compose.image.as_deref().is_some_and(can_move)
-            && self.cluster.is_none()
-            && self.cluster_version >= ClusterVersion::DEPLOYED_IMAGES;
-        let Some(service) = self.service(key).filter(|_| is_open) else {
-            return;
+    pub(crate) fn pin_first_image(&mut self, key: &ServiceKey) -> bool {
+        let Some(id) = self.first_image(key).cloned() else {
+            return false;
         };
+        self.set_image(key, id);
+        true
+    }
+
+    /// Returns the image of the oldest current container of a service that has no image id yet.
+    fn first_image(&self, key: &ServiceKey) -> Option<&String> {
+        if self.cluster.is_some() || self.cluster_version < ClusterVersion::DEPLOYED_IMAGES {
+            return None;
+        }
+        let service = self.service(key).filter(|service| is_open(&service.spec))?;
         let current = self
             .tasks_of(key)
             .filter(|task| service.is_current(task) && task.spec.hash == service.spec.hash)
-            // After a restore on a new machine, the images of the old one may be gone.
+            // The backup of an earlier release does not say where the images of the old machine can be had.
             .filter(|task| self.nodes.contains_key(&task.node));
         let images = current.filter_map(|task| Some((task.created_at, &task.container()?.image)));
-        if let Some((_, id)) = images.filter(|(_, id)| !id.is_empty()).min() {
-            Arc::make_mut(spec).image_id = Some(id.clone());
-        }
+        let (_, id) = images.filter(|(_, id)| !id.is_empty()).min()?;
+        Some(id)
     }
 
-    /// Returns whether a rollback has chosen the images of a stack, so that their names may lead to a rejected release.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn runs_restored_images(&self, stack: &StackName) -> bool {
-        let newest = self.histories.get(stack).and_then(History::newest);
-        newest.is_some_and(|revision| revision.note.origin == RevisionOrigin::Rollback)
-    }
-
-    /// Lets a service of a restored machine use the name of its image, because the backup has not brought the image with
-    /// its id. The tag may have moved in the registry, and saving changes the id of an image with the built-in layer.
-    #[doc(hidden)]
-    pub fn unpin_image(&mut self, key: &ServiceKey) {
-        if !self.runs_restored_images(&key.stack)
-            && let Some(stack) = self.stacks.get_mut(&key.stack)
+    fn set_image(&mut self, key: &ServiceKey, id: String) {
+        if let Some(stack) = self.stacks.get_mut(&key.stack)
             && let Some(service) = stack.services.get_mut(&key.service)
         {
-            Arc::make_mut(&mut service.spec).image_id = None;
+            Arc::make_mut(&mut service.spec).image_id = Some(id);
         }
     }
+
+    /// Adapts the state of a [`crate::jobs::Recovery`] to the images that its backup has brought. `loaded` has their ids by
+    /// their former ids, because saving changes the id of an image with the built-in layer.
+    #[doc(hidden)] // Only for the job controller.
+    pub fn adopt_restored_images(&mut self, loaded: &BTreeMap<String, String>) {
+        let (mut renamed, mut unpinned) = (Vec::new(), BTreeSet::new());
+        for (key, service) in self.services() {
+            let spec = &service.spec;
+            if let Some(id) = spec.image_id.as_ref().and_then(|id| loaded.get(id)) {
+                renamed.push((key, id.clone()));
+            } else if is_open(spec) && spec.compose.build.is_none() {
+                let mut containers = self.tasks_of(&key).filter_map(|task| task.container());
+                if containers.any(|container| !loaded.contains_key(&container.image)) {
+                    unpinned.insert(key.clone());
+                }
+            }
+        }
+        for (key, id) in renamed {
+            self.set_image(&key, id);
+        }
+        for stack in Vec::from_iter(self.histories.keys().cloned()) {
+            let history = self.histories.get_mut(&stack).into_iter();
+            for revision in history.flat_map(|history| &mut history.revisions) {
+                for service in revision.services.values_mut() {
+                    if let Some(id) = service.image.as_ref().and_then(|id| loaded.get(id)) {
+                        service.image = Some(id.clone());
+                    }
+                }
+            }
+        }
+        if let Some(recovery) = &mut self.restored_site.recovery {
+            recovery.unpinned = unpinned;
+        }
+    }
+}
+
+/// Returns whether a new container of a service would get whatever its tag points to.
+fn is_open(spec: &ServiceSpec) -> bool {
+    spec.image_id.is_none()
+        && spec.one_off.is_none()
+        && spec.compose.image.as_deref().is_some_and(can_move)
 }
 
 /// Returns whether a build or a pull can give this name to another release.

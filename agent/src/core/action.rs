@@ -127,8 +127,8 @@ pub enum Action {
         policy: PullPolicy,
         /// The name under which the image will run, if that may need a signature.
         signed_as: Option<String>,
-        /// If the reference is an id, the name under which a registry may still have that image.
-        source: Option<String>,
+        /// Whether a manager's newer image of this name replaces the one on this node.
+        takes_newest: bool,
     },
     /// Downloads a secret or config from the manager. Results in [`Outcome::Blob`].
     FetchBlob {

@@ -12,6 +12,10 @@ use crate::limits::RETRY;
 
 impl Shared {
     pub(super) async fn fetch(&self) {
+        // A single machine leaves this to its tasks, so that an image that a user removes stays away until one needs it.
+        if !self.node.peers.is_in_cluster() {
+            return std::future::pending().await;
+        }
         let (mut orders, mut attempts) = (self.orders.subscribe(), 0);
         let mut moved = BTreeSet::new();
         loop {

@@ -71,6 +71,10 @@ impl Keeper {
     pub(crate) fn receive(&self, orders: ImageOrders) {
         self.0.node.images.keep(kept(&orders));
         self.0.node.peers.set_names(&orders.names);
+        // In a cluster, the leader decides which node gets a lost image back.
+        if !self.0.node.peers.is_in_cluster() {
+            self.0.tools.sources.send_replace(sources(&orders));
+        }
         self.0.orders.send_replace(Some(orders));
         self.note_assignments();
     }
@@ -113,6 +117,14 @@ fn kept(orders: &ImageOrders) -> Vec<String> {
     needed.map(|(image, _)| image.clone()).collect()
 }
 
+fn sources(orders: &ImageOrders) -> BTreeMap<String, String> {
+    let source = |(image, need): (&String, &Need)| match need {
+        Need::Fetch(source) => Some((image.clone(), source.clone()?)),
+        _ => None,
+    };
+    orders.needed.iter().filter_map(source).collect()
+}
+
 impl Shared {
     async fn watch_log_losses(&self) {
         let report = |losses| {
@@ -124,11 +136,8 @@ impl Shared {
         self.node.log_forwarders.losses().follow(report).await;
     }
 
-    /// Keeps the report about images up to date. A single machine has no other node that could use it.
+    /// Keeps the report about images up to date. Its digests also tell a restored machine what to pull.
     async fn report(&self) {
-        if self.file.is_none() {
-            return std::future::pending().await;
-        }
         let images = &self.node.images;
         let (mut orders, mut failures) = (self.orders.subscribe(), self.failures.subscribe());
         let (mut changes, mut processors) = (images.changes(), BTreeMap::new());

@@ -153,7 +153,12 @@ impl Step<'_> {
             .values()
             .flat_map(|history| &history.revisions);
         let services = revisions.flat_map(|revision| revision.services.values());
-        let named = BTreeSet::from_iter(services.filter_map(|service| service.image.as_ref()));
+        let mut named = BTreeSet::from_iter(services.filter_map(|service| service.image.clone()));
+        // A revision learns of an image that the engine has pulled only when its rollout ends.
+        if state.cluster_version >= ClusterVersion::DEPLOYED_IMAGES {
+            let services = state.services();
+            named.extend(services.filter_map(|(_, service)| service.spec.image_id.clone()));
+        }
         for node in former {
             let mut store = state.stores.remove(&node).unwrap_or_default();
             store.is_full = false;

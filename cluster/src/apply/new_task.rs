@@ -37,7 +37,6 @@ impl Step<'_> {
         let foreign = is_foreign(self.state, key, service, &spec, new.node);
         (self.state).drop_completed_steps(key, service, new.slot, &mut spec);
         self.state.confine_task(&key.stack, &mut spec);
-        self.state.pin_deployed_image(key, &mut spec);
         let task = Task {
             id,
             service: key.clone(),

@@ -135,6 +135,9 @@ impl Step<'_> {
             if self.state.supervises() {
                 self.reload_followed_stacks();
             }
+            for key in Vec::from_iter(self.state.services().map(|(key, _)| key)) {
+                self.pin_image(&key);
+            }
             self.events.insert(Event::Membership);
         }
         Ok(())

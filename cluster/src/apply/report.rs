@@ -206,15 +206,25 @@ impl Step<'_> {
         task.version = self.version;
         let (service, node) = (task.service.clone(), task.node);
         self.touch_task(id, &service, node);
+        self.pin_image(&service);
         self.add_anonymous(id);
         if self.state.tasks[&id].status.phase == crate::Phase::Removed {
             self.state.touched.capacity_freed = true;
             self.restart_dependents_once(&service);
         }
         self.expire_consent(&service);
+        self.expire_skipped_dependencies(&service);
         self.end_one_off(&service);
         self.release_ports(id);
         downtime
+    }
+
+    /// See [`crate::State::pin_first_image`]. The service keeps its version, because no decision depends on the id.
+    pub(super) fn pin_image(&mut self, key: &crate::ServiceKey) {
+        if self.state.pin_first_image(key) {
+            self.events.insert(crate::Event::Service(key.clone()));
+            self.touch_stack(&key.stack);
+        }
     }
 
     /// Records that a node has removed a network, unless it was assigned a new task in it since.

@@ -145,7 +145,6 @@ impl State {
                 && self.resolve_files(&mut spec).is_ok()
                 && spec.files != service.spec.files
             {
-                self.pin_deployed_image(&ServiceKey::new(name, service_name), &mut spec);
                 request.spec.services.insert(service_name.clone(), spec);
                 request
                     .scale

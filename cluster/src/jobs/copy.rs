@@ -151,9 +151,7 @@ impl State {
             {
                 continue;
             }
-            let mut deployed = service.spec.clone();
-            self.pin_deployed_image(&ServiceKey::new(stack, name), &mut deployed);
-            let mut spec = cut_off(&deployed, &network.name, is_current_cluster);
+            let mut spec = cut_off(&service.spec, &network.name, is_current_cluster);
             if self.has_replica_data(&service.spec) {
                 keep_replicas(&mut spec, service.size());
             }

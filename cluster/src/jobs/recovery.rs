@@ -22,6 +22,9 @@ pub struct Recovery {
     pub nodes: BTreeSet<NodeId>,
     /// The services whose data must be restored.
     pub services: BTreeSet<ServiceKey>,
+    /// The services that start from their tag, because the backup does not say which image they ran.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unpinned: BTreeSet<ServiceKey>,
 }
 
 impl State {
@@ -39,6 +42,7 @@ impl State {
             began_at: now,
             nodes: self.nodes.keys().copied().collect(),
             services: backups.map(|key| key.service.clone()).collect(),
+            unpinned: BTreeSet::new(),
         });
         // This state cannot know that the run which saved it has succeeded.
         for target in self.targets.keys() {

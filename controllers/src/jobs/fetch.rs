@@ -1,5 +1,7 @@
 //! Fetches the state and the images of a site for an empty machine, and streams files from snapshots.
 
+use std::collections::BTreeMap;
+
 use api::node::ImageBytes;
 use api::now;
 use backup::{Restic, Running};
@@ -11,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::limits::QUEUE;
-use super::site::{IMAGE, IMAGE_NOTE, STATE, has_stacks, is_state, state_file};
+use super::site::{ID_NOTE, IMAGE, IMAGE_NOTE, STATE, has_stacks, is_state, state_file};
 use super::{Jobs, refuse};
 
 impl Jobs {
@@ -70,7 +72,7 @@ impl Jobs {
             // The old leader may have died during a backup. A restore needs no right to write.
             let _ = restic.break_locks().await;
         }
-        self.load_images(&restic, state, &all).await?;
+        let images = self.load_images(&restic, state, &all).await?;
         let (parts, mut received) = mpsc::channel(QUEUE);
         let read = async move { read_file(&restic, &state.id, STATE, &parts).await };
         let collect = async {
@@ -82,7 +84,7 @@ impl Jobs {
         };
         let ((), file) = tokio::try_join!(read, collect)?;
         let file = tokio::task::block_in_place(|| {
-            detach_from_original(&file, &target.location, at, is_drill)
+            detach_from_original(&file, &target.location, at, is_drill, &images)
         })
         .map_err(refuse)?;
         // The caller may have disconnected.
@@ -93,14 +95,15 @@ impl Jobs {
         Ok(())
     }
 
-    /// Loads the images that a state names.
+    /// Loads the images that a state names. Returns their ids by the ids that they had when they were saved.
     async fn load_images(
         &self,
         restic: &Restic,
         state: &Snapshot,
         all: &[Snapshot],
-    ) -> Result<(), Status> {
+    ) -> Result<BTreeMap<String, String>, Status> {
         let mut client = self.context.client().await?;
+        let mut ids = BTreeMap::new();
         for note in &state.notes {
             if !note.starts_with(IMAGE_NOTE) {
                 continue;
@@ -124,9 +127,17 @@ impl Jobs {
                 let parts = parts;
                 read_file(restic, &image.id, IMAGE, &parts).await
             };
-            tokio::try_join!(read, load)?;
+            let ((), loaded) = tokio::try_join!(read, load)?;
+            let former = image
+                .notes
+                .iter()
+                .find_map(|note| note.strip_prefix(ID_NOTE));
+            if let (Some(former), [only]) = (former, &loaded[..]) {
+                ids.insert(former.to_owned(), only.id.clone());
+            }
+            ids.extend(loaded.into_iter().map(|image| (image.id.clone(), image.id)));
         }
-        Ok(())
+        Ok(ids)
     }
 }
 
@@ -136,6 +147,7 @@ fn detach_from_original(
     location: &str,
     at: Option<Timestamp>,
     is_drill: bool,
+    images: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, String> {
     let mut parts = file.splitn(2, |byte| *byte == b'\n');
     let key = String::from_utf8_lossy(parts.next().unwrap_or_default());
@@ -151,6 +163,7 @@ fn detach_from_original(
         backup.state.begin_drill(now());
     }
     backup.state.begin_recovery(location, at, now());
+    backup.state.adopt_restored_images(images);
     Ok(state_file(backup))
 }
 

@@ -22,6 +22,8 @@ pub(super) const STATE: &str = "state";
 pub(super) const IMAGE: &str = "image.tar";
 /// The beginning of the note that names an image, in its own snapshot and in those of states.
 pub(super) const IMAGE_NOTE: &str = "image=";
+/// The beginning of the note with the id that an image had when it was saved.
+pub(super) const ID_NOTE: &str = "id=";
 
 pub(super) fn is_state(snapshot: &Snapshot) -> bool {
     snapshot.notes.iter().any(|note| note == STATE)
@@ -88,7 +90,7 @@ impl Jobs {
         let directory = self
             .data_dir
             .join(format!("jobs/site.{}", job.service.service));
-        let wanted = |state: &State| (state.own_series(), scheduler::Images::of(state).running());
+        let wanted = |state: &State| (state.own_series(), running_images(state));
         let (series, running) = self.context.state.read(wanted).await?;
         let spool = Spool::create(&directory)
             .map_err(|error| format!("cannot create `{}`: {error}", directory.display()))?;
@@ -100,27 +102,28 @@ impl Jobs {
             ..Snapshot::default()
         };
         let (mut notes, mut missing) = (BTreeSet::from([STATE.to_owned()]), Vec::new());
-        for (image, nodes) in running {
+        for (image, nodes, source) in running {
             let Some((mut client, found)) = self.find_image(&image, nodes.clone()).await? else {
                 missing.push(image);
                 continue;
             };
+            let source = source.or_else(|| source_of_name(&image, &found));
             let mut names = found.references;
             names.extend(names.is_empty().then(|| found.id.clone()));
             let note = format!(
                 "{IMAGE_NOTE}{:016x}",
                 stable_hash(format!("{} {names:?}", found.id).bytes())
             );
-            let is_saved = images.iter().any(|own| {
-                own.series == series && own.notes.contains(&note) && !own.has(Mark::Damaged)
+            let own = labels(vec![note.clone(), format!("{ID_NOTE}{}", found.id)]);
+            let is_saved = images.iter().any(|saved| {
+                let has_notes = own.notes.iter().all(|note| saved.notes.contains(note));
+                saved.series == series && has_notes && !saved.has(Mark::Damaged)
             });
-            if !is_in_registry(&mut client, &names, &found.digests).await
-                && notes.insert(note.clone())
-                && !is_saved
+            if !is_in_registry(&mut client, source).await && notes.insert(note.clone()) && !is_saved
             {
                 self.show(job, format!("saving image {}", names[0]));
                 match spool.download(&mut client, names).await {
-                    Ok(()) => spool.save(restic, IMAGE, &labels(vec![note])).await?,
+                    Ok(()) => spool.save(restic, IMAGE, &own).await?,
                     // A rollback has removed it in the meantime.
                     Err(_) if self.find_image(&image, nodes).await?.is_none() => {
                         notes.remove(&note);
@@ -165,14 +168,30 @@ impl Jobs {
     }
 }
 
+/// Returns the images that services run, each with the nodes that have it and the digest that a restore would pull.
+fn running_images(state: &State) -> Vec<(String, Vec<NodeId>, Option<String>)> {
+    let images = scheduler::Images::of(state);
+    let with_source = |(image, nodes): (String, _)| {
+        let source = images.pinned_source(&image);
+        (image, nodes, source)
+    };
+    images.running().into_iter().map(with_source).collect()
+}
+
+/// Returns the name with its digest for an image that containers request by name.
+fn source_of_name(image: &str, found: &api::node::Image) -> Option<String> {
+    let (name, digest) = found.references.first().zip(found.digests.first())?;
+    let name = name.split(['@', '#']).next()?;
+    (image != found.id).then(|| format!("{name}@{digest}"))
+}
+
 /// Returns whether a new machine could pull an image. This asks the registry, because a loaded archive brings digests, too.
-async fn is_in_registry(client: &mut Client, names: &[String], digests: &[String]) -> bool {
-    let Some((name, digest)) = names.first().zip(digests.first()) else {
+async fn is_in_registry(client: &mut Client, source: Option<String>) -> bool {
+    let Some(source) = source else {
         return false;
     };
-    let name = name.split(['@', '#']).next().unwrap_or(name);
     let request = api::node::ImageResolveRequest {
-        reference: format!("{name}@{digest}"),
+        reference: source.split('#').next().unwrap_or(&source).to_owned(),
         ..Default::default()
     };
     let answer = tokio::time::timeout(REGISTRY_CHECK, client.resolve_image(request));

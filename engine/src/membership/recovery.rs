@@ -6,8 +6,6 @@ use api::limits::CHUNK_BYTES;
 use api::managers::recovery_server::Recovery;
 use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
 use api::membership::NodeOptions;
-use api::node::ImageListRequest;
-use api::node::node_server::Node;
 use api::pki::{NodeKey, key_hash};
 use cluster::{Candidate, Cluster, Role, State};
 use manager::{Backup, Group, MAX_STATE_BYTES, WholeState};
@@ -59,9 +57,8 @@ impl Recovery for MembershipService {
         let failed = |refused: Refused| refused.status("cannot restore a cluster");
         let state = self.check_empty().await.map_err(failed)?;
         let backup = Backup::decrypt(&whole.key, &whole.data);
-        let mut backup = backup.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let backup = backup.map_err(|error| Status::invalid_argument(error.to_string()))?;
         if backup.state.cluster.is_none() {
-            self.unpin_missing_images(&mut backup.state).await;
             state.restore_machine(backup).await?;
             self.restart.send_replace(true);
             return Ok(Response::new(RecoveryReply::default()));
@@ -92,22 +89,6 @@ impl Recovery for MembershipService {
 }
 
 impl MembershipService {
-    async fn unpin_missing_images(&self, state: &mut State) {
-        let pinned = state
-            .services()
-            .filter_map(|(key, service)| Some((key, service.spec.image_id.clone()?)));
-        for (key, id) in Vec::from_iter(pinned) {
-            let request = ImageListRequest {
-                reference: Some(id),
-                with_config: false,
-            };
-            let found = self.agent.image_list(Request::new(request)).await;
-            if !found.is_ok_and(|found| !found.get_ref().images.is_empty()) {
-                state.unpin_image(&key);
-            }
-        }
-    }
-
     fn as_manager(&self) -> Result<(&NodeFile, &WholeState, &Group), Refused> {
         match (&self.file, &self.state, &self.group) {
             (Some(file), Some(state), Some(group)) => Ok((file, state, group)),

@@ -140,6 +140,15 @@ impl<'a> Images<'a> {
         self.wanted.iter().filter(is_own).map(with_nodes).collect()
     }
 
+    /// Returns the name with a digest by which a node would pull the image with this id again.
+    #[must_use]
+    pub fn pinned_source(&self, id: &str) -> Option<String> {
+        let is_user = |wanted: &&Wanted<'_>| wanted.image == id && wanted.reason == Use::Runs;
+        let users = self.wanted.iter().filter(is_user);
+        let sources = users.filter_map(|wanted| wanted.source(self.round.state));
+        sources.max().filter(|source| source.contains('@'))
+    }
+
     /// Returns the problems of the images that services run.
     pub fn problems(&self, now: cluster::Timestamp) -> Vec<Problem> {
         let to_problem = |wanted: &Wanted<'_>| {

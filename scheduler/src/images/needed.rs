@@ -44,13 +44,9 @@ impl Wanted<'_> {
             }
             // No other node may get an image, or its name, from a worker's own stack.
             _ if self.spec.brought_by().is_some() => Some(Need::Local),
-            _ if state.cluster.is_some() => Some(Need::Shared),
-            // A rollback has pinned an image that may be gone by now, and whose tag may have moved.
-            Use::Runs if self.is_id() && state.runs_restored_images(&self.key.stack) => {
-                Some(Need::Fetch(self.source(state)))
-            }
-            // A task that misses its image pulls it again, so an image that a user removes stays away until then.
-            Use::Runs | Use::Rollback => Some(Need::Local),
+            // A single machine has no spare copies. It fetches an image only when a task misses it.
+            Use::Runs if state.cluster.is_none() => Some(Need::Fetch(self.source(state))),
+            Use::Runs | Use::Rollback => Some(Need::Shared),
         }
     }
 

@@ -12,6 +12,7 @@ mod restores;
 mod risks;
 mod safeguards;
 mod schedules;
+mod site_images;
 mod targets;
 mod volumes;
 mod year;

@@ -3,8 +3,8 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::Machine;
@@ -13,6 +13,9 @@ use super::Machine;
 pub(crate) struct Registry {
     asked: Arc<AtomicUsize>,
     failures: Arc<AtomicUsize>,
+    /// The images that the tag has pointed to, the current one last.
+    releases: Arc<Mutex<Vec<Arc<Content>>>>,
+    pause: Duration,
     /// The reference of the image.
     pub(crate) image: String,
 }
@@ -43,23 +46,44 @@ impl Registry {
     }
 
     fn serve(machine: &Machine, address: &str, content: Content, pause: Duration) -> Self {
-        let listener = machine.listen(address);
-        let asked = Arc::new(AtomicUsize::new(0));
-        let count = asked.clone();
-        let failures = Arc::new(AtomicUsize::new(0));
-        let fails = failures.clone();
+        let registry = Self {
+            asked: Arc::default(),
+            failures: Arc::default(),
+            releases: Arc::new(Mutex::new(vec![Arc::new(content)])),
+            pause,
+            image: format!("{address}/hello:1"),
+        };
+        registry.serve_on(machine, address);
+        registry
+    }
+
+    /// Serves the same images on another machine.
+    pub(crate) fn serve_on(&self, machine: &Machine, address: &str) {
+        let (listener, pause) = (machine.listen(address), self.pause);
+        let (asked, failures) = (self.asked.clone(), self.failures.clone());
+        let releases = self.releases.clone();
         // The thread stops with the test process.
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
+                let releases = releases.lock().expect("no panic").clone();
                 // The client may close the connection at any time.
-                let _ = answer(stream, &content, pause, &count, &fails);
+                let _ = answer(stream, &releases, pause, &asked, &failures);
             }
         });
-        Self {
-            asked,
-            failures,
-            image: format!("{address}/hello:1"),
-        }
+    }
+
+    /// Moves the tag to an image with this text in `/etc/hello`. The former one keeps its digest.
+    pub(crate) fn push(&self, machine: &Machine, text: &str) {
+        let content = Arc::new(content(machine, &format!("echo {text}")));
+        self.releases.lock().expect("no panic").push(content);
+    }
+
+    /// Returns a service that runs the image, which has no program of its own.
+    pub(crate) fn service(&self) -> String {
+        let (image, program) = (&self.image, super::program());
+        format!(
+            "image: '{image}', command: /bin/demo sleep, stop_grace_period: 0s, volumes: ['{program}:/bin/demo:ro']"
+        )
     }
 
     /// Answers the next requests with an error that asks the client to retry.
@@ -113,7 +137,7 @@ fn content(machine: &Machine, print_hello: &str) -> Content {
 /// Answers one request and closes the connection.
 fn answer(
     mut stream: TcpStream,
-    content: &Content,
+    releases: &[Arc<Content>],
     pause: Duration,
     asked: &AtomicUsize,
     failures: &AtomicUsize,
@@ -145,10 +169,10 @@ fn answer(
             "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
         );
     }
-    let blob = content
-        .blobs
-        .iter()
-        .find(|(digest, _)| path.ends_with(digest));
+    let by_digest = releases.iter().find(|own| path.ends_with(&own.digest));
+    let content = by_digest.or(releases.last()).expect("an image");
+    let mut blobs = releases.iter().flat_map(|own| &own.blobs);
+    let blob = blobs.find(|(digest, _)| path.ends_with(digest));
     let (kind, body): (&str, &[u8]) = match blob {
         Some((_, bytes)) => ("application/octet-stream", bytes),
         None if path.contains("/manifests/") => {

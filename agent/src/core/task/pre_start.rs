@@ -49,7 +49,7 @@ impl LocalTask {
                     reference,
                     policy,
                     signed_as,
-                    source: None,
+                    takes_newest: step.image.is_some() && task.spec.brought_by().is_none(),
                 });
             };
             let command = translate::pre_start(&task, step, image, config);

@@ -115,7 +115,7 @@ impl LocalTask {
                 reference,
                 policy,
                 signed_as,
-                source: translate::source_of_image(task),
+                takes_newest: false,
             });
         };
         if self.origin.is_none() {
@@ -135,7 +135,7 @@ impl LocalTask {
                 reference,
                 policy,
                 signed_as,
-                source: None,
+                takes_newest: task.spec.brought_by().is_none(),
             });
         }
         self.fetch(task)?;

@@ -78,16 +78,6 @@ pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), Stri
     Ok((variant(&reference), pull_policy(task)?))
 }
 
-/// Returns the name under which a registry may have the exact image of a task. The name of a built image may belong to
-/// a stranger there.
-pub(super) fn source_of_image(task: &Task) -> Option<String> {
-    let compose = &task.spec.compose;
-    let is_id = !task.spec.image_id.as_ref()?.contains('@');
-    let may_pull = compose.build.is_none() && compose.pull_policy.as_deref() != Some("never");
-    let name = compose.image.as_deref().filter(|_| is_id && may_pull)?;
-    Some(units::variant(name, compose.platform.as_deref()))
-}
-
 /// Returns the pull policy of a task's images.
 ///
 /// # Errors

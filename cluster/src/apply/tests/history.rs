@@ -203,8 +203,13 @@ fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
         report_image(&mut state, "sha256:old");
         let mut put = web(image);
         put.scale.insert("web".to_owned(), 2);
-        put.force_recreate
-            .extend(is_deployed_again.then(|| "web".to_owned()));
+        match is_deployed_again {
+            true => _ = put.force_recreate.insert("web".to_owned()),
+            false => {
+                let stored = state.service(&key("web")).unwrap().spec.clone();
+                put.spec.services.insert("web".to_owned(), stored);
+            }
+        }
         up(&mut state, put).unwrap();
         let create = ChangeKind::CreateTask {
             service: key("web"),
@@ -218,6 +223,28 @@ fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
         apply(&mut state, create).unwrap();
         let added = state.tasks.values().find(|task| task.slot == 2).unwrap();
         assert_eq!(added.spec.image_id.as_deref(), expect, "{image} {version}");
+    }
+}
+
+#[test]
+fn a_restore_names_the_services_whose_image_is_unknown_and_follows_changed_ids() {
+    let (old, new) = ("sha256:old", "sha256:new");
+    for (version, loaded, expect, is_named) in [
+        (ClusterVersion::CURRENT, None, Some(old), false),
+        (ClusterVersion::CURRENT, Some(new), Some(new), false),
+        (ClusterVersion::SUPERVISION, None, None, true),
+        (ClusterVersion::SUPERVISION, Some(old), None, false),
+    ] {
+        let mut state = running();
+        state.cluster_version = version;
+        report_image(&mut state, old);
+        state.begin_recovery("vault", None, Timestamp(9));
+        let loaded = loaded.map(|id| (old.to_owned(), id.to_owned()));
+        state.adopt_restored_images(&loaded.into_iter().collect());
+        let spec = &state.service(&key("web")).unwrap().spec;
+        assert_eq!(spec.image_id.as_deref(), expect, "{version}");
+        let recovery = state.restored_site.recovery.unwrap();
+        assert_eq!(recovery.unpinned.contains(&key("web")), is_named);
     }
 }
 

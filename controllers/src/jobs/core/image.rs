@@ -36,8 +36,8 @@ impl Runner<'_> {
 fn is_getting_image(state: &State, task: &Task) -> bool {
     let ids = task.spec.image_id.iter();
     let mut images = ids.flat_map(|ids| cluster::pinned::images(ids));
-    let is_fetching =
-        images.any(|image| state.presence(task.node, image) == Some(&Presence::Absent));
+    let is_fetching = state.cluster.is_some()
+        && images.any(|image| state.presence(task.node, image) == Some(&Presence::Absent));
     task.is_wanted()
         && task.container().is_none()
         && state.is_up(task.node)

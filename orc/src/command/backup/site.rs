@@ -96,6 +96,11 @@ async fn restore_state(
         output,
     );
     let overview = client.jobs().await?;
+    for key in overview.recovery.iter().flat_map(|saved| &saved.unpinned) {
+        output.warning(&format!(
+            "the backup does not say which image `{key}` ran, so it starts with the one that its tag points to now"
+        ));
+    }
     let mut recovery = Recovery::default();
     recovery.at = at;
     let others = overview
