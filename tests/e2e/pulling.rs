@@ -31,6 +31,7 @@ fn an_image_is_pulled_again_when_its_policy_calls_it_old() {
     });
     assert_eq!(up("pull_policy: always"), 3);
     assert_eq!(up("pull_policy: daily"), 3, "the tag was checked recently");
+    assert_eq!(up("pull_policy: always, scale: 0"), 3, "left to its jobs");
     machine.leaves_nothing();
 }
 
@@ -315,5 +316,88 @@ secrets: {{key: {{external: true, name: shop_key}}}}"
     assert_eq!(read(1, "/etc/hello").ok(), "hello");
     machine.run("up -d").ok();
     read(1, "/etc/hello").says("FROM");
+    machine.leaves_nothing();
+}
+
+/// Starts the service `box` from a registry.
+fn start_box(machine: &Machine, registry: &Registry) {
+    let service = registry.service();
+    let file = format!("name: shop\nservices: {{box: {{{service}}}}}");
+    machine.compose(&file).run("up -d").ok();
+}
+
+/// Returns the text in the image of one of its replicas.
+fn release(machine: &Machine, index: u32) -> String {
+    let line = format!("exec -T --index {index} box /bin/demo cat /etc/hello");
+    machine.run(&line).ok().to_owned()
+}
+
+#[test]
+fn only_up_deploys_an_image_that_was_pulled() {
+    let machine = Machine::new("pull-scale");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    start_box(&machine, &registry);
+    registry.push(&machine, "two");
+    machine.run("pull").ok();
+    for replicas in [2, 0, 1] {
+        machine.run(&format!("scale box={replicas}")).ok();
+        assert!((1..=replicas).all(|index| release(&machine, index) == "hello"));
+    }
+    machine.run("history").never_says("r2");
+    let tool = "tool: {image: orc/demo, depends_on: [box], profiles: [tools]}";
+    let service = registry.service();
+    machine.compose(&format!(
+        "name: shop\nservices: {{box: {{{service}}}, {tool}}}"
+    ));
+    machine.run("run --rm tool demo echo done").ok();
+    assert_eq!(release(&machine, 1), "hello");
+    machine.run("up -d").ok();
+    assert_eq!(release(&machine, 1), "two");
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow: the pull is retried"]
+fn up_pulls_a_removed_tag_again_and_keeps_the_container_if_it_cannot() {
+    let machine = Machine::new("pull-removed");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    start_box(&machine, &registry);
+    registry.push(&machine, "two");
+    machine.run("up -d").ok();
+    machine.run(&format!("image rm -f {}", registry.image)).ok();
+    registry.fails(usize::MAX);
+    machine.run("up -d").exits(0).says("keep their image");
+    assert_eq!(release(&machine, 1), "hello");
+    registry.fails(0);
+    machine.run("up -d").ok();
+    assert_eq!(release(&machine, 1), "two");
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_is_refused_only_if_its_image_cannot_be_had() {
+    let machine = Machine::new("pull-rollback");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    start_box(&machine, &registry);
+    let image = &registry.image;
+    let first = machine.run(&format!("image ls -q {image}")).ok().to_owned();
+    machine.file("Dockerfile", "FROM scratch\nCOPY Dockerfile /etc/hello");
+    let deploy_another = || {
+        machine.run(&format!("image build -t {image} .")).ok();
+        machine.run("up -d --wait").ok();
+        machine.run(&format!("image rm -f {first}")).ok();
+    };
+    deploy_another();
+    machine.run("rollback r1").ok();
+    assert_eq!(release(&machine, 1), "hello");
+
+    deploy_another();
+    registry.push(&machine, "two");
+    let plan = machine.run("rollback r1 --dry-run");
+    plan.exits(0).says("no node has the image of `box`");
+    let refused = machine.run("rollback r1 --detach");
+    refused.exits(1).says("points to another one now");
+    machine.run("history").never_says("r5");
     machine.leaves_nothing();
 }

@@ -437,6 +437,7 @@ fn the_laptops_login_pushes_and_pulls_and_stays_there() {
         .compose("services: {web: {image: '127.0.0.1:5081/shop/web:1', command: demo sleep}}")
         .run("create")
         .ok();
+    laptop.run("create --force-recreate --pull always").ok();
     server
         .run("image pull 127.0.0.1:5081/shop/web:1")
         .exits(1)

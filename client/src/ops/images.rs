@@ -14,6 +14,7 @@ use crate::docker::daemon::Daemon;
 use crate::event::{Action, Object};
 use crate::failure::Outcome;
 use crate::files::DiskFiles;
+use crate::image_names::Managers;
 use crate::limits::NEWER_FILES_PATIENCE;
 use crate::nodes::Nodes;
 use crate::progress::{Board, Status};
@@ -101,9 +102,19 @@ impl NeededImages<'_> {
             let may_pull = service.image.is_some() && private.is_none();
             let image = private.unwrap_or(image);
             let wanted = client.name_for_platform(&image, service).await?;
-            if self
-                .needs_build(client, service, (&wanted, may_pull), output)
-                .await?
+            let is_forced = self.policy(service) == Some("build");
+            if !is_forced && !client.images(Some(wanted.clone())).await?.is_empty() {
+                kept.push((name, image, &**build));
+                continue;
+            }
+            let is_shared = !is_forced && platforms == Platforms::Needed;
+            if is_shared && is_in_cluster(client, (&project.name, name), (&image, &wanted)).await? {
+                continue;
+            }
+            if is_forced
+                || !self
+                    .try_pull(client, service, (&wanted, may_pull), output)
+                    .await
             {
                 let files = DiskFiles::default();
                 let build = BuildOptions::of_service(self.loaded, project, name, &files)?;
@@ -212,30 +223,24 @@ impl NeededImages<'_> {
         copy_from_docker(client, &daemon, &images, output).await
     }
 
-    async fn needs_build(
+    /// Returns whether the registry has provided an image that would otherwise be built.
+    async fn try_pull(
         &self,
         client: &mut Client,
         service: &Service,
         (image, may_pull): (&str, bool),
         output: &dyn Report,
-    ) -> Outcome<bool> {
-        let policy = self.policy(service);
-        if policy == Some("build") {
-            return Ok(true);
-        }
-        if !client.images(Some(image.to_owned())).await?.is_empty() {
-            return Ok(false);
-        }
-        if !may_pull || policy == Some("never") || self.dry_run {
-            return Ok(true);
+    ) -> bool {
+        if !may_pull || self.policy(service) == Some("never") || self.dry_run {
+            return false;
         }
         output.note(&format!(
             "pulling `{image}`; it is built if the registry does not have it"
         ));
         let (node, hidden) = (Nodes::local(client), Messages::default());
-        Ok(transfer::pull(&node, &[image.to_owned()], false, &hidden)
+        transfer::pull(&node, &[image.to_owned()], false, &hidden)
             .await
-            .is_err())
+            .is_ok()
     }
 
     /// Names the services whose sources are newer than their image, because existing images are not built again.
@@ -282,6 +287,24 @@ impl NeededImages<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether another node has the image of a service. A build would replace that release with the user's files.
+/// `variant` is the name of the image for the service's platform.
+async fn is_in_cluster(
+    client: &mut Client,
+    (stack, service): (&str, &str),
+    (image, variant): (&str, &str),
+) -> Outcome<bool> {
+    if !client.site.is_node() {
+        return Ok(false);
+    }
+    let managers = Managers::of(client).await?;
+    if managers.newest(variant).await?.is_some() {
+        return Ok(true);
+    }
+    // The only manager that knows the name may be down.
+    Ok(!managers.are_complete && client.runs_image(stack, service, image).await?)
 }
 
 /// Copies the images that only Docker has, or that Docker has replaced.

@@ -137,7 +137,41 @@ services:
         n1.run("exec -T web demo cat /release").ok().to_owned()
     };
     assert_eq!(deploy(cluster.on(1), "up -d"), "new");
+    let n2 = cluster.on(2);
+    n2.compose(file).file("release", "unfinished");
+    n2.file("Dockerfile", "FROM orc/demo\nCOPY release /");
+    assert_eq!(deploy(n2, "up -d"), "new", "this manager has never built");
     cluster.power_off(3);
     assert_eq!(deploy(cluster.on(1), "up -d"), "new");
     assert_eq!(deploy(cluster.on(1), "up -d --build"), "old");
+}
+
+#[test]
+#[ignore = "slow"]
+fn hooks_and_mounts_on_another_node_get_the_newest_build() {
+    let cluster = Cluster::new("newest-mount", 1);
+    let n1 = cluster.on(1);
+    let deploy = |dockerfile: &str, user: &str| {
+        n1.file("Dockerfile", dockerfile).compose(&format!(
+            "name: shop
+services:
+  assets: {{build: ., image: assets, scale: 0}}
+  web:
+    image: orc/demo
+    command: demo sleep
+    stop_grace_period: 0s
+    deploy: {{placement: {{constraints: [node.hostname == n2]}}}}
+    {user}"
+        ));
+        n1.run("up -d --build --wait --wait-timeout 30").ok();
+    };
+    for release in ["one", "two"] {
+        n1.file("release", release);
+        let mount = "volumes: [{type: image, source: assets, target: /m}]";
+        deploy("FROM orc/demo\nCOPY release /", mount);
+        assert_eq!(n1.run("exec -T web demo cat /m/release").ok(), release);
+    }
+    // This hook fails in the earlier images.
+    let hook = "pre_start: [{image: assets, command: [demo, cat, /three]}]";
+    deploy("FROM orc/demo\nCOPY release /three", hook);
 }

@@ -89,7 +89,30 @@ fn warnings_are_shown_until_a_commit_removes_their_cause() {
     remove_all(&machine, &["infra"]);
 }
 
-/// A single machine pins no images, and neither did the syncs of earlier releases.
+#[test]
+#[ignore = "slow"]
+fn a_single_machine_also_keeps_the_image_of_a_tag_until_a_sync_pulls() {
+    let machine = Machine::new("git-pinned-single");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let push = |round: u32| {
+        let web = format!("image: 'app:1', environment: [N={round}]");
+        write_stack(&machine, ".", &web);
+        server.commit("Change");
+    };
+    let build = || orc(&machine, "-p infra exec -T web demo cat /build");
+    tag(&machine, "one");
+    push(1);
+    machine.orc(&["git", "add", &server.url]).ok();
+    tag(&machine, "two");
+    push(2);
+    orc(&machine, "git sync").ok();
+    assert_eq!(build().ok(), "one");
+    orc(&machine, "git sync --pull").ok();
+    assert_eq!(build().ok(), "two");
+    orc(&machine, "git rm --down infra").ok();
+}
+
+/// The first sync on a single machine leaves the choice of the image to the first container.
 #[test]
 #[ignore = "slow"]
 fn a_stack_without_pinned_images_keeps_its_containers_and_their_image() {

@@ -6,6 +6,7 @@
 mod backups;
 mod beside_docker;
 mod cautions;
+mod deployed_images;
 mod events;
 mod guarded;
 mod left_data;
@@ -15,6 +16,7 @@ mod pin;
 mod request;
 mod routes;
 mod several_nodes;
+mod single_machine;
 mod take_over;
 mod variables;
 mod waiting;
@@ -28,6 +30,7 @@ use compose_spec::Loaded;
 
 use super::images::{BuildPolicy, BuiltImages, NeededImages, Platforms};
 use super::wait::{self, WaitCondition};
+use super::wait_dependencies::with_dependencies;
 use crate::convergence::Goal;
 use crate::failure::Outcome;
 use crate::report::Report;
@@ -91,7 +94,7 @@ impl Up {
         crate::project::mention_attributes_without_effect(loaded, output);
         let images = NeededImages {
             loaded,
-            services: Vec::from_iter(selected_services(&request.put)),
+            services: Vec::from_iter(services_without_image(&request.put)),
             options: &options.images,
             dry_run: options.dry_run,
         };
@@ -158,7 +161,8 @@ impl Up {
         Ok(up)
     }
 
-    /// Decides which image each service runs until its next deployment, on all nodes.
+    /// Decides which image each service runs until its next deployment, on all nodes. A service that has an image id
+    /// keeps it.
     pub async fn resolve_images(
         &mut self,
         put: &mut ApplyStack,
@@ -167,27 +171,32 @@ impl Up {
     ) -> Outcome {
         let (client, before) = (&mut self.client, self.before.as_ref());
         let is_alone = !client.site.is_node();
+        let open = services_without_image(put);
         if !is_alone {
             pin::pin(client, before, put, (tags, &self.built), output).await?;
-        } else if tags != MovedTags::Ignore {
-            pin::pin_present(client, before, put, (tags, &self.built), output).await?;
+        } else if tags == MovedTags::Ignore {
+            single_machine::keep_deployed(before, put);
+        } else {
+            single_machine::pin_present(client, before, put, (tags, &self.built), output).await?;
         }
         if !put.no_recreate {
-            let moved = match tags {
+            let mut moved = match tags {
                 MovedTags::Ignore => pin::with_replaced_image(before, put),
                 _ => {
                     // These must not count as `newer_images`, which spares containers that have the right main image.
                     let remounted = newer_images::with_outdated_mounts(client, before, put).await;
-                    put.force_recreate.extend(remounted);
+                    put.force_recreate.extend(&remounted & &open);
                     newer_images::outdated_services(client, before, put).await?
                 }
             };
+            moved.retain(|name| open.contains(name));
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
             put.force_recreate.extend(moved);
         }
-        if is_alone && tags != MovedTags::Ignore {
-            pin::keep_unchanged(before, put);
+        if is_alone {
+            single_machine::keep_unchanged(before, put);
         }
+        crate::stack_request::env_files::keep_label(self.before.as_ref(), put);
         Ok(())
     }
 
@@ -258,8 +267,9 @@ impl Up {
     /// Waits for the condition. Reports ports that a node cannot publish, and jobs that have failed.
     pub async fn wait(&mut self, condition: &WaitCondition, output: &dyn Report) -> Outcome {
         let (watch, began) = (&mut self.watch, std::time::Instant::now());
-        let result =
-            wait::until_converged(watch, condition, output, "cannot start all services").await;
+        let conditions = with_dependencies(condition, self.before.as_ref(), watch.view());
+        let doing = "cannot start all services";
+        let result = wait::until_each_converged(watch, &conditions, output, doing).await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
         events::report_outcome(watch.view(), condition, output);
@@ -287,6 +297,18 @@ impl Up {
         }
         Ok(())
     }
+}
+
+/// Returns the selected services whose image has not been chosen yet.
+fn services_without_image(put: &ApplyStack) -> BTreeSet<String> {
+    let mut names = selected_services(put);
+    let services = &put.spec.services;
+    names.retain(|name| {
+        services
+            .get(name)
+            .is_none_or(|spec| spec.image_id.is_none())
+    });
+    names
 }
 
 /// Returns the services that a request is about.

@@ -9,37 +9,7 @@ use compose_spec::MountKind;
 
 use crate::Client;
 use crate::failure::Outcome;
-use crate::nodes::Nodes;
-use crate::ops::images::BuiltImages;
-use crate::ops::transfer;
-use crate::report::Report;
-
-/// Pulls the images of services that have containers and `pull_policy: always` (or `--pull always`). For containers
-/// that are created or recreated in any case, the engine pulls the image. Returns the names of the pulled images.
-pub(super) async fn refresh(
-    client: &mut Client,
-    before: Option<&StackView>,
-    put: &ApplyStack,
-    built: &BuiltImages,
-    output: &dyn Report,
-) -> Outcome<Vec<String>> {
-    let mut images = BTreeSet::new();
-    for name in super::selected_services(put) {
-        let Some(spec) = put.spec.services.get(&name) else {
-            continue;
-        };
-        let always = spec.compose.pull_policy.as_deref() == Some("always");
-        if always && !put.force_recreate.contains(&name) && !used(before, &name).is_empty() {
-            images.extend(name_of(client, spec).await?);
-        }
-    }
-    images.retain(|image| !built.contains_key(image));
-    let images = Vec::from_iter(images);
-    if !images.is_empty() {
-        transfer::pull(&Nodes::local(client), &images, true, output).await?;
-    }
-    Ok(images)
-}
+use crate::image_names::Managers;
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
 /// compose, `up` recreates them, so that `orc pull` and `orc up` install a new version.
@@ -91,7 +61,7 @@ pub(super) async fn outdated_services(
             let found = client.images(Some(image.clone())).await?;
             ids.insert(image.clone(), found.into_iter().next().map(|now| now.id));
         }
-        // An image that was removed is not a reason to recreate a running container.
+        // An image that was removed and cannot be pulled is not a reason to recreate a running container.
         if ids[&image]
             .as_deref()
             .is_some_and(|now| used.iter().any(|id| *id != now))
@@ -116,7 +86,7 @@ fn waits_for_other_image(before: Option<&StackView>, name: &str, spec: &ServiceS
     })
 }
 
-/// Returns the services with a container that mounts an image whose name has moved on its node.
+/// Returns the services with a container that mounts an image whose name has moved.
 pub(super) async fn with_outdated_mounts(
     client: &Client,
     before: Option<&StackView>,
@@ -158,11 +128,19 @@ async fn has_outdated_mount(client: &Client, task: &cluster::Task) -> Option<boo
         .ok()?
         .into_inner()
         .mounted_images;
+    let managers = Managers::of(&mut client.clone()).await.ok()?;
     for mount in mounts {
         let used = mounted
             .iter()
             .find(|(target, _)| Path::new(target) == Path::new(&mount.target));
-        let named = node.images(mount.source.clone()).await.ok()?.pop();
+        let name = mount.source.as_deref()?;
+        // A new container takes the image that got the name last, on a manager or on its own node.
+        let newest = managers.newest(name).await.ok()?.map(|(_, image)| image);
+        let own = node.images(Some(name.to_owned())).await.ok()?.pop();
+        let named = newest
+            .into_iter()
+            .chain(own)
+            .max_by_key(|image| image.named_at_ms);
         if used
             .zip(named)
             .is_some_and(|((_, id), image)| *id != image.id)

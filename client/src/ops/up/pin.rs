@@ -8,9 +8,8 @@ use api::node::Image;
 use cluster::view::StackView;
 use cluster::{ApplyStack, ServiceSpec, pinned};
 use compose_spec::PullPolicy;
-use futures_util::future::try_join_all;
 
-use super::{MovedTags, newer_images};
+use super::MovedTags;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::image_names::Managers;
@@ -18,65 +17,6 @@ use crate::nodes::Nodes;
 use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
 use crate::report::Report;
-
-/// Requests the images that a single machine has. Its engine pulls the others while services already start, and their
-/// first container makes the choice.
-pub(super) async fn pin_present(
-    client: &mut Client,
-    before: Option<&StackView>,
-    put: &mut ApplyStack,
-    (tags, built): (MovedTags, &BuiltImages),
-    output: &dyn Report,
-) -> Outcome {
-    let pulled = match tags {
-        MovedTags::Apply => newer_images::refresh(client, before, put, built, output).await?,
-        _ => Vec::new(),
-    };
-    let selected = super::selected_services(put);
-    let mut specs = BTreeMap::<String, Vec<_>>::new();
-    for (name, spec) in &mut put.spec.services {
-        let tag = spec.compose.image.as_deref();
-        if let Some(tag) = tag.filter(|tag| pinned::can_move(tag) && selected.contains(name)) {
-            let tag = client.name_for_platform(tag, &spec.compose).await?;
-            specs.entry(tag).or_default().push(spec);
-        }
-    }
-    let lookups = specs.keys().map(|tag| {
-        let (mut client, tag) = (client.clone(), tag.clone());
-        async move { client.images(Some(tag)).await }
-    });
-    let found = try_join_all(lookups).await?;
-    for ((tag, specs), images) in specs.into_iter().zip(found) {
-        let is_fresh = tags == MovedTags::Preview || pulled.contains(&tag);
-        for spec in specs {
-            let present = images.first();
-            let present = present.filter(|_| is_fresh || must_pull(spec, present).is_none());
-            if let Some(id) = built.get(&tag).or(present.map(|image| &image.id)) {
-                Arc::make_mut(spec).image_id = Some(id.clone());
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Keeps the stored choice for the services of a single machine whose containers stay and have the right image. A request
-/// that only adds or drops their id would count as a change.
-pub(super) fn keep_unchanged(before: Option<&StackView>, put: &mut ApplyStack) {
-    for (name, spec) in &mut put.spec.services {
-        let Some(old) = before.and_then(|view| view.services.get(name)) else {
-            continue;
-        };
-        let used = newer_images::used(before, name);
-        let stays =
-            old.spec.hash == spec.hash && !used.is_empty() && !put.force_recreate.contains(name);
-        let is_same = spec.image_id.as_ref().is_none_or(|id| {
-            old.spec.image_id.is_none() && used.iter().all(|running| running == id)
-        });
-        if stays && is_same {
-            Arc::make_mut(spec).image_id.clone_from(&old.spec.image_id);
-        }
-    }
-}
 
 /// Brings the images to this node as their pull policies say, and requests exactly those. Other nodes copy them.
 pub(super) async fn pin(
@@ -169,7 +109,8 @@ async fn open_choices<'a>(
     let selected = super::selected_services(put);
     let mut specs = Vec::new();
     for (name, spec) in &mut put.spec.services {
-        let Some(tag) = tag_of(spec).filter(|_| selected.contains(name)) else {
+        let is_open = selected.contains(name) && spec.image_id.is_none();
+        let Some(tag) = tag_of(spec).filter(|_| is_open) else {
             continue;
         };
         // No registry can provide an id, so a lost image is resolved again.
@@ -201,7 +142,7 @@ async fn due_pulls(
 }
 
 /// Returns whether the cluster still has an image that a service has run. A container on a node that is up is proof.
-async fn exists(
+pub(super) async fn exists(
     client: &mut Client,
     before: Option<&StackView>,
     name: &str,
@@ -243,7 +184,7 @@ pub(super) fn with_replaced_image(
 }
 
 /// Returns the image that a service runs, unless its new spec names another one.
-fn current_image<'a>(
+pub(super) fn current_image<'a>(
     before: Option<&'a StackView>,
     name: &str,
     new: &ServiceSpec,
@@ -264,7 +205,7 @@ fn current_image<'a>(
 }
 
 /// Returns the name of a service's image, unless each node creates that image itself.
-fn tag_of(spec: &ServiceSpec) -> Option<String> {
+pub(super) fn tag_of(spec: &ServiceSpec) -> Option<String> {
     spec.compose
         .image
         .clone()
@@ -289,8 +230,8 @@ async fn find_anywhere(
 }
 
 async fn find_on_any_node(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
-    let mut found = Vec::new();
-    for (_, mut node) in Nodes::select(client, Some("all")).await?.clients() {
+    let (mut found, all) = (Vec::new(), client.site.is_node().then_some("all"));
+    for (_, mut node) in Nodes::select(client, all).await?.clients() {
         found.extend(find(&mut node, tag).await?);
     }
     Ok(found.into_iter().max_by_key(|image| image.named_at_ms))
@@ -313,7 +254,7 @@ async fn first_deployed(
 }
 
 /// Returns `None` if no pull is due, or else whether the pull must ask the registry although a node has the image.
-fn must_pull(spec: &ServiceSpec, present: Option<&Image>) -> Option<bool> {
+pub(super) fn must_pull(spec: &ServiceSpec, present: Option<&Image>) -> Option<bool> {
     match (spec.compose.effective_pull_policy().ok()?, present) {
         (PullPolicy::Never, _) | (PullPolicy::Missing, Some(_)) => None,
         (PullPolicy::Missing, None) => Some(false),

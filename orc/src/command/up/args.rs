@@ -57,6 +57,9 @@ pub(crate) struct Args {
     /// Services whose exited containers do not start again
     #[arg(skip)]
     pub(super) not_started: BTreeSet<String>,
+    /// Keep the images that existing services run
+    #[arg(skip)]
+    pub(super) keeps_images: bool,
     /// Start no service unless all images are there, and none after the command has failed
     #[arg(skip)]
     pub(crate) is_all_or_nothing: bool,
@@ -188,6 +191,7 @@ impl Args {
             no_recreate,
             scale,
             not_started,
+            keeps_images: true,
             no_deps,
             services,
             ..Self::default()

@@ -36,7 +36,6 @@ pub(super) const INTERRUPTED: u8 = 130;
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let mut options = args.options(global.dry_run);
     let (mut request, loaded) = load(args, &options, global, output).await?;
-    request.put.not_started.clone_from(&args.not_started);
     if request.put.partial && request.put.services.is_empty() {
         // Providers run all of the named services.
         return Ok(());
@@ -159,14 +158,20 @@ async fn load(
     output: &Output,
 ) -> Outcome<(StackRequest, Loaded)> {
     let to_load = project::request(global, &args.services)?;
-    up::load_at(
+    let (mut request, loaded) = up::load_at(
         global.site()?,
         &to_load,
         options,
         |services| args.check(services),
         output,
     )
-    .await
+    .await?;
+    request.put.not_started.clone_from(&args.not_started);
+    if args.keeps_images {
+        let mut client = global.connect().await?;
+        client.keep_deployed_images(&mut request.put).await?;
+    }
+    Ok((request, loaded))
 }
 
 /// Returns whose logs to show, and when to stop.

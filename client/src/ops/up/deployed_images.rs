@@ -1,0 +1,133 @@
+//! Lets commands other than `up` use the images that earlier deployments have chosen.
+
+use std::sync::Arc;
+
+use api::node::ImageResolveRequest;
+use cluster::view::StackView;
+use cluster::{ApplyStack, ServiceSpec};
+
+use super::pin;
+use crate::Client;
+use crate::failure::{Failure, Outcome};
+use crate::nodes::Nodes;
+use crate::ops::transfer;
+use crate::report::Report;
+
+impl Client {
+    /// Gives the services of a request the images that they run, unless it names other images or those are lost.
+    /// [`super::Up`] neither builds nor pulls for them then, so that a command deploys no release as a side effect.
+    #[doc(hidden)]
+    pub async fn keep_deployed_images(&mut self, put: &mut ApplyStack) -> Outcome {
+        let view = self.stack(&put.spec.name.0).await?;
+        for (name, spec) in &mut put.spec.services {
+            if let Some(id) = self.deployed_image(view.as_ref(), name, spec).await? {
+                Arc::make_mut(spec).image_id = Some(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a service runs an image of this name, and the cluster still has that image.
+    pub(crate) async fn runs_image(
+        &mut self,
+        stack: &str,
+        name: &str,
+        image: &str,
+    ) -> Outcome<bool> {
+        let view = self.stack(stack).await?;
+        let service = view.as_ref().and_then(|view| view.services.get(name));
+        match service.filter(|service| service.spec.compose.image.as_deref() == Some(image)) {
+            Some(service) => {
+                let deployed = self.deployed_image(view.as_ref(), name, &service.spec);
+                Ok(deployed.await?.is_some())
+            }
+            None => Ok(false),
+        }
+    }
+
+    async fn deployed_image(
+        &mut self,
+        view: Option<&StackView>,
+        name: &str,
+        spec: &ServiceSpec,
+    ) -> Outcome<Option<String>> {
+        // Only the stored id counts, because containers may have the images of different processors.
+        let id = pin::tag_of(spec).and(pin::current_image(view, name, spec, true));
+        match id {
+            Some(id) if pin::exists(self, view, name, id).await? => Ok(Some(id.to_owned())),
+            _ => Ok(None),
+        }
+    }
+
+    /// Pulls the images of a rollback that no node has. Fails if one cannot be had, because its service would never start.
+    #[doc(hidden)]
+    pub async fn check_restored_images(
+        &mut self,
+        put: &ApplyStack,
+        dry_run: bool,
+        output: &dyn Report,
+    ) -> Outcome {
+        let view = self.stack(&put.spec.name.0).await?;
+        let services = &put.spec.services;
+        for (name, spec) in services {
+            // Completed migrations do not run again.
+            let is_migration = services
+                .values()
+                .any(|other| other.awaits_completion_of(name));
+            let starts = put.selects(name) && spec.replicas() > 0 && !is_migration;
+            let (Some(id), Some(tag)) = (&spec.image_id, pin::tag_of(spec).filter(|_| starts))
+            else {
+                continue;
+            };
+            // A node that does not answer is no evidence.
+            if !matches!(pin::exists(self, view.as_ref(), name, id).await, Ok(false)) {
+                continue;
+            }
+            let reason = if !may_be_in_registry(spec, &tag) {
+                "no node has its image any longer".to_owned()
+            } else if dry_run {
+                output.warning(&format!(
+                    "no node has the image of `{name}`, so the rollback works only if `{tag}` still points to it"
+                ));
+                continue;
+            } else {
+                match self.pull_again(spec, &tag, id, output).await {
+                    Ok(true) => continue,
+                    Ok(false) => {
+                        format!("no node has its image, and `{tag}` points to another one now")
+                    }
+                    Err(failure) => format!("no node has its image: {}", failure.in_one_line()),
+                }
+            };
+            return Err(Failure::new(format!("cannot roll back `{name}`: {reason}")).hint(
+                "nothing was changed; choose another revision from `orc history`, or deploy the files of this one again",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Pulls by digest, which leaves the local tag alone. Returns whether that has brought the image with this id.
+    async fn pull_again(
+        &mut self,
+        spec: &ServiceSpec,
+        tag: &str,
+        id: &str,
+        output: &dyn Report,
+    ) -> Outcome<bool> {
+        let request = ImageResolveRequest {
+            reference: tag.to_owned(),
+            ..Default::default()
+        };
+        let source = self.resolve_image(request).await?;
+        let source = self.name_for_platform(&source, &spec.compose).await?;
+        transfer::pull(&Nodes::local(self), &[source], false, output).await?;
+        Ok(self.image_details(id).await?.is_some())
+    }
+}
+
+/// The default name of a built image has no registry.
+fn may_be_in_registry(spec: &ServiceSpec, tag: &str) -> bool {
+    spec.compose.pull_policy.as_deref() != Some("never")
+        && !spec.is_built_from_commit()
+        && (spec.compose.build.is_none() || tag.contains('/'))
+}
