@@ -3,6 +3,7 @@
 mod archive;
 mod details;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use client::api::node::Image;
@@ -213,8 +214,9 @@ fn list(images: &[(String, Image)], quiet: bool, format: &Form, output: &Output)
         } else {
             &image.references
         };
-        for name in names {
-            let (repository, tag) = repository_and_tag(name);
+        // An image that was also pulled by its digest has a second name with the same tag.
+        let rows = BTreeSet::from_iter(names.iter().map(|name| repository_and_tag(name)));
+        for (repository, tag) in rows {
             if !format.is_table() {
                 let mut object = json!({
                     "ID": image.id, "Repository": repository, "Tag": tag,
