@@ -44,6 +44,8 @@ impl Site {
                     .clone()
                     .unwrap_or_else(|| image_name(&project.name, name)),
             );
+            let tags = service.build.iter().flat_map(|build| &build.tags);
+            query.images.extend(tags.cloned());
         }
         let can_send_mounts =
             self.dirs().is_some() && mounts::can_all_be_sent(project, &loaded.project_directory);
@@ -54,6 +56,9 @@ impl Site {
         let mut client = self.connect().await?;
         let mut settings = client.stack_settings(&query).await?;
         if !query.always_builds && !settings.private_names.is_empty() {
+            if options.pull.as_deref() == Some("always") && !is_dry_run {
+                client.record_pulls(&project.name, &query.images).await?;
+            }
             drop_outdated_names(&mut client, &mut settings, options).await?;
         }
         let has_effect =
@@ -177,8 +182,24 @@ impl Site {
     }
 }
 
-/// Keeps the name in the file for each image that this command pulls or expects to find, or that was pulled after the
-/// stack's last build. A service has one current image, whichever name it has.
+impl Client {
+    /// Tells the engine that a stack pulls these images, which then replace its earlier builds.
+    #[doc(hidden)]
+    pub async fn record_pulls(
+        &mut self,
+        stack: &str,
+        images: impl IntoIterator<Item = &String>,
+    ) -> Outcome {
+        let mut query = StackQuery::default();
+        query.stack = stack.to_owned();
+        query.images = images.into_iter().cloned().collect();
+        query.is_pull = true;
+        self.stack_settings(&query).await.map(drop)
+    }
+}
+
+/// Keeps the name in the file for each image that this command pulls or expects to find, or that the stack has pulled
+/// after its last build. A service has one current image, whichever name it has.
 async fn drop_outdated_names(
     client: &mut Client,
     settings: &mut StackSettings,
@@ -187,6 +208,8 @@ async fn drop_outdated_names(
     let managers = Managers::of(client).await?;
     for (name, private) in settings.private_names.clone() {
         let (may_pull, is_running) = (name.contains('/'), settings.running_names.contains(&name));
+        // All stacks share the name in the file, so its own time may be that of another stack's pull.
+        let own_pull_ms = settings.pulled_at.get(&name).map_or(0, |time| time.0);
         let keeps_name = match managers.newest(&private).await? {
             None => may_pull || is_running || options.build == BuildPolicy::Never,
             Some(_) if !may_pull => false,
@@ -196,7 +219,10 @@ async fn drop_outdated_names(
                 match pulled.id == built.id {
                     // Another name for the same image would only replace the containers.
                     true => is_running,
-                    false => !pulled.digests.is_empty() && pulled.named_at_ms > built.named_at_ms,
+                    false => {
+                        !pulled.digests.is_empty()
+                            && pulled.named_at_ms.min(own_pull_ms) > built.named_at_ms
+                    }
                 }
             }),
         };

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Action, Caller, Role, StackChange, User};
 use crate::apply::conflict_with_hint;
-use crate::source::permit::Kind;
-use crate::{Permit, Refusal, ServiceSpec, StackName, StackSpec, State, pinned};
+use crate::source::permit::{ANY_TAG, Kind};
+use crate::{Permit, Refusal, ServiceSpec, StackName, StackSpec, State, Timestamp, pinned};
 
 /// A client's question about a stack that it is about to build or deploy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,6 +28,8 @@ pub struct StackQuery {
     pub is_confinable: bool,
     /// Whether to leave the names unreserved.
     pub is_dry_run: bool,
+    /// Whether to record only that the stack pulls these images, and to answer nothing.
+    pub is_pull: bool,
 }
 
 /// The answer to a [`StackQuery`].
@@ -43,6 +45,9 @@ pub struct StackSettings {
     pub free_names: BTreeSet<String>,
     /// Those that the stack still runs, because it was deployed before its confinement.
     pub running_names: BTreeSet<String>,
+    /// When the stack itself last pulled each of the replaced names.
+    #[serde(default)]
+    pub pulled_at: BTreeMap<String, Timestamp>,
 }
 
 #[doc(hidden)]
@@ -76,6 +81,9 @@ impl State {
         query: &StackQuery,
     ) -> (StackSettings, Option<Action>) {
         let stack = StackName(query.stack.clone());
+        if query.is_pull {
+            return (StackSettings::default(), self.pull_record(stack, query));
+        }
         let rights = self.rights_of(&stack);
         let mut settings = StackSettings {
             is_confined: rights.is_confined()
@@ -102,7 +110,11 @@ impl State {
                 || owner.is_some_and(|owner| *owner != stack)
                 || is_guarded && if is_own { is_shared } else { is_built };
             if is_private && !rights.granted.contains(&name) {
-                reserved.insert(Permit::for_build(&private));
+                let permit = Permit::for_build(&private);
+                if let Some(time) = rights.pulled_at.get(&permit.name) {
+                    settings.pulled_at.insert(image.clone(), *time);
+                }
+                reserved.insert(permit);
                 settings.private_names.insert(image.clone(), private);
                 let live = self.live_specs(&stack);
                 if live
@@ -125,6 +137,18 @@ impl State {
             settings,
             is_needed.then_some(Action::Stack { stack, change }),
         )
+    }
+
+    /// Returns the change that records a pull, if the stack builds any of the images under a private name.
+    fn pull_record(&self, stack: StackName, query: &StackQuery) -> Option<Action> {
+        let private = query.images.iter().map(|image| private_name(&stack, image));
+        let permits = private.map(|name| Permit::for_build(&name));
+        let reserved = permits.filter(|permit| self.rights_of(&stack).has(permit));
+        let names = BTreeSet::from_iter(reserved.map(|permit| permit.name));
+        (!names.is_empty()).then_some(Action::Stack {
+            stack,
+            change: StackChange::RecordPulls(names),
+        })
     }
 
     fn is_named_after(&self, stack: &StackName, name: &str) -> bool {
@@ -316,9 +340,14 @@ impl State {
         let built = self
             .built_names()
             .filter(|name| self.is_built_for(caller, name));
-        given.extend(built.map(with_tag));
-        let foreign = self.images_built_outside(deploys).into_iter();
-        (given, foreign.map(str::to_owned).collect())
+        let foreign = self.images_built_outside(deploys);
+        let shared = BTreeSet::from_iter(foreign.iter().map(|image| Permit::for_build(image).name));
+        // Another stack may have built some tags before the name was reserved.
+        given.extend(built.map(|name| match shared.contains(name) {
+            true => with_tag(name),
+            false => format!("{name}{ANY_TAG}"),
+        }));
+        (given, foreign.into_iter().map(str::to_owned).collect())
     }
 
     /// Returns the names under which users may have built images.

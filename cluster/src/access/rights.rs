@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Caller;
 use crate::source::permit::Kind;
-use crate::{ClusterVersion, Permit, StackName, State};
+use crate::{ClusterVersion, Permit, StackName, State, Timestamp};
 
 /// Whether the containers of a stack are confined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,9 @@ pub(crate) struct StackRights {
     pub(crate) granted: BTreeSet<Permit>,
     /// The permissions that the stack has kept from its deployments, and the names of its images.
     pub(crate) kept: BTreeSet<Permit>,
+    /// For each private image name, when the stack last pulled the image that it stands for.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) pulled_at: BTreeMap<String, Timestamp>,
 }
 
 impl StackRights {
@@ -78,6 +81,8 @@ pub enum StackChange {
     Unconfine,
     /// Records the names of the images that the stack builds. Only the engine requests this.
     ReserveImages(BTreeSet<Permit>),
+    /// Records a pull of the images that these private names stand for. Only the engine requests this.
+    RecordPulls(BTreeSet<String>),
     /// Confines the stack before a user's code enters it. Only the engine requests this.
     Admit {
         /// The permissions that the user gives to the stack.
@@ -121,6 +126,7 @@ impl State {
             confinement: Confinement::Off,
             granted: BTreeSet::new(),
             kept: BTreeSet::new(),
+            pulled_at: BTreeMap::new(),
         };
         self.rights.get(stack).unwrap_or(&NONE)
     }

@@ -79,7 +79,10 @@ impl State {
 
 impl Step<'_> {
     /// Stores the rights of a stack, and records what it has gained without a grant.
-    pub(super) fn store_rights(&mut self, stack: &StackName, rights: StackRights) {
+    pub(super) fn store_rights(&mut self, stack: &StackName, mut rights: StackRights) {
+        let mut pulled_at = std::mem::take(&mut rights.pulled_at);
+        pulled_at.retain(|name, _| rights.has(&Permit::new(Kind::Build, name)));
+        rights.pulled_at = pulled_at;
         let old = self.state.rights_of(stack);
         if *old == rights {
             return;
@@ -164,6 +167,11 @@ impl Step<'_> {
                 self.check_names_are_free(stack, &names)?;
                 rights.keep(names);
                 self.state.check_rights_limits(stack, &rights)?;
+                self.store_rights(stack, rights);
+            }
+            StackChange::RecordPulls(names) => {
+                let pulls = names.into_iter().map(|name| (name, self.at));
+                rights.pulled_at.extend(pulls);
                 self.store_rights(stack, rights);
             }
             StackChange::Admit { permits, recreated } => {

@@ -54,7 +54,7 @@ pub(crate) enum Kind {
 pub(crate) const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// Ends the name of a permit for all tags of one image.
-const ANY_TAG: &str = ":*";
+pub(crate) const ANY_TAG: &str = ":*";
 /// Ends the name of a permit for a path that containers only read.
 const READ_ONLY: &str = ":ro";
 

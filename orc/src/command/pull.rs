@@ -73,6 +73,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if global.dry_run {
         return plan(images, &mut client, output).await;
     }
+    if project
+        .services
+        .values()
+        .any(|service| service.build.is_some())
+    {
+        client.record_pulls(&project.name, images.keys()).await?;
+    }
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
     let mut failed = Vec::new();

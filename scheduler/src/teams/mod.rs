@@ -206,6 +206,35 @@ fn check_colleagues(world: &World, stack: &str) -> Result<usize, String> {
     Ok(count)
 }
 
+/// Checks that a user can build on every tag of the private images of their stacks, and on no new tag of the others.
+/// Returns how many images were usable.
+fn check_base_images(world: &World, user: Actor) -> Result<usize, String> {
+    let (given, foreign) = world.bench.state.image_lists(&world.caller(user));
+    let mut count = 0;
+    for (image, id) in &world.images {
+        let Some((stack, _)) = image.split_once('.') else {
+            continue;
+        };
+        let is_own = world.deploys(user, stack);
+        // A stack keeps a permission for another stack's image if an admin deploys it with that name.
+        let mut chosen = world.chosen.iter();
+        if is_own && foreign.contains(image)
+            || chosen.any(|(other, id)| other != stack && id.ends_with(image))
+        {
+            continue;
+        }
+        let tag = format!("{image}:dev");
+        let is_given = given.iter().any(|prefix| cluster::is_below(&tag, prefix));
+        // An admin can build a name that no stack has reserved.
+        let is_reserved = world.builds[id].author != Actor::Admin;
+        if is_given != is_own && (is_given || is_reserved) {
+            return Err(format!("{user:?} can build on {tag}: {is_given}"));
+        }
+        count += usize::from(is_given);
+    }
+    Ok(count)
+}
+
 fn play(world: &mut World, seed: u64, counts: &mut BTreeMap<String, usize>) -> Result<(), String> {
     let mut dice = Dice(seed);
     for user in USERS {
@@ -222,6 +251,9 @@ fn play(world: &mut World, seed: u64, counts: &mut BTreeMap<String, usize>) -> R
         };
         *counts.entry(format!("{action} {verdict}")).or_default() += 1;
         world.note_confinement();
+        for user in USERS {
+            *counts.entry("base image".to_owned()).or_default() += check_base_images(world, user)?;
+        }
         world.bench.decide();
         // Otherwise the next turn finds tasks that have not looked up their image yet.
         if dice.pick(&[true, true, false]) {
@@ -265,7 +297,8 @@ fn code_stays_within_its_authors_roles_and_colleagues_can_take_over() {
     let verdicts = actions
         .into_iter()
         .flat_map(|action| [format!("{action} accepted"), format!("{action} refused")]);
-    for event in verdicts.chain(["foreign code".to_owned(), "colleague".to_owned()]) {
+    let checks = ["foreign code", "colleague", "base image"].map(str::to_owned);
+    for event in verdicts.chain(checks) {
         assert!(
             counts.get(&event) > Some(&20),
             "`{event}` is too rare: {counts:?}"

@@ -177,6 +177,8 @@ fn a_confined_stack_runs_and_pushes_the_image_that_was_built_or_pulled_last() {
     machine.run("pull").ok();
     assert_eq!(image_after("create"), pushed);
     assert_eq!(build("two"), newer);
+    machine.run("-p staging pull").ok();
+    assert_eq!(image_after("create"), newer);
     assert_eq!(image_after("create --pull always"), pushed);
     assert_eq!(image_after("create"), pushed);
 }

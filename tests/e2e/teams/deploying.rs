@@ -145,15 +145,13 @@ fn the_role_deploy_does_not_lead_to_root() {
             "volumes: {data: {name: blog_data, external: true}}",
             "volume:blog_data",
         ),
-        (
-            "build: {context: app, tags: [blog-db]}",
-            "",
-            "that user `ci` cannot deploy",
-        ),
     ] {
         laptop.compose(&stack(attributes, top));
         ci(&site, "up -d --build").exits(1).says(refusal);
     }
+    ci(&site, "image build -t blog-db app")
+        .exits(1)
+        .says("that user `ci` cannot deploy");
 
     // An admin's privileged service stays out of reach, also as an earlier revision.
     server

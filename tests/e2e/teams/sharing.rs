@@ -121,6 +121,40 @@ fn staging_and_production_build_the_same_file_into_separate_images() {
 
 #[test]
 #[ignore = "slow"]
+fn a_confined_stack_builds_on_any_tag_of_its_own_images_but_not_on_those_of_others() {
+    let machine = Machine::new("own-base");
+    machine.compose(
+        "services:
+  base: {build: {context: app, tags: ['extra:dev']}, image: 'base:dev', scale: 0}
+  web: {build: web, command: demo sleep, stop_grace_period: 0s}",
+    );
+    machine.file(
+        "web/Dockerfile",
+        "FROM base:dev\nCOPY --from=extra:dev /release /extra",
+    );
+    for stack in ["shop", "blog"] {
+        machine
+            .run(&format!("access grant {stack} deploy {stack}"))
+            .ok();
+        release(&machine, stack);
+        machine
+            .run_as(stack, &format!("-p {stack} up -d --build --wait"))
+            .ok();
+        for path in ["/release", "/extra"] {
+            assert_eq!(read(&machine, stack, path), stack);
+        }
+    }
+    for image in ["shop.base:dev", "shop.extra:dev"] {
+        machine.file("web/Dockerfile", &format!("FROM {image}"));
+        machine
+            .run_as("blog", "-p blog build web")
+            .exits(1)
+            .says("was built by others");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_user_can_stop_a_privileged_stack_but_not_remove_it() {
     let machine = Machine::new("privileged-removal");
     machine.compose(

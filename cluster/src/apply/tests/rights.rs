@@ -120,6 +120,20 @@ fn a_host_path_needs_a_grant_and_root_access_has_none() {
 }
 
 #[test]
+fn a_reserved_name_covers_no_tag_that_another_stack_has_built() {
+    let mut state = site();
+    let built = json!({"image": "blog-web:old", "build": {"context": "."}});
+    up(&mut state, one_service("wiki", built)).unwrap();
+    change(&mut state, grant("ci", Role::Deploy, "blog")).unwrap();
+    let names = ["blog-web", "blog-api"].map(crate::Permit::for_build);
+    change_stack(&mut state, "blog", StackChange::ReserveImages(names.into()));
+    let (given, _) = state.image_lists(&caller(&state, "ci"));
+    let is_given = |image| given.iter().any(|prefix| crate::is_below(image, prefix));
+    let images = ["blog-api:dev", "blog-api/other", "blog-web:old"];
+    assert_eq!(images.map(is_given), [true, false, false]);
+}
+
+#[test]
 fn an_admin_keeps_the_confinement_until_lifting_it() {
     let mut state = site();
     change(&mut state, grant("ci", Role::Deploy, "blog")).unwrap();
