@@ -10,9 +10,6 @@ use crate::{
     VolumeName, pinned,
 };
 
-/// The label that names the stack whose restore has replaced the data in a volume.
-const REPLACED_IN: &str = "orc.replaced-in";
-
 impl ServiceSpec {
     /// Returns the keys of the external secrets and configs, before or after their lookup.
     pub(crate) fn external_keys(&self) -> impl Iterator<Item = &str> {
@@ -130,7 +127,7 @@ impl State {
 
     /// Records the stack of a volume that a node has found, if a restore has left it. The volume then stays the stack's
     /// when `down -v` removes the restored one.
-    pub(crate) fn label_replaced_data(&self, mut volume: Volume) -> Volume {
+    pub(crate) fn mark_replaced_data(&self, mut volume: Volume) -> Volume {
         let Some(name) = volume.restored_name().filter(|_| self.has_stack_rights()) else {
             return volume;
         };
@@ -138,28 +135,20 @@ impl State {
         let keys = self.services().map(|(key, _)| key);
         let keys = keys.filter(|key| format!("{}_{}", key.stack, key.service) == name);
         let stack = match (self.owner_of_volume(&volume), &Vec::from_iter(keys)[..]) {
-            (stack, _) if !stack.is_standalone() => stack.0.clone(),
-            (_, [key]) => key.stack.0.clone(),
+            (stack, _) if !stack.is_standalone() => stack.clone(),
+            (_, [key]) => key.stack.clone(),
             _ => return volume,
         };
-        let labels = &mut volume.spec.compose.labels;
-        labels.insert(REPLACED_IN.to_owned(), stack);
+        volume.tracking.left_by = Some(stack);
         volume
     }
 
     /// Returns the stack of a volume. The data that a restore has replaced belongs to the stack of the restored volume.
     pub(crate) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
-        let replaced = volume.restored_name();
-        let label = replaced.and(volume.spec.compose.labels.get(REPLACED_IN));
-        // The rights of a stack outlive it.
-        let mut stacks = self
-            .stacks
-            .keys()
-            .chain(self.histories.keys())
-            .chain(self.rights.keys());
-        if let Some(stack) = label.and_then(|label| stacks.find(|stack| stack.0 == *label)) {
+        if let Some(stack) = &volume.tracking.left_by {
             return stack;
         }
+        let replaced = volume.restored_name();
         let restored = replaced.and_then(|name| self.volumes.get(&VolumeName(name.to_owned())));
         // A later volume with that name may be someone else's.
         let restored = restored.filter(|restored| restored.created_at <= volume.created_at);

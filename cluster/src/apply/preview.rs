@@ -117,6 +117,12 @@ impl Step<'_> {
         if preview.deletes_volumes() && is_free {
             self.delete_preview_data(name, &stack);
         }
+        let directory = VolumeSpec::working_directory(name).name;
+        let volume = self.state.volumes.get(&directory);
+        let is_kept = volume.is_some_and(|it| it.spec.is_working_directory() && !it.removing);
+        if is_kept && is_free && self.state.has_stack_rights() {
+            self.change_volume(&directory, |volume| volume.tracking.left_by = Some(stack));
+        }
         self.state.sources.remove(name);
         self.events
             .extend([Event::Source(name.to_owned()), Event::Files]);

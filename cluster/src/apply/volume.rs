@@ -78,6 +78,7 @@ impl Step<'_> {
                 stack: owner.clone(),
                 tracking: Tracking {
                     is_undeclared: false,
+                    left_by: None,
                     ..old.map(|old| old.tracking.clone()).unwrap_or_default()
                 },
                 node: old.and_then(|old| old.node),
@@ -188,7 +189,7 @@ impl Step<'_> {
                 tracking,
                 ..Volume::new(spec, stack, self.at, self.version)
             };
-            let volume = self.state.label_replaced_data(volume);
+            let volume = self.state.mark_replaced_data(volume);
             self.state.volumes.insert(name.clone(), volume);
             return self.touch_volume(name);
         };

@@ -52,6 +52,10 @@ pub struct Tracking {
     /// Whether a stack has declared this standalone volume. Docker's clients do not prune it then.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub serves_stacks: bool,
+    /// The stack that has left this standalone volume behind: data that a restore has replaced, or the working directory
+    /// of a removed preview. The roles on that stack apply to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_by: Option<StackName>,
     /// Whether this record comes from a backup or a recovery. The data may have moved since, so its node must not create
     /// an empty volume.
     pub is_restored: bool,

@@ -218,6 +218,46 @@ fn volumes_are_deleted_only_if_a_rule_still_says_so() {
 }
 
 #[test]
+fn the_working_directory_of_a_removed_preview_is_its_own_until_a_source_takes_the_name() {
+    let mut bench = Bench::new(|_| {});
+    bench.list("a1");
+    let name = bench.name("a");
+    let directory = crate::VolumeSpec::working_directory(&name);
+    let declare = |bench: &mut Bench| {
+        let mut request = ApplyStack::new(Bench::spec(&project(&name, &Value::Null)));
+        request.inputs = "with files".to_owned();
+        let definition = Definition {
+            inputs: request.inputs.clone(),
+            ..Definition::default()
+        };
+        bench.read(&name, request.spec.name.clone(), definition);
+        request
+            .spec
+            .volumes
+            .insert("files".to_owned(), directory.clone());
+        request.note.origin = RevisionOrigin::Source {
+            source: name.clone(),
+            commit: String::new(),
+        };
+        bench
+            .change(ChangeKind::ApplyStack(Box::new(request)))
+            .unwrap();
+    };
+    let owner = |state: &State| {
+        state
+            .owner_of_volume(&state.volumes[&directory.name])
+            .clone()
+    };
+    declare(&mut bench);
+    assert_eq!(bench.list(""), "");
+    assert_eq!(owner(&bench.state).0, name);
+
+    bench.act(&name, SourceAction::Follow(SourceSettings::default()));
+    declare(&mut bench);
+    assert!(owner(&bench.state).is_standalone());
+}
+
+#[test]
 fn an_expired_or_removed_preview_returns_only_with_a_push() {
     let mut bench =
         Bench::new(|rule| rule.expire = Some(compose_spec::Duration::from_secs(24 * 3_600)));

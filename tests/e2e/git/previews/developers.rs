@@ -61,6 +61,29 @@ fn a_developer_debugs_resets_and_removes_a_preview_by_its_branch() {
 
 #[test]
 #[ignore = "slow"]
+fn a_developer_deletes_the_volumes_of_a_removed_preview() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-leftovers");
+    let server = GitServer::local(&machine);
+    follow(&machine, &server, "max: 1", "--interval 1s");
+    machine.run("access grant dev deploy shop-preview-*").ok();
+    machine.run("access grant ops deploy shop").ok();
+    let dev = |words: &str| machine.run_as("dev", words);
+    let commit = push(&machine, "preview/a", &file("branch", ""));
+    let name = serves(&machine, "preview/a", &commit, "branch");
+    delete(&machine, "preview/a");
+    eventually("the preview is gone", || previews(&machine).is_empty());
+
+    dev(&format!("-p {name} down -v")).ok();
+    assert_eq!(dev("volume ls -q").ok(), format!("git.{name}"));
+    let removal = format!("volume rm git.{name}");
+    machine.run_as("ops", &removal).exits(1);
+    machine.run_as("ops", "volume ls").never_says(&name);
+    dev(&removal).ok();
+}
+
+#[test]
+#[ignore = "slow"]
 fn resuming_everything_keeps_a_preview_that_would_lose_its_volumes() {
     skip::unless_installed(&["curl"]);
     let machine = Machine::new("preview-resume");
