@@ -1,7 +1,7 @@
 //! `orc status`: says whether everything on a machine or cluster is all right.
 
 use anstyle::AnsiColor;
-use client::cluster::problems::{Kind, Problem, Severity};
+use client::cluster::problems::{Kind, Problem, Severity, Subject};
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{NodeState, Timestamp};
 use client::failure::{Failure, Outcome};
@@ -92,7 +92,12 @@ impl<'a> StackSummary<'a> {
         let stack_problems = problems
             .iter()
             .filter(|problem| problem.subject.belongs_to(&stack.name));
-        let worst = stack_problems.map(|problem| problem.severity).min();
+        // The stacks of a broken source keep working, although they get no new commits.
+        let severity = |problem: &Problem| match problem.subject {
+            Subject::Source { .. } => Severity::Warning,
+            _ => problem.severity,
+        };
+        let worst = stack_problems.map(severity).min();
         let mut summary = Self {
             name: &stack.name.0,
             ready: 0,

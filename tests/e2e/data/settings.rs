@@ -184,6 +184,8 @@ volumes: {media: {external: true}}";
         manifest(edge);
         machine.run("git sync").exits(1).says(mistake);
     }
+    let status = machine.run("status --format json").exits(1).json();
+    assert_eq!(status[0]["Stacks"][0]["Status"], "warning");
     machine.run("git rm infra --down").ok();
     machine.run("-p shop down -v").ok();
     assert_eq!(machine.run("volume ls -q").ok(), "media");
