@@ -288,10 +288,13 @@ impl ImageStore {
 /// Checks that the manifest and the configuration describe the same layers, and returns the chain ids.
 pub(super) fn check_layers(parsed: &Parsed, count: usize) -> Result<Vec<Digest>> {
     if parsed.diff_ids.len() != count {
+        let cause = match parsed.diff_ids.is_empty() {
+            true => "; it may be an artifact instead of a container image",
+            false => "",
+        };
         let reason = format!(
-            "{} layers in the configuration, {} in the manifest",
+            "{} layers in the configuration, {count} in the manifest{cause}",
             parsed.diff_ids.len(),
-            count
         );
         return Err(Error::malformed("image", reason));
     }

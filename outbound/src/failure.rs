@@ -79,10 +79,11 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
 
 /// Returns the text of the last source, without the wrappers that libraries add.
 fn root(error: &(dyn Error + 'static), host: &str) -> String {
+    let host = quoted(host);
     let text = chain(error).last().unwrap_or(error).to_string();
     match text.as_str() {
         text if text.starts_with("failed to lookup address") => {
-            format!("cannot resolve `{host}`; check the name and your network connection")
+            format!("cannot resolve {host}; check the name and your network connection")
         }
         "tls handshake eof" => "the connection closed during the TLS handshake".to_owned(),
         "tunnel error: unsuccessful" => "it refused to open a tunnel".to_owned(),
@@ -92,18 +93,27 @@ fn root(error: &(dyn Error + 'static), host: &str) -> String {
     }
 }
 
+/// Puts a hostname in backticks. A caller that does not know the name passes words such as "the server".
+fn quoted(host: &str) -> String {
+    match host.contains(' ') {
+        true => host.to_owned(),
+        false => format!("`{host}`"),
+    }
+}
+
 fn of_tls(error: &(dyn Error + 'static), host: &str) -> Option<Failure> {
+    let host = quoted(host);
     let (cause, reason) = match chain(error).find_map(|error| error.downcast_ref())? {
         rustls::Error::InvalidCertificate(error) => {
             let (cause, problem) = of_certificate(error);
-            (cause, format!("the certificate of `{host}` {problem}"))
+            (cause, format!("the certificate of {host} {problem}"))
         }
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            (Cause::Insecure, format!("`{host}` did not answer with TLS"))
+            (Cause::Insecure, format!("{host} did not answer with TLS"))
         }
         rustls::Error::AlertReceived(AlertDescription::CertificateRequired) => (
             Cause::Invalid,
-            format!("`{host}` requires a client certificate"),
+            format!("{host} requires a client certificate"),
         ),
         rustls::Error::AlertReceived(
             AlertDescription::BadCertificate
@@ -111,14 +121,14 @@ fn of_tls(error: &(dyn Error + 'static), host: &str) -> Option<Failure> {
             | AlertDescription::CertificateExpired,
         ) => (
             Cause::Invalid,
-            format!("`{host}` rejected the client certificate, or requires one"),
+            format!("{host} rejected the client certificate, or requires one"),
         ),
         // A damaged record, or a server in trouble, does not show that the settings are wrong.
         rustls::Error::DecryptError
         | rustls::Error::AlertReceived(
             AlertDescription::InternalError | AlertDescription::BadRecordMac,
         ) => return None,
-        other => (Cause::Invalid, format!("TLS with `{host}` failed: {other}")),
+        other => (Cause::Invalid, format!("TLS with {host} failed: {other}")),
     };
     Some(Failure { cause, reason })
 }

@@ -296,6 +296,8 @@ fn explain(messages: &str, credentials: &SourceCredentials) -> CheckError {
         };
         CheckError::of_server(message)
             .hint("pass `--user NAME --token-file FILE` to `orc git add` or `orc git set`")
+    } else if says(&["dumb http transport"]) {
+        error.hint("use an SSH URL, or serve the repository with `git http-backend`")
     } else if says(&["certificate", "verification failed"]) && credentials.host_key.is_none() {
         error.hint("for a private certificate authority, pass its certificate with `--ca FILE`")
     } else {

@@ -340,7 +340,7 @@ fn inconsistent_images_are_rejected() {
             content.blob(&config);
             content.manifest("1", &inconsistent);
         },
-        "0 layers in the configuration, 1 in the manifest",
+        "0 layers in the configuration, 1 in the manifest; it may be an artifact",
     );
 }
 
