@@ -31,6 +31,7 @@ pub fn run(dirs: &Dirs, idle: Option<Duration>, ready: impl FnOnce()) -> Outcome
 }
 
 fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>) -> Outcome {
+    host_ops::memory::share_heap();
     privileges::check()?;
     migrate::refuse_newer(&dirs.data)?;
     private_dir(&dirs.data)?;
