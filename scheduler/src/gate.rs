@@ -151,7 +151,7 @@ pub(crate) fn check(
         });
     }
     let mut pending = earlier_migration(state, key, service, start);
-    for (name, dependency) in &service.spec.compose.depends_on {
+    for (name, dependency) in &service.effective_spec().compose.depends_on {
         let target = ServiceKey::new(&key.stack, name);
         let Some(found) = state
             .service(&target)
