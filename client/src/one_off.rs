@@ -22,7 +22,7 @@ use crate::stack_request::StackRequest;
 use crate::{Site, project};
 
 pub use deployed::{of_deployed, of_running, of_running_at};
-pub use rollback::restored_stack;
+pub use rollback::{avoid_rejected_image, restored_stack};
 pub use volumes::create_volumes;
 
 /// The file name for diagnostics about flags.

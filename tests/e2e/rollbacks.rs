@@ -185,38 +185,53 @@ fn scaling_repeats_no_migration_and_is_not_a_release() {
 #[ignore = "slow"]
 fn run_uses_the_restored_release_until_the_file_or_the_image_changes() {
     let machine = Machine::new("run-restored");
+    run_after_a_rollback(&machine, "", "{}");
+    machine.leaves_nothing();
+}
+
+/// `options` are the global options of each command, and `deploy` is that attribute of the services that `run` uses.
+pub(crate) fn run_after_a_rollback(machine: &Machine, options: &str, deploy: &str) {
+    let orc = |line: &str| machine.run(&format!("{options}{line}"));
     let file = |release: &str, dependencies: &str| {
         let other = match dependencies.contains("migrate") {
             true => "migrate: {image: orc/demo, command: [demo, exit, '0'], x-workload: once}",
             false => "",
         };
         machine.compose(&format!(
-            "services:
+            "name: shop
+services:
   db: {{image: orc/demo, command: [demo, sleep]}}
   {other}
+  tool: {{image: app, profiles: [tools], deploy: {deploy}}}
   web:
     build: .
+    image: app
+    deploy: {deploy}
     command: [demo, sleep]
     environment: {{RELEASE: {release}}}
     depends_on: [{dependencies}]
 "
         ));
     };
-    let run = |arguments: &str| machine.run(&format!("run --rm -T {arguments}"));
+    let run = |arguments: &str| orc(&format!("run --rm -T {arguments}"));
     machine.file("Dockerfile", "FROM orc/demo\nCOPY code /code");
     file("good", "db");
-    machine.file("code", "good").run("up -d --wait").ok();
+    machine.file("code", "good");
+    orc("up -d --wait").ok();
     file("bad", "db, migrate");
     machine.file("code", "bad");
-    machine.run("up -d --wait --build").ok();
-    machine.run("rollback").ok();
+    orc("up -d --wait --build").ok();
+    orc("rollback").ok();
 
-    machine.run("stop -t 1 db").ok();
+    orc("stop -t 1 db").ok();
     let restored = run("web demo env RELEASE");
     assert_eq!(restored.says("r3 rolled back to").ok(), "good");
-    machine.run("ps").says("db");
-    machine.run("ps -a").never_says("migrate");
-    machine.run("history").never_says("r4");
+    orc("ps").says("db");
+    orc("ps -a").never_says("migrate");
+    orc("history").never_says("r4");
+    let tool = run("tool demo cat /code");
+    assert_eq!(tool.says("image of `web` that r3").ok(), "good");
+    assert_eq!(run("--build tool demo cat /code").ok(), "bad");
 
     // The image name still leads to the rejected build.
     file("good", "db");
@@ -225,9 +240,10 @@ fn run_uses_the_restored_release_until_the_file_or_the_image_changes() {
     assert_eq!(run("web demo env RELEASE").ok(), "edited");
     file("bad", "db");
     assert_eq!(run("--build web demo env RELEASE").ok(), "bad");
-    machine.file("code", "fixed").run("build").ok();
+    machine.file("code", "fixed");
+    orc("build").ok();
     assert_eq!(run("web demo cat /code").ok(), "fixed");
-    machine.leaves_nothing();
+    assert_eq!(run("tool demo cat /code").ok(), "fixed");
 }
 
 #[test]

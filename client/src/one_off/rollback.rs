@@ -7,6 +7,7 @@ use cluster::{
 use crate::Client;
 use crate::failure::Outcome;
 use crate::history::restored_by;
+use crate::image_names::Managers;
 use crate::report::Report;
 
 /// What the Compose file and the image name describe after a rollback.
@@ -32,8 +33,8 @@ pub async fn restored_stack(
     };
     let name = local.compose.image.as_deref().unwrap_or_default();
     let name = client.name_for_platform(name, &local.compose).await?;
-    let image = client.images(Some(name)).await?.into_iter().next();
-    let image = image.as_ref().map(|image| image.id.as_str());
+    let image = Managers::of(client).await?.newest(&name).await?;
+    let image = image.as_ref().map(|(_, image)| image.id.as_str());
     // On a node, the name of a pulled image may lead to a copy that is older than the history.
     let is_current = !client.site.is_node() || local.compose.build.is_some();
     match classify(&history, rollback, (service, local), (image, is_current)) {
@@ -52,6 +53,58 @@ pub async fn restored_stack(
             Ok(Some(restoring.spec))
         }
     }
+}
+
+/// Keeps a container from running an image that a rollback has replaced in another service. A tool in a profile often
+/// shares the image of the application, but is not deployed.
+#[doc(hidden)]
+pub async fn avoid_rejected_image(
+    client: &mut Client,
+    stack: &StackName,
+    (service, spec): (&str, &mut ServiceSpec),
+    output: &dyn Report,
+) -> Outcome {
+    let history = client.history(&stack.0).await?.unwrap_or_default();
+    // For a service that was rolled back itself, `restored_stack` has decided.
+    let (Some(id), None) = (spec.image_id.as_deref(), restored_by(&history, service)) else {
+        return Ok(());
+    };
+    let mut deployed = (history.newest().into_iter()).flat_map(|newest| history.services(newest));
+    let found = deployed.find_map(|(name, other, restored)| {
+        let restored = restored.filter(|restored| *restored != id)?;
+        let rollback = restored_by(&history, name)?;
+        let mut recent = since_deployment(&history, rollback);
+        recent
+            .any(|revision| {
+                let old = revision.services.get(name);
+                old.is_some_and(|old| old.image.as_deref() == Some(id))
+            })
+            .then_some((name, other, restored, rollback))
+    });
+    let Some((name, other, restored, rollback)) = found else {
+        return Ok(());
+    };
+    let (own, other) = (&spec.compose, &other.compose);
+    if (&own.image, &own.platform) == (&other.image, &other.platform) {
+        output.note(&format!(
+            "`{service}` uses the image of `{name}` that r{rollback} rolled back to; add `--build` to use the Compose file"
+        ));
+        spec.image_id = Some(restored.to_owned());
+    } else {
+        output.warning(&format!(
+            "`{service}` uses the image that the rollback in r{rollback} replaced in `{name}`"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the revisions from the last deployment before a rollback on. Several rollbacks may have followed it.
+fn since_deployment(history: &History, rollback: u64) -> impl Iterator<Item = &Revision> {
+    let is_deployment = |revision: &Revision| {
+        revision.number < rollback && revision.note.origin != RevisionOrigin::Rollback
+    };
+    let first = history.revisions.iter().rposition(is_deployment);
+    history.revisions.iter().skip(first.unwrap_or(0))
 }
 
 /// `image` is the ID to which the file's image name leads, and `is_current` says whether it is the newest of that name.
@@ -86,14 +139,8 @@ fn classify(
     {
         return LocalRelease::Deployed;
     }
-    // Several rollbacks may have followed the last deployment. The restored configuration counts too, because reverting
-    // the file does not move the image name back.
-    let is_deployment = |revision: &Revision| {
-        revision.number < rollback && revision.note.origin != RevisionOrigin::Rollback
-    };
-    let first = history.revisions.iter().rposition(is_deployment);
-    let recent = history.revisions.iter().skip(first.unwrap_or(0));
-    let recent = Vec::from_iter(recent.filter_map(find));
+    // The restored configuration counts too, because reverting the file does not move the image name back.
+    let recent = Vec::from_iter(since_deployment(history, rollback).filter_map(find));
     let mut all = history.revisions.iter().filter_map(find);
     let is_new_image = can_move
         && is_current

@@ -21,6 +21,7 @@ mod outages;
 mod refusals;
 mod renewal;
 mod returning;
+mod run;
 mod swarm;
 mod troubles;
 mod volumes;

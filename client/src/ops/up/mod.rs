@@ -11,6 +11,7 @@ mod events;
 mod guarded;
 mod left_data;
 mod newer_images;
+mod one_off;
 mod orphans;
 mod pin;
 mod request;
@@ -38,6 +39,7 @@ use crate::stack_request::StackRequest;
 use crate::watch::StackWatch;
 use crate::{Client, Kind, Reply, Site};
 
+pub use one_off::RunImages;
 pub use orphans::remove as remove_orphans;
 pub(crate) use orphans::request_without;
 pub use request::{Options, load, load_at};

@@ -18,7 +18,7 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 
-fn asks_for_files(args: &Args) -> bool {
+pub(super) fn asks_for_files(args: &Args) -> bool {
     args.image.is_some() || args.build.options(None).build == BuildPolicy::Always
 }
 

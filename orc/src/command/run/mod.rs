@@ -27,7 +27,7 @@ use client::one_off::{
     FilesWithOverrides, RunOverrides, build_request_at, create_volumes, variables,
 };
 use client::ops::images::{BuildPolicy, NeededImages};
-use client::ops::up;
+use client::ops::up::{self, RunImages};
 use client::provider::{ProviderVariables, Providers};
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
@@ -200,9 +200,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     let flags = (&in_project, &overrides);
     let restored = deployed::restored(args, (&local, &own), flags, &mut client, output).await?;
-    if restored.is_none() {
-        build_images(args, &loaded, &mut client, output).await?;
-    }
+    let images = match restored {
+        Some(_) => RunImages::default(),
+        None => build_images(args, &loaded, &mut client, output).await?,
+    };
     let stack = local.put.spec.name.0.clone();
     let mut watch = StackWatch::open(&mut client, &stack).await?;
     if args.remove_orphans {
@@ -213,8 +214,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         spec
     } else {
         own.upload_blobs(&mut client).await?;
-        prepare::stack(args, local, own, &client, output).await?;
-        spec
+        prepare::stack(args, (local, own), &images, &client, output).await?;
+        prepare::image(args, spec, (&stack, &images), &mut client, output).await?
     };
     let one_off = OneOff::new(client, watch, stack, &args.service)?;
     start(one_off, &spec, &overrides, args, global, output).await
@@ -223,6 +224,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 /// Applies `--pull` to the service and its dependencies. No pull may replace an image that `--build` builds.
 fn apply_pull_policy(args: &Args, loaded: &mut Loaded, overrides: &mut RunOverrides) {
     let is_building = args.build.options(None).build == BuildPolicy::Always;
+    // No registry has the image of a service without `image`.
+    overrides.pull.take_if(|policy| policy == "always");
     let services = loaded
         .project
         .iter_mut()
@@ -289,9 +292,9 @@ async fn build_images(
     loaded: &Loaded,
     client: &mut Client,
     output: &Output,
-) -> Outcome {
+) -> Outcome<RunImages> {
     if args.image.is_some() {
-        return Ok(());
+        return Ok(RunImages::default());
     }
     let project = project::project(loaded)?;
     let services = project
@@ -304,7 +307,7 @@ async fn build_images(
         options: &args.build.options(args.pull.clone()),
         dry_run: false,
     };
-    images.ensure(client, output).await
+    RunImages::ensure(&images, client, output).await
 }
 
 /// Returns a suffix that makes the name of a container unique.

@@ -1,13 +1,14 @@
-//! Gives a stack what the container of `orc run` needs: its networks, its volumes and its dependencies.
+//! Gives a stack what the container of `orc run` needs: its networks, its volumes, its dependencies and its image.
 
 use client::Client;
 use client::cluster::view::StackView;
-use client::cluster::{ApplyStack, ServiceSpec, StackSpec};
+use client::cluster::{ApplyStack, ServiceSpec, StackName, StackSpec};
 use client::convergence::Goal;
 use client::failure::Outcome;
+use client::one_off::avoid_rejected_image;
 use client::ops::images::BuildPolicy;
 use client::ops::scope::required_goal;
-use client::ops::up::{MovedTags, Up};
+use client::ops::up::{MovedTags, RunImages, Up};
 use client::ops::wait::{self, WaitCondition};
 use client::stack_request::StackRequest;
 
@@ -18,8 +19,8 @@ use crate::output::Output;
 /// comes from the Compose file, and `own` is the request that the container's spec comes from.
 pub(super) async fn stack(
     args: &Args,
-    mut request: StackRequest,
-    own: StackRequest,
+    (mut request, own): (StackRequest, StackRequest),
+    images: &RunImages,
     client: &Client,
     output: &Output,
 ) -> Outcome {
@@ -48,6 +49,7 @@ pub(super) async fn stack(
         if !builds && args.pull.as_deref() != Some("always") {
             up.client.keep_deployed_images(put).await?;
         }
+        images.share_with(&mut up);
         up.resolve_images(put, MovedTags::Apply, output).await?;
         up.refuse_paused(put)?;
     }
@@ -61,6 +63,26 @@ pub(super) async fn stack(
     up.apply(&request, output).await?;
     let service = service.as_ref().map(|(_, spec)| &**spec);
     wait_for(args, service, &dependencies, up, output).await
+}
+
+/// Ties the container from the Compose file to the exact image that `up` would choose, unless that was rolled back.
+pub(super) async fn image(
+    args: &Args,
+    mut spec: ServiceSpec,
+    (stack, images): (&str, &RunImages),
+    client: &mut Client,
+    output: &Output,
+) -> Outcome<ServiceSpec> {
+    // `build --shell` already names its image by id.
+    if args.image.is_some() {
+        return Ok(spec);
+    }
+    let (name, service) = (StackName(stack.to_owned()), args.service.as_str());
+    (images.pin(client, &name, (service, &mut spec), output)).await?;
+    if !super::deployed::asks_for_files(args) {
+        avoid_rejected_image(client, &name, (service, &mut spec), output).await?;
+    }
+    Ok(spec)
 }
 
 /// Starts the dependencies of the service as a rollback has restored them. The Compose file may name others, such as the
