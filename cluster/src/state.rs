@@ -48,6 +48,8 @@ pub struct State {
     pub volumes: Table<VolumeName, Volume>,
     /// The id that each node has reported for its copy of a volume.
     pub(crate) volume_ids: Table<VolumeName, BTreeMap<NodeId, String>>,
+    /// The marks of the volumes that have any.
+    pub(crate) volume_marks: Table<VolumeName, crate::data::VolumeMarks>,
     /// The homes of other mounts, by stack.
     pub homes: Table<StackName, Vec<crate::Home>>,
     /// Secrets and configs that users created by hand, by [`crate::FileKind::key`].
@@ -129,6 +131,7 @@ impl PartialEq for State {
             && self.targets == other.targets
             && self.rollbacks == other.rollbacks
             && self.volume_ids == other.volume_ids
+            && self.volume_marks == other.volume_marks
             && self.restored_site == other.restored_site
             && self.users == other.users
             && self.rights == other.rights

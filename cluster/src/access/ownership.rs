@@ -127,25 +127,24 @@ impl State {
 
     /// Records the stack of a volume that a node has found, if a restore has left it. The volume then stays the stack's
     /// when `down -v` removes the restored one.
-    pub(crate) fn mark_replaced_data(&self, mut volume: Volume) -> Volume {
+    pub(crate) fn mark_replaced_data(&mut self, volume: &Volume) {
         let Some(name) = volume.restored_name().filter(|_| self.has_stack_rights()) else {
-            return volume;
+            return;
         };
         // The restore of a dump names the volume after the service.
         let keys = self.services().map(|(key, _)| key);
         let keys = keys.filter(|key| format!("{}_{}", key.stack, key.service) == name);
-        let stack = match (self.owner_of_volume(&volume), &Vec::from_iter(keys)[..]) {
+        let stack = match (self.owner_of_volume(volume), &Vec::from_iter(keys)[..]) {
             (stack, _) if !stack.is_standalone() => stack.clone(),
             (_, [key]) => key.stack.clone(),
-            _ => return volume,
+            _ => return,
         };
-        volume.tracking.left_by = Some(stack);
-        volume
+        self.mark_volume(&volume.spec.name, |marks| marks.left_by = Some(stack));
     }
 
     /// Returns the stack of a volume. The data that a restore has replaced belongs to the stack of the restored volume.
     pub(crate) fn owner_of_volume<'a>(&'a self, volume: &'a Volume) -> &'a StackName {
-        if let Some(stack) = &volume.tracking.left_by {
+        if let Some(stack) = self.left_by(&volume.spec.name) {
             return stack;
         }
         let replaced = volume.restored_name();

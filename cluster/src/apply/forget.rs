@@ -171,6 +171,8 @@ impl Step<'_> {
         let stack = volume.stack.clone();
         self.touch_volume(name);
         self.state.volumes.remove(name);
+        self.state
+            .mark_volume(name, |marks| *marks = Default::default());
         let whole = crate::Place::Volume(name.clone());
         self.forget_homes(|_, home| whole.contains(&home.place));
         // A slot may have waited for the name, which comes from a template.

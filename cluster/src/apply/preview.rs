@@ -119,9 +119,11 @@ impl Step<'_> {
         }
         let directory = VolumeSpec::working_directory(name).name;
         let volume = self.state.volumes.get(&directory);
-        let is_kept = volume.is_some_and(|it| it.spec.is_working_directory() && !it.removing);
+        let is_kept = volume.is_some_and(|kept| kept.spec.is_working_directory() && !kept.removing);
         if is_kept && is_free && self.state.has_stack_rights() {
-            self.change_volume(&directory, |volume| volume.tracking.left_by = Some(stack));
+            self.state
+                .mark_volume(&directory, |marks| marks.left_by = Some(stack));
+            self.touch_volume(&directory);
         }
         self.state.sources.remove(name);
         self.events

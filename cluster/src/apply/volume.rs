@@ -78,7 +78,6 @@ impl Step<'_> {
                 stack: owner.clone(),
                 tracking: Tracking {
                     is_undeclared: false,
-                    left_by: None,
                     ..old.map(|old| old.tracking.clone()).unwrap_or_default()
                 },
                 node: old.and_then(|old| old.node),
@@ -88,8 +87,10 @@ impl Step<'_> {
                 version: old.map_or(self.version, |old| old.version),
                 spec,
             };
-            if old != Some(&new) {
+            if old != Some(&new) || self.state.left_by(&new.spec.name).is_some() {
                 let volume = new.spec.name.clone();
+                self.state
+                    .mark_volume(&volume, |marks| marks.left_by = None);
                 self.state.volumes.insert(
                     volume.clone(),
                     Volume {
@@ -189,7 +190,7 @@ impl Step<'_> {
                 tracking,
                 ..Volume::new(spec, stack, self.at, self.version)
             };
-            let volume = self.state.mark_replaced_data(volume);
+            self.state.mark_replaced_data(&volume);
             self.state.volumes.insert(name.clone(), volume);
             return self.touch_volume(name);
         };

@@ -24,6 +24,7 @@ pub use identity::{ExpectedVolume, MISSING_VOLUME_ADVICE};
 pub use left::LeftPlace;
 pub use paths::PathKind;
 pub use storage::{DataDirectory, DataMove};
+pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};
 
 use crate::{ClusterVersion, State};

@@ -43,19 +43,11 @@ pub struct Volume {
 pub struct Tracking {
     /// Set for an anonymous volume.
     pub owner: Option<SlotOwner>,
-    /// Whether its service has no containers, and this volume's slot had one of the last. The next containers take these
-    /// slots.
-    #[serde(skip_serializing_if = "crate::is_default")]
-    pub(crate) is_of_last_slot: bool,
     /// Whether its data is older than any declaration. The first stack that declares the volume gets it.
     pub is_undeclared: bool,
     /// Whether a stack has declared this standalone volume. Docker's clients do not prune it then.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub serves_stacks: bool,
-    /// The stack that has left this standalone volume behind: data that a restore has replaced, or the working directory
-    /// of a removed preview. The roles on that stack apply to it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) left_by: Option<StackName>,
     /// Whether this record comes from a backup or a recovery. The data may have moved since, so its node must not create
     /// an empty volume.
     pub is_restored: bool,
@@ -67,6 +59,47 @@ pub struct Tracking {
     pub returned_at: Option<Timestamp>,
     /// The nodes that must delete their copy.
     pub discarded: BTreeSet<NodeId>,
+}
+
+/// What only the state knows about a volume. Clients can construct a [`Volume`], so it cannot gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct VolumeMarks {
+    /// Whether its service has no containers, and this volume's slot had one of the last. The next containers take these
+    /// slots.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub(crate) is_of_last_slot: bool,
+    /// The stack that has left this standalone volume behind: data that a restore has replaced, or the working directory
+    /// of a removed preview. The roles on that stack apply to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_by: Option<StackName>,
+}
+
+impl crate::State {
+    /// See [`VolumeMarks::is_of_last_slot`].
+    pub(crate) fn is_of_last_slot(&self, volume: &Volume) -> bool {
+        let marks = self.volume_marks.get(&volume.spec.name);
+        marks.is_some_and(|marks| marks.is_of_last_slot)
+    }
+
+    /// See [`VolumeMarks::left_by`].
+    pub(crate) fn left_by(&self, name: &VolumeName) -> Option<&StackName> {
+        self.volume_marks.get(name)?.left_by.as_ref()
+    }
+
+    /// Changes the marks of a volume. Only a volume that has any gets a row, because earlier releases cannot read it.
+    pub(crate) fn mark_volume(&mut self, name: &VolumeName, change: impl FnOnce(&mut VolumeMarks)) {
+        let old = self.volume_marks.get(name).cloned().unwrap_or_default();
+        let mut new = old.clone();
+        change(&mut new);
+        if new == old {
+            return;
+        }
+        match crate::is_default(&new) {
+            true => self.volume_marks.remove(name),
+            false => self.volume_marks.insert(name.clone(), new),
+        };
+    }
 }
 
 /// A move of volumes. The state knows only its last part, in which the services are stopped.

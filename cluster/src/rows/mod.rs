@@ -137,6 +137,7 @@ enum Key {
     Facts(TaskId),
     Detection,
     Rights(StackName),
+    VolumeMarks(VolumeName),
 }
 
 #[derive(Serialize, Deserialize)]

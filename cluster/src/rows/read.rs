@@ -115,6 +115,7 @@ impl Reader {
             Key::Target(name) => state.targets.read(name, value)?,
             Key::Rollback(name) => state.rollbacks.read(name, value)?,
             Key::VolumeIds(name) => state.volume_ids.read(name, value)?,
+            Key::VolumeMarks(name) => state.volume_marks.read(name, value)?,
             Key::Certificate(host) => state.certificates.read(host, value)?,
             Key::TokenLabels(id) => state.token_labels.read(id, value)?,
             Key::User(name) => state.users.read(name, value)?,

@@ -56,6 +56,7 @@ impl KnownRows {
         writer.write_table(&mut state.networks, Key::Network);
         writer.write_table(&mut state.volumes, Key::Volume);
         writer.write_table(&mut state.volume_ids, Key::VolumeIds);
+        writer.write_table(&mut state.volume_marks, Key::VolumeMarks);
         let site = Some(&state.restored_site).filter(|site| !crate::is_default(*site));
         writer.write(&Key::RestoredSite, site, Vec::new());
         let detection = Some(&state.detection).filter(|detection| !crate::is_default(*detection));

@@ -67,8 +67,8 @@ impl Step<'_> {
         if taken.is_empty() {
             // After `down` or `rm`, lower slots may have the anonymous volumes of earlier releases.
             let volumes = self.state.anonymous_volumes(key, None);
-            let last =
-                volumes.filter(|(_, volume)| volume.tracking.is_of_last_slot && !volume.removing);
+            let last = volumes
+                .filter(|(_, volume)| self.state.is_of_last_slot(volume) && !volume.removing);
             taken.extend(last.map(|(owner, _)| owner.slot));
         }
         let mut existing = Vec::from_iter(taken.iter().copied());

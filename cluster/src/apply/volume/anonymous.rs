@@ -98,11 +98,10 @@ impl Step<'_> {
 
     fn set_last_slot(&mut self, key: &ServiceKey, slot: Option<u32>, is_last: bool) {
         let volumes = self.state.anonymous_volumes(key, slot);
-        let volumes = volumes.filter(|(_, volume)| volume.tracking.is_of_last_slot != is_last);
+        let volumes = volumes.filter(|(_, volume)| self.state.is_of_last_slot(volume) != is_last);
         for name in Vec::from_iter(volumes.map(|(_, volume)| volume.spec.name.clone())) {
-            if let Some(volume) = self.state.volumes.get_mut(&name) {
-                volume.tracking.is_of_last_slot = is_last;
-            }
+            self.state
+                .mark_volume(&name, |marks| marks.is_of_last_slot = is_last);
             self.touch_volume(&name);
         }
     }
