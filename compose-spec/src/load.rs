@@ -319,7 +319,7 @@ fn build_project(
     if !loader.request.all_resources {
         select::remove_unused(&mut project);
     }
-    select::remove_dependencies(&mut project, &loaded.skipped_dependencies);
+    select::remove_dependencies(&mut project, &loaded.skipped_dependencies, options);
     if !loader.request.no_requirements {
         loaded.unstartable.extend(preflight::check(&project, tree));
     }

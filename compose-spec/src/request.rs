@@ -60,6 +60,9 @@ pub struct LoadRequest {
 pub struct LoadOptions {
     /// `--no-deps`: remove the dependencies of the selected services, see [`Loaded::skipped_dependencies`].
     pub no_deps: bool,
+    /// With `no_deps`: leave the removed services in `depends_on`, for a caller that stores the start order.
+    #[doc(hidden)] // Only for the client.
+    pub keeps_depends_on: bool,
 }
 
 /// The result of loading a project.

@@ -16,12 +16,37 @@ impl Site {
         files: &dyn Files,
         output: &dyn Report,
     ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
+        let mut options = LoadOptions::default();
+        options.no_deps = no_deps;
+        self.load_with_options(request, options, files, output)
+    }
+
+    /// Like [`Site::load_selected`], but `depends_on` still names the skipped services, as the stored spec does.
+    #[doc(hidden)] // Only for orc's front ends.
+    pub fn load_keeping_order(
+        &self,
+        request: &LoadRequest,
+        no_deps: bool,
+        files: &dyn Files,
+        output: &dyn Report,
+    ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
+        let mut options = LoadOptions::default();
+        options.no_deps = no_deps;
+        options.keeps_depends_on = true;
+        self.load_with_options(request, options, files, output)
+    }
+
+    fn load_with_options(
+        &self,
+        request: &LoadRequest,
+        options: LoadOptions,
+        files: &dyn Files,
+        output: &dyn Report,
+    ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
         let request = LoadRequest {
             target: self.target(),
             ..request.clone()
         };
-        let mut options = LoadOptions::default();
-        options.no_deps = no_deps;
         self.check_runnable(
             compose_spec::load_with(&request, options, files),
             &[],

@@ -108,14 +108,20 @@ pub(crate) fn unselected(tree: &Node, named: &[String], no_deps: bool) -> BTreeS
 }
 
 /// Removes dependencies with their secrets and configs. As in Docker Compose, their networks and volumes stay.
-/// Their names stay in `depends_on`, which is stored with a container's configuration.
-pub(crate) fn remove_dependencies(project: &mut Project, names: &BTreeSet<String>) {
+pub(crate) fn remove_dependencies(
+    project: &mut Project,
+    names: &BTreeSet<String>,
+    options: crate::LoadOptions,
+) {
     if names.is_empty() {
         return;
     }
     project.services.retain(|name, _| !names.contains(name));
     let services = project.services.values_mut();
-    for service in services.filter(|service| service.provider.is_some()) {
+    // A provider has no container, so its `depends_on` is never stored.
+    let trimmed =
+        services.filter(|service| !options.keeps_depends_on || service.provider.is_some());
+    for service in trimmed {
         service.depends_on.retain(|name, _| !names.contains(name));
     }
     let networks = std::mem::take(&mut project.networks);

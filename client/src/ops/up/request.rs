@@ -178,7 +178,8 @@ pub async fn load_at(
     output: &dyn Report,
 ) -> Outcome<(StackRequest, Loaded)> {
     let files = DiskFiles::new(to_load);
-    let (mut loaded, findings) = site.load_selected(to_load, options.no_deps, &files, output)?;
+    let (mut loaded, findings) =
+        site.load_keeping_order(to_load, options.no_deps, &files, output)?;
     let services = project::project(&loaded)?.services.keys();
     check(
         &services

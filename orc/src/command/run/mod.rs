@@ -171,7 +171,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
-    let (mut loaded, findings) = site.load_selected(&to_load, args.no_deps, &files, output)?;
+    let (mut loaded, findings) = site.load_keeping_order(&to_load, args.no_deps, &files, output)?;
     project::refuse_errors(&findings)?;
     site.prepare_stack(&loaded, &args.build.options(None), false)
         .await?;
