@@ -273,7 +273,8 @@ pub async fn until_converged(
     until_each_converged(watch, std::slice::from_ref(condition), output, doing).await
 }
 
-/// Like [`until_converged`], for one condition after another. Their progress shows each network and volume once.
+/// Like [`until_converged`], for one condition after another. All timeouts count from the start, and the progress shows
+/// each network and volume once.
 pub async fn until_each_converged(
     watch: &mut StackWatch,
     conditions: &[WaitCondition],
@@ -281,12 +282,14 @@ pub async fn until_each_converged(
     doing: &str,
 ) -> Outcome {
     let (mut renderer, mut last) = (output.progress_or_events(), None);
+    let began = tokio::time::Instant::now();
     for condition in conditions {
         if condition.goal != Goal::Stopped {
             watch.follow_pulls().await?;
         }
         let verdict = until_verdict(watch, condition, renderer.as_mut());
         let limit = condition.timeout.unwrap_or(Duration::MAX);
+        let limit = limit.saturating_sub(began.elapsed());
         let reached = tokio::time::timeout(limit, verdict).await.ok().transpose();
         watch.ignore_pulls();
         if matches!(reached, Ok(Some(false))) {
