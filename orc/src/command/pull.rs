@@ -73,17 +73,16 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if global.dry_run {
         return plan(images, &mut client, output).await;
     }
-    if project
-        .services
-        .values()
-        .any(|service| service.build.is_some())
-    {
-        client.record_pulls(&project.name, images.keys()).await?;
-    }
     let nodes = Nodes::select(&mut client, args.node.as_deref()).await?;
     let count = images.len();
+    let failures = transfer::pull_all(&nodes, images.clone(), output).await;
+    images.retain(|image, _| !failures.contains_key(image));
+    let mut services = project.services.values();
+    if !images.is_empty() && services.any(|service| service.build.is_some()) {
+        client.record_pulls(&project.name, images.keys()).await?;
+    }
     let mut failed = Vec::new();
-    for (reference, failure) in transfer::pull_all(&nodes, images, output).await {
+    for (reference, failure) in failures {
         if !args.ignore_pull_failures && count == 1 {
             return Err(failure);
         }
