@@ -50,19 +50,14 @@ impl History {
         {
             let is_declared = request.spec.services.contains_key(old_name)
                 || request.declared_services.contains(old_name);
-            let has_old_image = |new: &ServiceSpec| {
-                old.image_name().is_some() && old.image_name() == new.image_name()
-            };
             // Among several new services, the one with its data is the renamed one.
             let is_heir = |(other, new): (&String, &Arc<ServiceSpec>)| {
                 let is_added = |newest: &Revision| !newest.services.contains_key(other);
-                self.newest().is_some_and(is_added)
-                    && has_old_image(new)
-                    && new.shares_data_with(old)
+                self.newest().is_some_and(is_added) && new.is_rename_of(old)
             };
             let has_other_heir =
-                !spec.shares_data_with(old) && request.spec.services.iter().any(is_heir);
-            if !is_declared && has_old_image(spec) && !has_other_heir {
+                !spec.is_rename_of(old) && request.spec.services.iter().any(is_heir);
+            if !is_declared && spec.has_image_name_of(old) && !has_other_heir {
                 found.push((old_name, old));
             }
         }

@@ -31,10 +31,19 @@ impl ServiceSpec {
         written.filter_map(|mount| self.location_of(mount))
     }
 
-    /// Returns whether two services write to the same files, as they do if one is the other under a new name.
+    /// Returns whether this added service is a removed one under a new name: it has that one's image name and data.
     #[doc(hidden)] // Only for orc's front ends.
     #[must_use]
-    pub fn shares_data_with(&self, other: &Self) -> bool {
+    pub fn is_rename_of(&self, removed: &Self) -> bool {
+        self.has_image_name_of(removed) && self.shares_data_with(removed)
+    }
+
+    pub(crate) fn has_image_name_of(&self, other: &Self) -> bool {
+        other.image_name().is_some() && other.image_name() == self.image_name()
+    }
+
+    /// Returns whether two services write to the same files.
+    fn shares_data_with(&self, other: &Self) -> bool {
         let mut written = self.written_locations();
         written.any(|place| other.written_locations().any(|theirs| place.meets(&theirs)))
     }

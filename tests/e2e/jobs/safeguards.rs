@@ -83,7 +83,9 @@ fn a_rollback_with_data_after_a_manual_one_keeps_its_revision() {
 fn a_rollback_with_data_restores_a_renamed_service_but_not_a_removed_one() {
     let machine = Machine::new("data-after-rename");
     add_directory(&machine, "vault");
-    let first = start_box(&machine, "", ", before_update: true");
+    // A service that stays is no new name for one that has shared its volume.
+    let first = start_box(&machine, "", ", before_update: true")
+        + "  viewer: {image: localhost/box, command: sleep 1000, stop_signal: SIGKILL, volumes: ['uploads:/data']}\n";
     let with_files = format!(
         "{first}  files: {{image: localhost/box, command: sleep 1000, stop_signal: SIGKILL,
     volumes: ['uploads:/data'], x-backup: {{to: vault, schedule: {NEVER}, before_update: true}}}}"
@@ -95,7 +97,9 @@ fn a_rollback_with_data_restores_a_renamed_service_but_not_a_removed_one() {
     machine
         .compose(&first.replace("  box:", "  store:"))
         .run("up -d --wait --remove-orphans")
-        .ok();
+        .exits(0)
+        .says("makes no backup of `box`")
+        .never_says("makes no backup of `files`");
     machine.run("exec -T store rm /data/rows").ok();
     machine
         .run("rollback --with-data -y")

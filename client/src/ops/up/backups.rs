@@ -25,8 +25,9 @@ pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output:
             if old.is_none()
                 && put.remove_orphans
                 && !put.spec.services.contains_key(old_name)
+                && !put.declared_services.contains(old_name)
                 && renamed.spec.backup().is_some_and(|rule| rule.before_update)
-                && renamed.spec.shares_data_with(spec)
+                && spec.is_rename_of(&renamed.spec)
             {
                 output.warning(&format!(
                     "`before_update` makes no backup of `{old_name}`, because this update replaces it with `{name}`"

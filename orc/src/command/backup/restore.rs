@@ -163,7 +163,10 @@ fn saved_services<'a>(
             continue;
         };
         // The data of a renamed service is still in use. That of a removed one is newer than any backup.
-        if new.is_some() || current.values().any(|spec| spec.shares_data_with(old)) {
+        let mut added = current
+            .iter()
+            .filter(|(other, _)| !revision.services.contains_key(**other));
+        if new.is_some() || added.any(|(_, spec)| spec.is_rename_of(old)) {
             saved.push((name, rule));
         } else {
             output.note(&format!(
