@@ -76,6 +76,7 @@ impl Step<'_> {
                 });
             }
             RunAction::Restart(options) | RunAction::RestartNoDeps(options) => {
+                self.retry_awaited_backup(key);
                 self.change_tasks(key, |task| {
                     let is_selected = selects(task);
                     if is_selected {
