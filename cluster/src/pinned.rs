@@ -24,11 +24,13 @@ impl State {
         if self.cluster.is_some() || self.cluster_version < ClusterVersion::DEPLOYED_IMAGES {
             return None;
         }
-        let service = self.service(key).filter(|service| is_open(&service.spec))?;
+        let service = self
+            .service(key)
+            .filter(|service| follows_tag(&service.spec))?;
         let current = self
             .tasks_of(key)
             .filter(|task| service.is_current(task) && task.spec.hash == service.spec.hash)
-            // The backup of an earlier release does not say where the images of the old machine can be had.
+            // The backup of an earlier release does not say where to pull the old machine's images from.
             .filter(|task| self.nodes.contains_key(&task.node));
         let images = current.filter_map(|task| Some((task.created_at, &task.container()?.image)));
         let (_, id) = images.filter(|(_, id)| !id.is_empty()).min()?;
@@ -52,7 +54,7 @@ impl State {
             let spec = &service.spec;
             if let Some(id) = spec.image_id.as_ref().and_then(|id| loaded.get(id)) {
                 renamed.push((key, id.clone()));
-            } else if is_open(spec) && spec.compose.build.is_none() {
+            } else if follows_tag(spec) && spec.compose.build.is_none() {
                 let mut containers = self.tasks_of(&key).filter_map(|task| task.container());
                 if containers.any(|container| !loaded.contains_key(&container.image)) {
                     unpinned.insert(key.clone());
@@ -79,7 +81,7 @@ impl State {
 }
 
 /// Returns whether a new container of a service would get whatever its tag points to.
-fn is_open(spec: &ServiceSpec) -> bool {
+fn follows_tag(spec: &ServiceSpec) -> bool {
     spec.image_id.is_none()
         && spec.one_off.is_none()
         && spec.compose.image.as_deref().is_some_and(can_move)

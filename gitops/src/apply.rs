@@ -120,10 +120,10 @@ impl Follower {
                 .await
                 .map_err(|status| Failure::new(status.message()))?;
             // A preview has only test data.
-            if !is_preview {
+            if !is_preview && let Err(failure) = up.check_left_data(put).await {
                 // The other checks have described a start on the new storage, which will not happen.
-                let checked = up.check_left_data(put).await;
-                checked.inspect_err(|_| messages = Messages::default())?;
+                messages = Messages::default();
+                return Err(failure);
             }
             if is_taken_over {
                 up.check_variables(&prepared.request).await?;

@@ -150,13 +150,9 @@ impl Work {
         backup.bytes = upload.main.bytes;
         let files_bytes = upload.files.as_ref().map(|files| files.bytes);
         let shrinkage = backup::shrinkage(old, &backup, files_bytes).filter(|_| order.checks_size);
-        if let Some((before, now)) = shrinkage {
+        if let Some(sizes) = shrinkage.map(BackupWarnings::shrinkage_text) {
             backup.mark(Mark::Shrunk);
-            upload.note += &format!(
-                "; it has shrunk from {} to {}, so all earlier backups are kept",
-                size(before),
-                size(now)
-            );
+            upload.note += &format!("; it has shrunk {sizes}, so all earlier backups are kept");
         }
         let new_notes = &backup.notes[data.labels.notes.len()..];
         backup.id = restic.complete(&upload.main.id, new_notes).await?;

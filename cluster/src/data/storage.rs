@@ -34,6 +34,7 @@ pub struct DataDirectory {
 pub struct DataMove {
     /// The name that the service had before.
     pub service: String,
+    /// Its name in the request.
     pub new_service: String,
     pub from: DataDirectory,
     /// `None` for a new anonymous volume, or the container's own files.

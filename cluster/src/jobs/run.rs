@@ -62,15 +62,14 @@ impl BackupWarnings {
         crate::is_default(self)
     }
 
-    /// Describes the loss of size: `from 20 MB to 1 kB`.
+    /// Describes a loss of size: `from 20 MB to 1 kB`.
     #[must_use]
-    pub fn shrinkage_text(&self) -> Option<String> {
+    pub fn shrinkage_text((before, now): (u64, u64)) -> String {
         let size = |done_bytes| crate::step::Transfer {
             done_bytes,
             total_bytes: 0,
         };
-        let (before, now) = self.shrinkage?;
-        Some(format!("from {} to {}", size(before), size(now)))
+        format!("from {} to {}", size(before), size(now))
     }
 }
 

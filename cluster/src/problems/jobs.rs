@@ -51,7 +51,11 @@ impl Survey {
 
     fn check_backup_size(&mut self, key: &JobKey, job: &Job) {
         let Some(run) = &job.last_success else { return };
-        if let Some(sizes) = run.warnings.shrinkage_text() {
+        if let Some(sizes) = run
+            .warnings
+            .shrinkage
+            .map(crate::jobs::BackupWarnings::shrinkage_text)
+        {
             let message = format!("the backup of {} has shrunk {sizes}", key.service);
             let subject = Subject::Service {
                 key: key.service.clone(),

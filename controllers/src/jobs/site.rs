@@ -114,16 +114,16 @@ impl Jobs {
                 "{IMAGE_NOTE}{:016x}",
                 stable_hash(format!("{} {names:?}", found.id).bytes())
             );
-            let own = labels(vec![note.clone(), format!("{ID_NOTE}{}", found.id)]);
+            let new = labels(vec![note.clone(), format!("{ID_NOTE}{}", found.id)]);
             let is_saved = images.iter().any(|saved| {
-                let has_notes = own.notes.iter().all(|note| saved.notes.contains(note));
+                let has_notes = new.notes.iter().all(|note| saved.notes.contains(note));
                 saved.series == series && has_notes && !saved.has(Mark::Damaged)
             });
             if !is_in_registry(&mut client, source).await && notes.insert(note.clone()) && !is_saved
             {
                 self.show(job, format!("saving image {}", names[0]));
                 match spool.download(&mut client, names).await {
-                    Ok(()) => spool.save(restic, IMAGE, &own).await?,
+                    Ok(()) => spool.save(restic, IMAGE, &new).await?,
                     // A rollback has removed it in the meantime.
                     Err(_) if self.find_image(&image, nodes).await?.is_none() => {
                         notes.remove(&note);

@@ -106,7 +106,7 @@ impl Runner<'_> {
             )
             .into());
         }
-        // A restart repeats the failed backup that an update waits for.
+        // A restart repeats the failed backup that an update waits for, which would fail again on the old container.
         if self.run.cause == Cause::Update && state.tasks_of(service).any(is_restarting) {
             let reason = "its container has not restarted".to_owned();
             return self.wait_until(&Stage::AwaitStart, START_WAIT_MS, Err(reason));
@@ -170,8 +170,9 @@ impl Runner<'_> {
 /// Returns whether a node has yet to carry out a requested restart.
 pub(super) fn is_restarting(task: &Task) -> bool {
     let is_due = task.desired == DesiredState::Run && task.gate == Gate::Open;
-    let generation = task.container().map(|container| container.generation);
-    is_due && task.problem().is_none() && generation.is_some_and(|own| own < task.generation)
+    let container = task.container();
+    let is_behind = container.is_some_and(|container| container.generation < task.generation);
+    is_due && is_behind && task.problem().is_none()
 }
 
 /// Returns whether a container has worked for long enough that a failing service counts as recovered.
