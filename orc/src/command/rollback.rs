@@ -78,7 +78,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     data.iter().for_each(|data| data.show(output));
     warn_of_ended_backups(&put, watch.view(), target, output);
-    (client.check_restored_images(&put, global.dry_run, output)).await?;
+    let flags = (global.dry_run, args.with_data);
+    client.check_restored_images(&put, flags, output).await?;
     if global.dry_run {
         let reply = client.apply(&put, true).await?;
         // A plan of the containers alone would say that there is nothing to do.

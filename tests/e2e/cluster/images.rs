@@ -175,3 +175,29 @@ services:
     let hook = "pre_start: [{image: assets, command: [demo, cat, /three]}]";
     deploy("FROM orc/demo\nCOPY release /three", hook);
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_only_warns_if_a_node_that_is_down_may_have_its_image() {
+    let mut cluster = Cluster::new("rollback-node-down", 1);
+    let n1 = cluster.on(1);
+    n1.file("Dockerfile", "FROM orc/demo\nCOPY release /")
+        .compose(
+            "name: shop
+services:
+  web:
+    build: .
+    command: demo sleep
+    stop_grace_period: 0s
+    deploy: {placement: {constraints: [node.hostname == n1]}}",
+        );
+    n1.file("release", "one").run("up -d --build --wait").ok();
+    let first = n1.run("image ls -q shop-web").ok().to_owned();
+    n1.file("release", "two").run("up -d --build --wait").ok();
+    n1.run(&format!("image rm -f {first}")).ok();
+    let refused = n1.run("rollback r1 --detach");
+    refused.exits(1).says("no node has its image");
+    cluster.power_off(2);
+    let warned = cluster.on(1).run("rollback r1 --detach");
+    warned.exits(0).says("no reachable node has the image");
+}

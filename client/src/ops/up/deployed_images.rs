@@ -59,12 +59,13 @@ impl Client {
         }
     }
 
-    /// Pulls the images of a rollback that no node has. Fails if one cannot be had, because its service would never start.
+    /// Pulls the images of a rollback that no node has. Fails if one is unavailable, because its service would never start.
+    /// If a node that is down may have it, that is only a warning, unless the rollback also replaces data.
     #[doc(hidden)]
     pub async fn check_restored_images(
         &mut self,
         put: &ApplyStack,
-        dry_run: bool,
+        (dry_run, with_data): (bool, bool),
         output: &dyn Report,
     ) -> Outcome {
         let view = self.stack(&put.spec.name.0).await?;
@@ -74,12 +75,13 @@ impl Client {
             let is_migration = services
                 .values()
                 .any(|other| other.awaits_completion_of(name));
-            let starts = put.selects(name) && spec.replicas() > 0 && !is_migration;
+            let replicas = put.scale.get(name).copied().unwrap_or(spec.replicas());
+            let starts = put.selects(name) && replicas > 0 && !is_migration;
             let (Some(id), Some(tag)) = (&spec.image_id, pin::tag_of(spec).filter(|_| starts))
             else {
                 continue;
             };
-            // A node that does not answer is no evidence.
+            // A failed lookup must not block a rollback.
             if !matches!(pin::exists(self, view.as_ref(), name, id).await, Ok(false)) {
                 continue;
             }
@@ -99,7 +101,20 @@ impl Client {
                     Err(failure) => format!("no node has its image: {}", failure.in_one_line()),
                 }
             };
-            return Err(Failure::new(format!("cannot roll back `{name}`: {reason}")).hint(
+            let all = self.site.is_node().then_some("all");
+            let unreachable = match Nodes::select(self, all).await {
+                Ok(nodes) => nodes.failures("cannot look for the image"),
+                Err(failure) => vec![failure],
+            };
+            if !unreachable.is_empty() && !with_data {
+                output.warning(&format!(
+                    "no reachable node has the image of `{name}`, so it starts only if a node with that image returns"
+                ));
+                continue;
+            }
+            let causes = unreachable.into_iter().map(Failure::in_one_line);
+            let failure = Failure::new(format!("cannot roll back `{name}`: {reason}"));
+            return Err(failure.causes(causes).hint(
                 "nothing was changed; choose another revision from `orc history`, or deploy the files of this one again",
             ));
         }
