@@ -371,6 +371,15 @@ fn up_pulls_a_removed_tag_again_and_keeps_the_container_if_it_cannot() {
     registry.fails(0);
     machine.run("up -d").ok();
     assert_eq!(release(&machine, 1), "two");
+
+    let service = registry.service();
+    machine.compose(&format!(
+        "name: shop\nservices: {{box: {{{service}, pull_refresh_after: 1ms, labels: [changed]}}}}"
+    ));
+    registry.fails(usize::MAX);
+    let kept = machine.run("up -d --no-recreate");
+    kept.exits(0).says("keep their image");
+    machine.run("up -d").exits(1);
     machine.leaves_nothing();
 }
 
@@ -399,5 +408,22 @@ fn a_rollback_is_refused_only_if_its_image_cannot_be_had() {
     let refused = machine.run("rollback r1 --detach");
     refused.exits(1).says("points to another one now");
     machine.run("history").never_says("r5");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn run_pulls_on_request_after_a_rollback() {
+    let machine = Machine::new("pull-run");
+    let registry = Registry::new(&machine, "127.0.0.1:5077");
+    start_box(&machine, &registry);
+    registry.push(&machine, "two");
+    machine.run("up -d --pull always --wait").ok();
+    machine.run("rollback r1").ok();
+    registry.push(&machine, "three");
+    for (flags, expect) in [("--rm", "hello"), ("--rm --pull always", "three")] {
+        let line = format!("run -T {flags} box /bin/demo cat /etc/hello");
+        assert_eq!(machine.run(&line).ok(), expect);
+    }
+    assert_eq!(release(&machine, 1), "hello");
     machine.leaves_nothing();
 }

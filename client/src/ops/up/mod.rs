@@ -173,11 +173,11 @@ impl Up {
     ) -> Outcome {
         let (client, before) = (&mut self.client, self.before.as_ref());
         let is_alone = !client.site.is_node();
-        let open = services_without_image(put);
+        let unpinned = services_without_image(put);
         if !is_alone {
             pin::pin(client, before, put, (tags, &self.built), output).await?;
         } else if tags == MovedTags::Ignore {
-            single_machine::keep_deployed(before, put);
+            single_machine::keep_deployed(client, before, put).await?;
         } else {
             single_machine::pin_present(client, before, put, (tags, &self.built), output).await?;
         }
@@ -187,11 +187,11 @@ impl Up {
                 _ => {
                     // These must not count as `newer_images`, which spares containers that have the right main image.
                     let remounted = newer_images::with_outdated_mounts(client, before, put).await;
-                    put.force_recreate.extend(&remounted & &open);
+                    put.force_recreate.extend(&remounted & &unpinned);
                     newer_images::outdated_services(client, before, put).await?
                 }
             };
-            moved.retain(|name| open.contains(name));
+            moved.retain(|name| unpinned.contains(name));
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
             put.force_recreate.extend(moved);
         }

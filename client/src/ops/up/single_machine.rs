@@ -25,35 +25,36 @@ pub(super) async fn pin_present(
     (tags, built): (MovedTags, &BuiltImages),
     output: &dyn Report,
 ) -> Outcome {
-    let mut users = BTreeMap::<String, Vec<String>>::new();
+    let mut services_by_tag = BTreeMap::<String, Vec<String>>::new();
     for (name, spec) in &put.spec.services {
-        let is_open = put.selects(name) && spec.image_id.is_none();
+        let is_unpinned = put.selects(name) && spec.image_id.is_none();
         let size = put.scale.get(name).copied().unwrap_or(spec.replicas());
         let needs_id = |tag: &String| match keeps_present_image(spec) {
             true => pinned::can_move(tag),
             // The jobs of a service without replicas pull for themselves, as its policy says.
             false => size > 0,
         };
-        if let Some(tag) = pin::tag_of(spec).filter(|tag| is_open && needs_id(tag)) {
+        if let Some(tag) = pin::tag_of(spec).filter(|tag| is_unpinned && needs_id(tag)) {
             let tag = client.name_for_platform(&tag, &spec.compose).await?;
-            users.entry(tag).or_default().push(name.clone());
+            services_by_tag.entry(tag).or_default().push(name.clone());
         }
     }
-    let lookups = users.keys().map(|tag| {
+    let lookups = services_by_tag.keys().map(|tag| {
         let (mut client, tag) = (client.clone(), tag.clone());
         async move { client.images(Some(tag)).await }
     });
     let found = try_join_all(lookups).await?;
-    // Each pull comes with whether its failure stops the command.
-    let (mut ids, mut pulls) = (built.clone(), BTreeMap::<String, bool>::new());
-    for ((tag, names), images) in users.iter().zip(found) {
+    let mut ids = built.clone();
+    let mut pulls = BTreeMap::<String, bool>::new();
+    for ((tag, names), images) in services_by_tag.iter().zip(found) {
         if built.contains_key(tag) {
             continue;
         }
         ids.extend(images.first().map(|image| (tag.clone(), image.id.clone())));
         for name in names.iter().filter(|_| tags == MovedTags::Apply) {
             let spec = &put.spec.services[name];
-            let stays = keeps_containers(before, put, name);
+            let stays = keeps_containers(before, put, name)
+                || put.no_recreate && !newer_images::used(before, name).is_empty();
             // The engine lacks the logins of the client, and pulls nothing for containers that stay.
             let is_due = pin::must_pull(spec, images.first()).is_some_and(|is_forced| {
                 is_forced || stays && !put.no_recreate && spec.compose.build.is_none()
@@ -65,7 +66,7 @@ pub(super) async fn pin_present(
         }
     }
     ids.extend(pull(client, pulls, output).await?);
-    for (tag, names) in users {
+    for (tag, names) in services_by_tag {
         for name in names {
             if let Some(spec) = put.spec.services.get_mut(&name) {
                 Arc::make_mut(spec).image_id = ids.get(&tag).cloned();
@@ -75,7 +76,7 @@ pub(super) async fn pin_present(
     Ok(())
 }
 
-/// Pulls images, and returns their ids. Each comes with whether the command needs it.
+/// Pulls images, and returns their ids. `pulls` says for each tag whether a failure is an error, or only a warning.
 async fn pull(
     client: &mut Client,
     pulls: BTreeMap<String, bool>,
@@ -104,16 +105,24 @@ async fn pull(
 }
 
 /// Lets the services of a commit keep their images, as in a cluster. A tag may point to a release that was rolled back.
-pub(super) fn keep_deployed(before: Option<&StackView>, put: &mut ApplyStack) {
+pub(super) async fn keep_deployed(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &mut ApplyStack,
+) -> Outcome {
     for (name, spec) in &mut put.spec.services {
         let can_move = spec.compose.image.as_deref().is_some_and(pinned::can_move);
+        // If the image is lost and its tag has moved, no container could start with that id.
         if can_move
+            && spec.image_id.is_none()
             && keeps_present_image(spec)
             && let Some(id) = pin::current_image(before, name, spec, false)
+            && pin::exists(client, before, name, id).await?
         {
             Arc::make_mut(spec).image_id = Some(id.to_owned());
         }
     }
+    Ok(())
 }
 
 /// Keeps the stored choice for the services whose containers stay and have the right image. A request that only adds or

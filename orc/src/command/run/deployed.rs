@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use client::Client;
-use client::cluster::{ServiceSpec, StackSpec, VolumeName};
+use client::cluster::{ServiceSpec, StackName, StackSpec, VolumeName};
 use client::failure::{Failure, Outcome};
 use client::one_off::{RunOverrides, of_deployed, restored_stack};
 use client::ops::images::BuildPolicy;
+use client::ops::up::RunImages;
 use client::stack_request::StackRequest;
 use client::watch::StackWatch;
 use compose_spec::LoadRequest;
@@ -113,7 +114,7 @@ pub(super) async fn restored(
     Ok(Some((stack, spec)))
 }
 
-/// Applies the flags to a deployed service, and uploads the files that they mount.
+/// Applies the flags to a deployed service, uploads the files that they mount, and makes the pull that they ask for.
 async fn container(
     args: &Args,
     stack: &str,
@@ -127,7 +128,22 @@ async fn container(
         ..to_load.clone()
     };
     let site = client.site();
-    let (spec, uploads) = of_deployed(site, deployed, &request, &args.service, overrides, output)?;
+    let (mut spec, uploads) =
+        of_deployed(site, deployed, &request, &args.service, overrides, output)?;
     uploads.upload_blobs(client).await?;
+    // No registry may have an image that was built.
+    if args.pull.as_deref() == Some("always")
+        && spec.compose.build.is_none()
+        && !spec.is_built_from_commit()
+    {
+        spec.image_id = None;
+        let (stack, service) = (
+            StackName(stack.to_owned()),
+            (args.service.as_str(), &mut spec),
+        );
+        RunImages::default()
+            .pin(client, &stack, service, output)
+            .await?;
+    }
     Ok(spec)
 }
