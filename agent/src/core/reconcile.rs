@@ -256,8 +256,7 @@ impl AgentCore {
     fn port_problem(&self, local: &LocalTask) -> Option<&Problem> {
         let task = local.task.as_ref()?;
         let conflict = self.port_problems.get(&task.service)?;
-        // A port of the running version does not hold up the next one, which may be the remedy.
-        (conflict.reserved == task.is_successor()).then_some(&conflict.problem)
+        conflict.affects(task).then_some(&conflict.problem)
     }
 
     /// Returns the current status of a task.

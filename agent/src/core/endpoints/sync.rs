@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::view::PublishedPort;
-use cluster::{NetworkName, Problem, ServiceKey, Timestamp};
+use cluster::view::{PortChoice, PublishedPort, port_choice};
+use cluster::{NetworkName, Problem, ServiceKey, Task, Timestamp};
 use overlay_net::{BalancerSpec, Conflict, Names, Protocol, ZoneChanges};
 
 use super::NodeView;
@@ -40,8 +40,23 @@ pub(crate) struct EndpointSync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PortProblem {
     pub(crate) problem: Problem,
+    host_port: u16,
     /// Whether only the version that is being prepared needs the port.
-    pub(crate) reserved: bool,
+    reserved: bool,
+}
+
+impl PortProblem {
+    /// Returns whether a task of the service needs the port. A port of the former version does not hold up the next one,
+    /// which may be the remedy.
+    pub(crate) fn affects(&self, task: &Task) -> bool {
+        let is_same = |choice| match choice {
+            PortChoice::Fixed(port) => port == self.host_port,
+            PortChoice::Range(from, to) => (from..=to).contains(&self.host_port),
+            PortChoice::Any => true,
+        };
+        let mut ports = task.spec.compose.ports.iter().map(port_choice);
+        self.reserved == task.is_successor() && ports.any(is_same)
+    }
 }
 
 /// The changes of one update.
@@ -247,9 +262,11 @@ impl EndpointSync {
                     message: message(conflict),
                     retry_at: self.retry_at,
                 };
-                problems
-                    .entry(service.clone())
-                    .or_insert(PortProblem { problem, reserved });
+                problems.entry(service.clone()).or_insert(PortProblem {
+                    problem,
+                    host_port: conflict.host_port,
+                    reserved,
+                });
             }
         }
         problems

@@ -537,6 +537,11 @@ pub(super) fn plain() -> serde_json::Value {
     service(json!({}))
 }
 
+/// Returns a service that publishes this host port.
+pub(super) fn publishing(host_port: &str) -> serde_json::Value {
+    service(json!({"ports": [{"target": 80, "published": host_port}]}))
+}
+
 pub(super) fn stop() -> StopOptions {
     StopOptions::default()
 }

@@ -3,7 +3,7 @@
 use cluster::{DesiredState, Gate, TaskId};
 use serde_json::json;
 
-use super::bench::{Bench, plain, stop};
+use super::bench::{Bench, plain, publishing, stop};
 use crate::core::{FailureKind, Outcome};
 
 #[test]
@@ -90,7 +90,7 @@ fn an_exit_is_reported_while_the_load_balancer_changes() {
 #[test]
 fn a_port_that_the_kernel_rejects_is_reported() {
     let mut bench = Bench::new();
-    bench.task("web", 1, plain());
+    bench.task("web", 1, publishing("8080"));
     bench.publish("web");
     bench.complete();
     bench.work_until("balance 8080/tcp -> 80 of [10.0.0.2]");
@@ -104,6 +104,22 @@ fn a_port_that_the_kernel_rejects_is_reported() {
         report.contains("cannot publish port 8080/tcp: no"),
         "{report}"
     );
+}
+
+/// After an update, the load balancer has the ports of the former version for a moment.
+#[test]
+fn a_task_reports_only_problems_of_its_own_ports() {
+    for (host_port, expect) in [("8079-8081", true), ("0", true), ("8081", false)] {
+        let mut bench = Bench::new();
+        bench.task("web", 1, publishing(host_port));
+        bench.publish("web");
+        bench.complete();
+        bench.work_until("balance 8080/tcp -> 80 of [10.0.0.2]");
+        bench.fail("balance", "no", FailureKind::Transient);
+        let report = bench.last_report();
+        assert!(report.starts_with("report 1 started"), "{report}");
+        assert_eq!(report.contains("cannot publish"), expect, "{report}");
+    }
 }
 
 #[test]

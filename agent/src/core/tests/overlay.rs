@@ -7,7 +7,7 @@ use cluster::view::NodeAddresses;
 use cluster::{DesiredState, NodeId, StopOptions, TaskId};
 use overlay_net::{Conflict, OverlaySpec, Protocol};
 
-use super::bench::{Bench, NODE, network_name, plain};
+use super::bench::{Bench, NODE, network_name, plain, publishing};
 use super::names::{Scene, check_port, list, scene};
 use crate::core::Outcome;
 use crate::core::endpoints::NodeView;
@@ -203,7 +203,7 @@ fn other_nodes_get_a_second_to_stop_using_a_replica_that_is_scaled_away() {
 #[test]
 fn port_conflicts_are_problems_of_the_node_while_others_serve_the_port() {
     let mut bench = Bench::new();
-    bench.task("web", 1, plain());
+    bench.task("web", 1, publishing("8080"));
     bench.publish("web");
     bench.assigned.nodes = [(NODE, node(1))].into();
     bench.complete();
