@@ -86,9 +86,9 @@ fn f05_commands_of_a_newer_build_share_one_restart() {
         let up = format!("exec >{name}.out 2>&1; ({next} up -d web; echo $? >{name}.code) &");
         machine.shell(&up).ok();
     }
-    holds(
-        "test $(grep -c -e \"-> FLOCK .*:$(stat -c %i $ORC_DATA_DIR/start.lock) \" /proc/locks) = 2",
-    );
+    let waiters = "grep -c -e \"-> FLOCK .*:$(stat -c %i $ORC_DATA_DIR/start.lock) \" /proc/locks";
+    holds(&format!("test $({waiters}) = 2 || ls ?.code"));
+    machine.shell("! ls ?.code || ! cat ?.out").ok();
     machine.shell(": >go").ok();
     holds("test -s a.code && test -s b.code");
     assert_eq!(machine.shell("cat a.code b.code").ok(), "0\n0");
