@@ -143,6 +143,9 @@ fn a_lost_leader_shows_in_metrics_and_causes_one_message() {
         other,
         "orc_service_replicas_ready{stack=\"work\",service=\"web\"} 4",
     );
+    // Otherwise its `quorum_lost` arrives if the link returns during an attempt to deliver that.
+    let block = "ip rule add to 10.0.0.14 ipproto tcp dport 7000 prohibit";
+    cluster.on(leader).shell(block).ok();
     cluster.cut(leader);
     receiver.gets(&[&format!("node_lost n{leader}")]);
     has(
