@@ -148,9 +148,7 @@ impl<'a> Ranking<'a> {
         demand: &Demand,
         step: isize,
     ) {
-        self.reserve(load, node, demand, step);
-        let position = (load.of(node).tasks, node);
-        self.leave(self.rank(position));
+        let position = self.take_out(load, node, demand, step);
         self.count_staying(node, step);
         self.enter(position);
     }
@@ -163,6 +161,18 @@ impl<'a> Ranking<'a> {
         demand: &Demand,
         step: isize,
     ) {
+        let position = self.take_out(load, node, demand, step);
+        self.enter(position);
+    }
+
+    /// Takes a node out of the list and changes its load. Returns the position at which it enters again.
+    fn take_out(
+        &mut self,
+        load: &mut Load<'_>,
+        node: NodeId,
+        demand: &Demand,
+        step: isize,
+    ) -> Position {
         let (before, after) = load.change(node, |usage| match step > 0 {
             true => usage.add(demand),
             false => usage.remove(demand),
@@ -170,7 +180,7 @@ impl<'a> Ranking<'a> {
         self.leave(self.rank((before, node)));
         let count = self.replicas.entry(node).or_default();
         *count = count.saturating_add_signed(step);
-        self.enter((after, node));
+        (after, node)
     }
 
     /// Checks whether a node can run one more task.
