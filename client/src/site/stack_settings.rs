@@ -208,7 +208,7 @@ async fn drop_outdated_names(
     let managers = Managers::of(client).await?;
     for (name, private) in settings.private_names.clone() {
         let (may_pull, is_running) = (name.contains('/'), settings.running_names.contains(&name));
-        // All stacks share the name in the file, so its own time may be that of another stack's pull.
+        // All stacks share the name in the file, so its time may come from another stack's pull.
         let own_pull_ms = settings.pulled_at.get(&name).map_or(0, |time| time.0);
         let keeps_name = match managers.newest(&private).await? {
             None => may_pull || is_running || options.build == BuildPolicy::Never,

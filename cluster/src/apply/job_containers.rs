@@ -57,7 +57,7 @@ impl Step<'_> {
         };
         let key = task.spec.job_of_run(&task.service.stack);
         let job = key.and_then(|key| self.state.jobs.get_mut(&key));
-        if let Some(run) = job.and_then(|own| own.running.as_mut()) {
+        if let Some(run) = job.and_then(|job| job.running.as_mut()) {
             run.place.get_or_insert((id, task.node));
         }
     }
@@ -89,7 +89,7 @@ fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -
     // A late run after a reboot waits for the database. It must not run again when that restarts.
     own.depends_on
         .values_mut()
-        .for_each(|own| own.restart = false);
+        .for_each(|dependency| dependency.restart = false);
     let extensions = &mut own.extensions.0;
     extensions.retain(|name, _| name == ServiceSpec::KEPT_FROM_HOST);
     extensions.insert(MARK.to_owned(), key.name.as_str().into());

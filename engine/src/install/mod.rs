@@ -83,7 +83,7 @@ pub(crate) fn update_unit(dirs: &Dirs) -> Outcome {
     Ok(())
 }
 
-/// Turns a unit into that of release 0.4.
+/// Turns a unit into the one that release 0.4 wrote.
 fn without_retries(unit: &str) -> String {
     let unit = unit.replace("StartLimitIntervalSec=0\n", "");
     unit.replace("RestartSec=1\nRestartPreventExitStatus=203\n", "")

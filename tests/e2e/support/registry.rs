@@ -169,9 +169,11 @@ fn answer(
             "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
         );
     }
-    let by_digest = releases.iter().find(|own| path.ends_with(&own.digest));
+    let by_digest = releases
+        .iter()
+        .find(|release| path.ends_with(&release.digest));
     let content = by_digest.or(releases.last()).expect("an image");
-    let mut blobs = releases.iter().flat_map(|own| &own.blobs);
+    let mut blobs = releases.iter().flat_map(|release| &release.blobs);
     let blob = blobs.find(|(digest, _)| path.ends_with(digest));
     let (kind, body): (&str, &[u8]) = match blob {
         Some((_, bytes)) => ("application/octet-stream", bytes),

@@ -51,7 +51,7 @@ impl Client {
         name: &str,
         spec: &ServiceSpec,
     ) -> Outcome<Option<String>> {
-        // Only the stored id counts, because containers may have the images of different processors.
+        // Only the stored id counts, because containers may have images for different CPU architectures.
         let id = pin::tag_of(spec).and(pin::current_image(view, name, spec, true));
         match id {
             Some(id) if pin::exists(self, view, name, id).await? => Ok(Some(id.to_owned())),
