@@ -263,7 +263,7 @@ impl Work {
 
         let saved: u64 = snapshots().map(|written| written.bytes).sum();
         if saved == 0 {
-            note += "; the mounts are empty, so check their paths in the container";
+            note += "; the mounts have no files or only empty ones, so check their paths in the container";
         }
         let sent: u64 = snapshots().map(|written| written.sent_bytes).sum();
         let sent = sent + upload.earlier_bytes;
