@@ -1,6 +1,8 @@
 //! Decides whether a task may start: its dependencies must meet the conditions of `depends_on`, a backup with
 //! `before_update` must be done, and no earlier migration may be running.
 
+mod backup;
+
 use cluster::compose_spec::Condition;
 use cluster::health::{self, Judge, Replica, Verdict};
 use cluster::{
@@ -135,20 +137,7 @@ pub(crate) fn check(
     start: Start,
 ) -> Option<Blocker> {
     if let Some((job, has_failed)) = state.awaited_backup(key) {
-        let (name, run) = (
-            &job.service.service,
-            state.jobs.get(job).and_then(|own| own.failure()),
-        );
-        let failed = |run: &cluster::jobs::Run| {
-            format!("{}; `orc backup run {name}` tries again", run.detail)
-        };
-        return Some(Blocker {
-            service: name.clone(),
-            awaited: Awaited::Backup,
-            is_stopped: false,
-            detail: run.filter(|_| has_failed).map(failed).unwrap_or_default(),
-            permanent: has_failed,
-        });
+        return Some(Blocker::backup(state, job, has_failed));
     }
     let mut pending = earlier_migration(state, key, service, start);
     for (name, dependency) in &service.effective_spec().compose.depends_on {

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose_spec::Consistency;
-
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{BACKUP, JobKey, Snapshot, Target, WaitingUpdate};
+use crate::jobs::{BACKUP, JobKey, NoBackup, Snapshot, Target, WaitingUpdate};
 use crate::{
     ApplyStack, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey, StackName, State,
     StopOptions, Timestamp, Version, limits,
@@ -182,15 +180,12 @@ impl Step<'_> {
         let (stack, mut changed) = (&request.spec.name, false);
         for (name, rule) in self.state.backups_of(stack) {
             let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
-            let task = self.state.task_with_data(&key.service);
-            let is_dump = matches!(rule.consistency, Consistency::Dump { .. });
-            let lacks_data = |task: &crate::Task| {
-                self.state.checks_data(&key.service) && task.lost_place().is_some()
-            };
+            let obstacle = self.state.source_before_update(&key.service).err();
             let is_possible = !self.state.is_drill()
-                && task.is_ok_and(|task| {
-                    task.has_run() && !lacks_data(task) && (task.is_alive() || !is_dump)
-                });
+                && match self.reports_skipped_backups() {
+                    true => obstacle.is_none(),
+                    false => self.is_possible_in_0_4(&key.service),
+                };
             let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
                 continue;
             };
@@ -207,10 +202,70 @@ impl Step<'_> {
                 }
             }
             let is_new = job.update != old;
+            if job.update.is_none()
+                && let Some(reason) = obstacle
+                && self.reports_skipped_backups()
+                && self.is_new_release_for(&name, request, update)
+            {
+                self.record_skipped_backup(&key, reason.to_string());
+            }
             self.release_update(&key, is_new);
             changed |= is_new;
         }
         changed
+    }
+
+    fn reports_skipped_backups(&self) -> bool {
+        self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS && !self.state.is_drill()
+    }
+
+    /// Returns whether release 0.4 makes an update wait for the backup of a service.
+    fn is_possible_in_0_4(&self, key: &ServiceKey) -> bool {
+        let task = self.state.task_with_data(key);
+        task.is_ok_and(|task| task.has_run() && (task.is_alive() || !self.state.has_dumps(key)))
+    }
+
+    /// Returns whether an update brings other code to data that a service may have written. After `orc down`, all
+    /// services are part of the update, even if the file is the same.
+    fn is_new_release_for(&self, name: &str, request: &ApplyStack, update: &WaitingUpdate) -> bool {
+        let history = self.state.histories.get(&request.spec.name);
+        let specs = history
+            .and_then(|history| Some(history.services(history.revision(update.revision)?)))
+            .into_iter()
+            .flatten();
+        let hashes = BTreeMap::from_iter(specs.map(|(name, spec, _)| (name.as_str(), &spec.hash)));
+        let has_changed = |name: &String| {
+            let hash = request.spec.services.get(name).map(|spec| &spec.hash);
+            request.force_recreate.contains(name) || hashes.get(name.as_str()).copied() != hash
+        };
+        request.note.origin != RevisionOrigin::Rollback
+            && hashes.contains_key(name)
+            && update.services.iter().any(has_changed)
+    }
+
+    /// Lets an update continue if its backup has become impossible, and only another update could change that. Returns
+    /// whether it did.
+    pub(super) fn skip_impossible_backup(&mut self, key: &JobKey) -> bool {
+        if self.reports_skipped_backups()
+            && let Err(reason @ (NoBackup::NoContainer | NoBackup::AnonymousVolumes)) =
+                self.state.source_before_update(&key.service)
+            && let Some(job) = self.state.jobs.get_mut(key)
+            && job.update.take().is_some()
+        {
+            let detail = format!("{reason}; the update continues without this backup");
+            self.record_skipped_backup(key, detail);
+            self.release_update(key, true);
+            return true;
+        }
+        false
+    }
+
+    fn record_skipped_backup(&mut self, key: &JobKey, detail: String) {
+        if let Some(job) = self.state.jobs.get_mut(key) {
+            let run = job.next_run(crate::jobs::Cause::Update, self.at);
+            job.record_skipped(run, detail);
+            self.events.insert(Event::Jobs);
+        }
     }
 
     /// Repeats a service's failed backup that an update waits for, because a restart may fix the cause.

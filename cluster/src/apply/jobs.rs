@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, Verdict, Work};
-use crate::{Event, Refusal, RunState, Service, ServiceKey, limits};
+use crate::{Event, Refusal, RunState, Service, ServiceKey, Timestamp, limits};
 
 impl Step<'_> {
     pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
@@ -147,6 +147,9 @@ impl Step<'_> {
             restore.is_in_place = self.state.restores_in_place(&key.service, snapshot)?;
         }
         let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);
+        if obstacle.is_none() && self.skip_impossible_backup(key) {
+            return Ok(());
+        }
         let job = self.job(key)?;
         match (&cause, &obstacle) {
             (Cause::Due(due), _) if job.used.until(*due).is_some() => {
@@ -161,27 +164,10 @@ impl Step<'_> {
         if let Some(update) = job.update.as_mut().filter(|_| obstacle.is_none()) {
             (update.has_failed, cause) = (false, Cause::Update);
         }
-        job.count += 1;
-        let run = Run {
-            number: job.count,
-            cause,
-            began_at,
-            place: None,
-            stopped: BTreeSet::new(),
-            has_switched: false,
-            end: None,
-            detail: String::new(),
-            is_cancelled: false,
-            restore,
-            options: Default::default(),
-            warnings: Default::default(),
-        };
+        let mut run = job.next_run(cause, began_at);
+        run.restore = restore;
         if let Some(detail) = obstacle {
-            job.record(Run {
-                end: Some((Verdict::Skipped, began_at)),
-                detail,
-                ..run
-            });
+            job.record_skipped(run, detail);
             return Ok(());
         }
         job.is_outdated = false;
@@ -288,6 +274,32 @@ impl Step<'_> {
 }
 
 impl Job {
+    pub(super) fn next_run(&mut self, cause: Cause, began_at: Timestamp) -> Run {
+        self.count += 1;
+        Run {
+            number: self.count,
+            cause,
+            began_at,
+            place: None,
+            stopped: BTreeSet::new(),
+            has_switched: false,
+            end: None,
+            detail: String::new(),
+            is_cancelled: false,
+            restore: Default::default(),
+            options: Default::default(),
+            warnings: Default::default(),
+        }
+    }
+
+    pub(super) fn record_skipped(&mut self, run: Run, detail: String) {
+        self.record(Run {
+            end: Some((Verdict::Skipped, run.began_at)),
+            detail,
+            ..run
+        });
+    }
+
     fn record(&mut self, run: Run) {
         if run.verdict() == Some(Verdict::Succeeded) {
             self.last_success = Some(run.clone());

@@ -116,6 +116,11 @@ impl StackSpec {
             let reason = self.why_left_out(spec, mount)?;
             Some(format!("the backups of `{name}` leave out {reason}"))
         }));
+        if spec.replicas() == 0 && !spec.is_global() {
+            warnings.push(format!(
+                "`{name}` cannot be backed up while it has no replicas; if it never has any, move `x-backup` to a running service that mounts its data"
+            ));
+        }
         let Consistency::Dump { load, .. } = &rule.consistency else {
             return warnings;
         };

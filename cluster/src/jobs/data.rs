@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BACKUP, JobKey};
 use crate::{
-    NodeId, PathKind, ServiceKey, ServiceSpec, State, Task, Timestamp, VolumeName, anonymous_name,
-    has_template,
+    NodeId, PathKind, ServiceKey, ServiceSpec, State, Timestamp, VolumeName, has_template,
 };
 
 /// A backup of one service, or of the state.
@@ -172,38 +171,6 @@ impl ServiceSpec {
 }
 
 impl State {
-    /// Returns the container whose mounts a backup reads: one that runs, or else one that was created.
-    ///
-    /// # Errors
-    /// The reason why there is none now.
-    pub fn task_with_data(&self, key: &ServiceKey) -> Result<&Task, String> {
-        let tasks = self
-            .tasks_of(key)
-            .filter(|task| task.is_wanted() && task.container().is_some());
-        let tasks = Vec::from_iter(tasks);
-        let best = tasks
-            .iter()
-            .max_by_key(|task| (self.is_up(task.node), task.is_alive(), task.has_run()));
-        let task = best.ok_or("the service has no container")?;
-        if !self.is_up(task.node) {
-            let name = self.name_of_node(task.node).unwrap_or_default();
-            return Err(format!("its node {name} is down"));
-        }
-        let has_own = |other: &&Task| {
-            let is_cache = |name: &VolumeName| {
-                let mut caches = other.spec.per_node_targets();
-                caches.any(|path| {
-                    anonymous_name(key, other.slot, other.volume_renewals, path) == name.0
-                })
-            };
-            other.slot != task.slot && !other.status.volumes.iter().all(is_cache)
-        };
-        match tasks.iter().any(has_own) {
-            true => Err("each replica has anonymous volumes of its own; give them a name, or list them in `orc.per-node`".to_owned()),
-            false => Ok(task),
-        }
-    }
-
     /// Returns the node that has the data of a service, even if it is lost.
     #[must_use]
     pub fn node_with_data(&self, key: &ServiceKey) -> Option<NodeId> {

@@ -15,6 +15,7 @@ mod recovery;
 mod rollback;
 mod run;
 mod site;
+mod source;
 mod times;
 mod view;
 
@@ -35,6 +36,7 @@ pub use self::run::{
     BackupWarnings, Cause, RestorePhase, RestoreProgress, Run, RunOptions, Verdict,
 };
 pub use self::site::{RepositoryName, RestoredSite};
+pub use self::source::NoBackup;
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
 use crate::{ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};

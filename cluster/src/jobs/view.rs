@@ -76,7 +76,21 @@ impl Job {
         last.filter(|run| run.verdict() != Some(Verdict::Succeeded))
     }
 
-    /// Describes that run, with the command that shows more.
+    /// Returns the run that says why an update got no backup, unless a later backup has succeeded or is awaited.
+    #[doc(hidden)] // Only for messages.
+    #[must_use]
+    pub fn skipped_before_update(&self) -> Option<&Run> {
+        let last = self.history.iter().rfind(|run| run.cause == Cause::Update);
+        let saved_at = self.last_success.as_ref().map(|run| run.began_at);
+        // A run that was skipped after it had begun was ended by a restore of the state.
+        last.filter(|run| {
+            run.end == Some((Verdict::Skipped, run.began_at))
+                && saved_at <= Some(run.began_at)
+                && self.update.is_none()
+        })
+    }
+
+    /// Describes the [`Job::failure`], with the command that shows more.
     #[must_use]
     pub fn problem(&self, key: &JobKey, now: Timestamp) -> Option<String> {
         let problems = crate::problems::Survey::run(now, |survey| survey.check_job(key, self));

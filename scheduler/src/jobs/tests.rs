@@ -123,6 +123,85 @@ fn an_update_of_any_service_waits_until_a_backup_has_succeeded() {
     }
 }
 
+/// Deploys a database with a dump.
+fn deploy_database(bench: &mut Bench, image: &str, replicas: u32) {
+    let data = json!({"type": "volume", "source": "data", "target": "/data"});
+    let dump = json!({"dump": ["dump"], "load": ["load"]});
+    let backup = json!({"to": "vault", "schedule": "0 0 29 2 *", "before_update": true, "consistency": dump});
+    let db = json!({"image": image, "volumes": [data], "deploy": {"replicas": replicas}, "x-backup": backup});
+    let project = json!({"name": "hello", "services": {"db": db}, "volumes": {"data": {}}});
+    bench.up(stack(project)).unwrap();
+    bench.converge();
+}
+
+fn database() -> (Bench, JobKey) {
+    let mut bench = Bench::with_nodes(1);
+    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
+    let target = Target {
+        location: "/vault".to_owned(),
+        digest: String::new(),
+    };
+    act(&mut bench, Action::Target("vault".to_owned(), Some(target))).unwrap();
+    deploy_database(&mut bench, "db:1", 1);
+    (bench, JobKey::new(&key("db"), BACKUP))
+}
+
+fn set_run(bench: &mut Bench, action: cluster::RunAction) {
+    let services = vec![key("db")];
+    bench
+        .apply(ChangeKind::SetRun { services, action })
+        .unwrap();
+    bench.converge();
+}
+
+#[test]
+fn older_clusters_neither_wait_for_a_stopped_database_nor_record_that() {
+    for (version, waits) in [("0.4", false), ("0.5", true)] {
+        let (mut bench, job) = database();
+        bench.state.cluster_version = cluster::ClusterVersion::parse(version).unwrap();
+        set_run(&mut bench, cluster::RunAction::Stop(Default::default()));
+        deploy_database(&mut bench, "db:2", 1);
+        let job = &bench.state.jobs[&job];
+        assert_eq!((job.update.is_some(), job.count), (waits, 0), "{version}");
+    }
+}
+
+#[test]
+fn the_last_container_outlasts_a_failed_backup_until_a_user_removes_it() {
+    let (mut bench, job) = database();
+    deploy_database(&mut bench, "db:2", 0);
+    act(&mut bench, Action::Start(job.clone(), Cause::Update)).unwrap();
+    let failure = Action::Finish(job.clone(), 1, Verdict::Failed, "no space".to_owned());
+    act(&mut bench, failure).unwrap();
+    bench.converge();
+    assert!(bench.task("db", 1).is_running());
+    assert!(bench.waits().contains("no space; `orc backup run db`"));
+    set_run(&mut bench, cluster::RunAction::Stop(Default::default()));
+    assert!(bench.task("db", 1).is_fully_stopped());
+    set_run(&mut bench, cluster::RunAction::Remove(Default::default()));
+    assert_eq!(bench.state.tasks.len(), 0);
+    act(&mut bench, Action::Start(job.clone(), Cause::Command)).unwrap();
+    assert!(bench.state.jobs[&job].skipped_before_update().is_some());
+}
+
+#[test]
+fn a_skipped_backup_is_recorded_after_down_only_for_another_release() {
+    for (image, is_recorded) in [("db:1", false), ("db:2", true)] {
+        let (mut bench, job) = database();
+        let down = ChangeKind::RemoveStack {
+            stack: job.service.stack.clone(),
+            volumes: false,
+            only: None,
+            stop_options: Default::default(),
+        };
+        bench.apply(down).unwrap();
+        bench.converge();
+        deploy_database(&mut bench, image, 1);
+        let skipped = bench.state.jobs[&job].skipped_before_update();
+        assert_eq!(skipped.is_some(), is_recorded, "{image}");
+    }
+}
+
 #[test]
 fn a_plan_lists_only_the_backups_that_its_own_stack_waits_for() {
     let mut bench = shop("web:1");

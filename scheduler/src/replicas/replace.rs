@@ -1,9 +1,11 @@
 //! Replaces outdated tasks: those that run another configuration than their service has now.
 
+use cluster::jobs::{BACKUP, JobKey};
 use cluster::{ContainerStatus, DesiredState, Gate, NetworkName, RunState, Service, Task};
 
 use super::{ServicePass, Vacancy};
 use crate::decide::Round;
+use crate::gate::Blocker;
 use crate::update::{self, Replacement};
 use crate::wait::WaitReason;
 
@@ -43,9 +45,31 @@ impl ServicePass<'_> {
 
     /// Removes a task. If its whole service is being removed, its dependents stop first.
     pub(super) fn remove(&self, round: &mut Round<'_>, task: &Task) {
-        if !self.service.removing || !self.waits_for_dependent(round, task) {
+        if let Some(backup) = self.backup_that_needs(round, task) {
+            match self.service.run_of(task.slot) {
+                RunState::Stopped(options) if task.desired == DesiredState::Run => {
+                    self.stop(round, task, options)
+                }
+                _ => self.add_task_wait(round, task, backup.replacement_reason()),
+            }
+        } else if !self.service.removing || !self.waits_for_dependent(round, task) {
             self.set_removed(round, task);
         }
+    }
+
+    /// Returns the awaited backup that reads the mounts of a task, if the update would leave it no other container.
+    fn backup_that_needs(&self, round: &Round<'_>, task: &Task) -> Option<Blocker> {
+        let (state, service) = (round.state, self.service);
+        let is_requested = service.removing
+            || *service.run_of(task.slot) == RunState::Absent
+            || uses_removed_volume(round, task);
+        if is_requested || service.wants_slot(task.slot) && service.has_version_of(task) {
+            return None;
+        }
+        let job = JobKey::new(self.key, BACKUP);
+        let update = state.jobs.get(&job)?.update.as_ref()?;
+        let source = state.source_before_update(self.key).ok()?;
+        (source.id == task.id).then(|| Blocker::backup(state, &job, update.has_failed))
     }
 
     /// Takes the next step in replacing an outdated task, as the rollout allows.

@@ -256,3 +256,42 @@ fn a_rollback_with_data_completes_although_its_command_and_its_engine_are_killed
     });
     leaves_nothing(machine, "vault");
 }
+
+#[test]
+#[ignore = "slow"]
+fn an_update_backs_up_a_stopped_database_and_reports_a_backup_that_it_skips() {
+    let machine = Machine::new("stopped-before-update");
+    add_directory(&machine, "vault");
+    let options = ", before_update: true, consistency: {dump: [cat, /data/rows], load: [sh, -c, 'cat >/data/rows'], covers: /data}";
+    let first = super::start_box(&machine, "", options);
+    let release = |number: u32, settings: &str| {
+        let web = format!("  web: {{image: orc/demo, command: demo sleep {number}000}}");
+        machine.compose(&format!("{first}    {settings}\n{web}"));
+        machine.run("up -d --wait")
+    };
+    let is_newest_dump = || {
+        let listing = machine.run("backup ls --format {{.Dump}}");
+        listing.ok().starts_with("true")
+    };
+    super::in_box(&machine, "echo first >/data/rows");
+    machine.run("stop").ok();
+    release(1, "").exits(0).never_says("not backed up");
+    assert!(
+        is_newest_dump(),
+        "the unchanged database starts for its dump"
+    );
+
+    machine.run("stop").ok();
+    release(2, "environment: [VERSION=2]").ok();
+    assert!(!is_newest_dump(), "the old version does not start again");
+    super::in_box(&machine, "echo damaged >/data/rows");
+    machine.run("rollback --with-data -y").ok();
+    assert_eq!(super::in_box(&machine, "cat /data/rows"), "first");
+
+    release(3, "scale: 0")
+        .exits(0)
+        .says("while it has no replicas")
+        .never_says("not backed up");
+    release(4, "scale: 0").exits(0).says("not backed up");
+    machine.run("status").says("not backed up before an update");
+}

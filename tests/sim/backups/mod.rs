@@ -5,6 +5,7 @@
 
 mod disk;
 mod habits;
+mod updates;
 mod vault;
 
 use std::collections::{BTreeMap, BTreeSet};

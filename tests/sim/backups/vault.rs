@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster::compose_spec::Consistency;
 use cluster::jobs::{BackupWarnings, Fetch, Location, Order, Save, Saved, Snapshot, Step};
 use cluster::{Timestamp, VolumeName};
 use controllers::jobs::core::{Reply, RunError};
@@ -62,7 +63,13 @@ impl Vault {
     }
 
     fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<Reply, String> {
-        let spec = &world.leader_state()?.tasks[&save.task].spec;
+        let task = world.leader_state()?.tasks.get(&save.task);
+        let spec = &task.ok_or("its container was removed")?.spec;
+        let is_dump = matches!(save.consistency, Consistency::Dump { .. });
+        let mut running = world.agents[host].machine.running();
+        if is_dump && !running.any(|task| task == save.task) {
+            return Err("its container is not running".to_owned());
+        }
         let location = spec
             .location_of(&spec.compose.volumes[0])
             .ok_or("no data")?;

@@ -228,6 +228,7 @@ impl Up {
         self.watch.wait_for_version(reply.version).await?;
         orphans::warn(self.watch.view(), output);
         cautions::warn_of_host_access(&mut self.client, &put, output).await;
+        cautions::warn_of_skipped_backups(&mut self.client, &put, output).await;
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
-use cluster::jobs::{Action, Cause, Mark, Save, Snapshot, Step};
+use cluster::jobs::{Action, Cause, Mark, NoBackup, Save, Snapshot, Step};
 use cluster::{ClusterVersion, DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
 
 use super::run::{Flow, Runner, check_node, ready_replica};
@@ -21,7 +21,9 @@ impl Runner<'_> {
                 let task = state.task_with_data(service).ok();
                 task.filter(|task| self.must_skip_dump(task)).ok_or(reason)
             }),
-            _ => state.task_with_data(service),
+            _ => state
+                .task_with_data(service)
+                .map_err(|reason| reason.to_string()),
         })?;
         let (repository, marker) = self.open_repository(service)?;
         let reply = self.perform_when(Stage::Main, |runner| {
@@ -89,9 +91,17 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Waits for other operations on the data, but fails immediately if the data or its node is gone.
+    /// Waits for other operations on the data, but fails immediately if the data, its node or its containers are gone.
     fn await_data(&mut self) -> Flow<()> {
         let (state, service) = (self.state, &self.job.service);
+        let gets_containers = state.service(service).is_some_and(|service| {
+            service.spec.is_global() || service.wanted_slots().next().is_some()
+        });
+        if !gets_containers
+            && let Err(reason @ NoBackup::NoContainer) = state.task_with_data(service)
+        {
+            return Err(reason.to_string().into());
+        }
         // Any ready replica can produce the dump.
         if state.is_replicated(service) {
             return self.await_volumes();
@@ -142,7 +152,11 @@ impl Runner<'_> {
 
     /// Returns whether to save the files of a database that cannot produce a dump. The waiting update may be its fix.
     fn must_skip_dump(&self, task: &Task) -> bool {
-        self.run.cause == Cause::Update && is_failing(&self.state.replica(task), self.input.now)
+        let state = self.state;
+        // The files of one replica cannot be restored.
+        let is_down = state.stays_down_for_backup(task) && !state.is_replicated(&task.service);
+        self.run.cause == Cause::Update
+            && (is_down || is_failing(&state.replica(task), self.input.now))
     }
 
     /// Returns what to do if a dump fails. The waiting update may be its fix, as when it corrects a password.
