@@ -39,6 +39,22 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
+fn up_stays_attached_while_a_service_with_a_volume_restarts() {
+    let machine = Machine::new("restart-with-volume");
+    machine.compose(
+        "
+services:
+  job: {image: orc/demo, command: demo exit 3 1, restart: 'on-failure:2', volumes: ['data:/data']}
+volumes: {data: }
+",
+    );
+    machine.run("up --exit-code-from job").exits(3);
+    machine.run("ps -a").says("restarted 2 times");
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_crash_loop_reports_its_next_attempt() {
     let machine = Machine::new("crash-loop");
     machine.compose(

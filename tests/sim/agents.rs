@@ -8,6 +8,7 @@ use cluster::feed::Received;
 use cluster::view::Assignments;
 use manager::core::Report;
 
+use crate::check::check_final_exits;
 use crate::machine::Machine;
 use crate::sabotage::{self, Sabotage};
 use crate::sessions::Uplink;
@@ -164,7 +165,12 @@ impl World {
                     let ms = self.rng.range(0, longest);
                     self.later_in_engine(host, ms, move |world| world.finish_action(host, id));
                 }
-                Output::Report(report) => self.send_report(host, report),
+                Output::Report(report) => {
+                    if let Some(assigned) = &self.agents[host].stored {
+                        self.require(check_final_exits(assigned, &report));
+                    }
+                    self.send_report(host, report);
+                }
                 Output::WakeAt(at) => {
                     self.agents[host].wake = Some(at);
                     self.later_in_engine(host, at.ms_since(now), move |world| {

@@ -1,5 +1,6 @@
 //! Rules that must hold after every event.
 
+mod exits;
 mod group;
 mod physical;
 mod problems;
@@ -20,6 +21,7 @@ use crate::machine::{Machine, Seen};
 use crate::sabotage;
 use crate::world::World;
 
+pub(crate) use exits::check_final_exits;
 pub(crate) use physical::check_stacks;
 pub(crate) use routes::check_routes;
 pub(crate) use single::SingleManager;

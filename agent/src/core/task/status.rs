@@ -5,10 +5,11 @@ use cluster::{
     Timestamp,
 };
 
+use super::exit::restart_decision;
 use super::health::Monitor;
 use super::restart::RestartDecision;
 use super::stop::Stop;
-use super::{Container, Goal, LocalTask, NetnsState, Step};
+use super::{Container, FinishedRun, Goal, LocalTask, NetnsState, Step};
 use crate::core::shared::RetryState;
 
 impl LocalTask {
@@ -243,13 +244,31 @@ impl LocalTask {
             }
             Container::Running { paused: true, .. } => ContainerState::Paused,
             Container::Running { .. } => ContainerState::Running,
-            Container::Ended(ended) => match ended.decision {
-                Some(RestartDecision::Again { at, .. }) if self.goal(synced) == Goal::Running => {
+            Container::Ended(ended) => match self.restart_time(ended) {
+                Some(at) if self.goal(synced) == Goal::Running => {
                     let at = self.clock.time_of_day(at);
                     ContainerState::Restarting { at }
                 }
                 _ => ContainerState::Exited,
             },
+        }
+    }
+
+    /// Returns when the container restarts. Managers take `Exited` as final, so the answer must not
+    /// depend on how far the task's steps have come since the exit.
+    fn restart_time(&self, ended: &FinishedRun) -> Option<Timestamp> {
+        let task = self.task.as_ref()?;
+        let decision = match ended.decision {
+            Some(decision) => decision,
+            // A requested start is no restart, and managers ignore the exit of an earlier generation.
+            None if self.starts.generation < task.generation => return None,
+            // The record counts this start already, so the policy would see one attempt too many.
+            None if self.starts.is_next_recorded => return Some(ended.at),
+            None => restart_decision(task, &self.starts.record, ended),
+        };
+        match decision {
+            RestartDecision::Again { at, .. } => Some(at),
+            RestartDecision::Stay => None,
         }
     }
 }

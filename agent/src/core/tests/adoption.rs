@@ -146,6 +146,23 @@ fn a_recorded_start_that_did_not_happen_is_performed() {
 }
 
 #[test]
+fn a_recorded_last_attempt_is_reported_as_a_restart() {
+    let (mut bench, mut inventory) = found(json!({"restart": "on-failure:1"}), exited(3));
+    let record = Record {
+        generation: 1,
+        restarts: 1,
+        streak: 1,
+        previous_exit: Some(Timestamp(999_000)),
+        stop_signal: None,
+    };
+    inventory.records.insert(TaskId(1), record);
+    bench.give(Input::Found(Box::new(inventory)));
+    bench.up();
+    assert!(bench.has_seen("report 1 started restarting") && bench.has_seen("do start 1"));
+    assert!(!bench.has_seen("report 1 started exited"));
+}
+
+#[test]
 fn a_completed_start_is_not_repeated() {
     let (mut bench, mut inventory) = found(plain(), exited(0));
     let record = Record {

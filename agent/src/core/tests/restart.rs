@@ -178,3 +178,14 @@ fn an_unobserved_exit_is_handled_as_an_exit() {
         "report 1 started exited generation 1 exit 255 (its shim is gone)"
     );
 }
+
+#[test]
+fn the_cleanup_after_an_exit_does_not_hide_a_restart() {
+    let mount = json!({"volumes": [{"type": "bind", "source": "/srv/data", "target": "/data"}]});
+    for mut compose in [mount, json!({"cap_add": ["NET_ADMIN"]})] {
+        compose["restart"] = "on-failure".into();
+        let again = "restarting at 200 generation 1 exit 1";
+        check(compose.clone(), 1, 100, again);
+        check(compose, 0, 100, "exited generation 1 exit 0");
+    }
+}
