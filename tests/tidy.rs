@@ -60,6 +60,7 @@ const UNSAFE: [&str; 28] = [
     "host-ops/src/memory.rs",
     "host-ops/src/names.rs",
     "host-ops/src/peer.rs",
+    "host-ops/src/process.rs",
     "host-ops/src/user_namespace.rs",
     "overlay-net/src/relay/cable.rs",
     "runtime/src/confine/own_ids.rs",
@@ -77,7 +78,6 @@ const UNSAFE: [&str; 28] = [
     "runtime/src/init.rs",
     "runtime/src/shim/exec.rs",
     "runtime/src/shim/fence.rs",
-    "runtime/src/shim/mod.rs",
     "runtime/src/shim/prepare.rs",
     "runtime/src/user_namespace.rs",
     // A program in test containers. It tries forbidden operations.

@@ -362,6 +362,25 @@ fn the_engine_opens_many_files_and_containers_keep_the_usual_limit() {
 
 #[test]
 #[ignore = "slow"]
+fn the_engine_keeps_neither_the_lock_nor_the_priority_of_its_caller() {
+    skip::unless_installed(&["flock", "ionice"]);
+    let machine = Machine::new("caller-lock");
+    machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
+    let orc = machine.orc_path();
+    let deploy = format!("flock -n lock nice -n 5 ionice -c 3 {orc} up -d");
+    machine.shell(&deploy).ok();
+    machine.shell(&deploy).ok();
+    let pid = machine.container("web")["Pid"].as_u64().expect("it runs");
+    machine.shell(&format!("ionice -p {pid}")).says("none");
+    if machine.shell("id -u").ok().trim() == "0" {
+        let niceness = machine.shell(&format!("cut -d ' ' -f 19 /proc/{pid}/stat"));
+        assert_eq!(niceness.ok().trim(), "0");
+    }
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
 fn containers_do_not_depend_on_the_umask_of_the_caller() {
     let machine = Machine::new("umask");
     machine.compose(

@@ -47,6 +47,10 @@ pub(crate) fn helper_main(program: &OsStr, rest: &[OsString]) -> Option<ExitCode
             },
         );
     }
+    if outlives_its_caller(rest) {
+        host_ops::process::close_inherited();
+        host_ops::process::reset_priority();
+    }
     host_ops::names::use_own_resolver();
     let words = || rest[1..].to_vec();
     Some(match rest.first()?.as_bytes() {
@@ -61,6 +65,15 @@ pub(crate) fn helper_main(program: &OsStr, rest: &[OsString]) -> Option<ExitCode
         b"demo" => demo::main(words()),
         _ => return None,
     })
+}
+
+/// Returns whether the arguments start an engine on demand, or a network process. A shim closes its descriptors itself.
+fn outlives_its_caller(words: &[OsString]) -> bool {
+    let words = Vec::from_iter(words.iter().take(3).map(|word| word.as_bytes()));
+    matches!(
+        words[..],
+        [b"engine", b"run", b"--child"] | [b"relay" | b"wireguard", ..]
+    )
 }
 
 /// Writes an archive of a path on this host. `follow` applies to a symbolic link at that path.

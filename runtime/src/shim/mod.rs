@@ -56,7 +56,8 @@ pub fn shim_main(args: Vec<OsString>) -> i32 {
         let failed = user_namespace::create_main(owner).err();
         return failed.map_or(0, |error| write!(io::stderr(), "{error}").map_or(2, |()| 1));
     }
-    close_inherited();
+    // The container would inherit the descriptors that the engine did not close (CVE-2024-21626).
+    host_ops::process::close_inherited();
     isolate();
     let launched = launch(&run);
     let report = match &launched {
@@ -69,13 +70,6 @@ pub fn shim_main(args: Vec<OsString>) -> i32 {
         Ok(running) => running.serve(),
         Err(_) => 1,
     }
-}
-
-/// Closes descriptors that the engine did not close, because the container would inherit them (CVE-2024-21626).
-#[allow(unsafe_code)]
-fn close_inherited() {
-    // SAFETY: runs at the beginning of the program, when nothing owns a descriptor above the standard streams.
-    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
 }
 
 /// Starts a new session, so that signals to the engine's process group do not reach the shim. Also protects it
