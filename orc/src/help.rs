@@ -113,7 +113,15 @@ pub(crate) fn print_short() {
     let _ = cli::command().print_help();
 }
 
-fn asks_for_long_help_of_orc(words: &[OsString]) -> bool {
+/// Prints the top-level help in place of Docker Compose. Tools detect Compose by its usage line.
+pub(crate) fn print_for_compose() {
+    let mut command = with_all_options().override_usage("docker compose [OPTIONS] COMMAND");
+    // As in `print_short`, nothing can be done about an error.
+    let _ = command.print_long_help();
+}
+
+/// Returns whether the words ask for `--help` without naming a command.
+pub(crate) fn asks_for_long_help_of_orc(words: &[OsString]) -> bool {
     match words.split_last() {
         Some((last, options)) if last == "--help" || last == "help" => {
             suggest::command_path(options).is_empty()

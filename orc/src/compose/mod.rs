@@ -16,6 +16,7 @@ use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::error::ErrorKind;
 use client::event::Action;
 use client::failure::{Failure, Outcome};
 
@@ -37,13 +38,20 @@ pub(crate) fn main(program: &OsStr, mut call: Call) -> ExitCode {
     }
     if call.words.is_empty() {
         // Install scripts detect Compose by its success here.
-        help::print_short();
+        help::print_for_compose();
         return ExitCode::SUCCESS;
     }
     let words = flags::translate(&call.words, &mut call.variables);
     let line = std::iter::once(OsString::from(program)).chain(words.clone());
     let cli = match cli::parse(line) {
         Ok(cli) => cli,
+        Err(error)
+            if error.kind() == ErrorKind::DisplayHelp
+                && help::asks_for_long_help_of_orc(&words) =>
+        {
+            help::print_for_compose();
+            return ExitCode::SUCCESS;
+        }
         Err(error) => return help::report(error, &words),
     };
     table::use_wide_gaps();
