@@ -269,7 +269,14 @@ impl AttachSession<'_> {
                 .is_some_and(|c| matches!(c.state, ContainerState::Restarting { .. }))
         };
         let mut tasks = tasks(self.watch.view(), &self.options.attached);
-        self.start_reported && tasks.all(|view| !view.task.is_alive() && !waits(view))
+        // Another command may be replacing or restarting the containers.
+        let is_starting = || {
+            let convergence = self.condition.convergence(self.watch.view());
+            matches!(convergence, Convergence::Pending { .. })
+        };
+        self.start_reported
+            && tasks.all(|view| !view.task.is_alive() && !waits(view))
+            && !is_starting()
     }
 
     fn is_aborted(&self) -> bool {

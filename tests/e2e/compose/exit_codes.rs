@@ -88,3 +88,41 @@ fn docker_can_stop_its_compose_plugin() {
     assert_eq!(state(), "exited\n");
     machine.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow"]
+fn up_stays_attached_while_another_command_replaces_or_restarts_its_container() {
+    let machine = Machine::new("attached-replaced");
+    let set_up = |version: u8| {
+        machine.compose(&format!(
+            "services: {{web: {{image: orc/demo, command: demo count, environment: [V={version}]}}}}"
+        ));
+    };
+    set_up(1);
+    let up = machine.start("compose up --no-color");
+    let has_started = |times: usize| {
+        eventually("the first line of the new run is shown", || {
+            let text = up.text();
+            text.lines().filter(|line| line.ends_with("| 1")).count() == times
+        });
+    };
+    has_started(1);
+    set_up(2);
+    machine.run("compose up -d").ok();
+    has_started(2);
+    machine.run("compose restart").ok();
+    has_started(3);
+    machine.run("compose stop").ok();
+    eventually("`up` ends", || machine.pids_of("up --no-color").is_empty());
+    drop(up);
+    machine.leaves_nothing();
+}
+
+#[test]
+fn the_help_names_compose_because_tools_detect_it_by_that() {
+    let machine = Machine::new("compose-help");
+    for line in ["compose", "compose --help"] {
+        machine.run(line).exits(0).says("Usage: docker compose");
+    }
+    machine.run("--help").exits(0).says("Usage: orc");
+}
