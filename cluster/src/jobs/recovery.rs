@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{BACKUP, JobKey, RESTORE};
-use crate::{NodeId, ServiceKey, State, Timestamp};
+use crate::{NodeId, ServiceKey, State, Suspension, Timestamp};
 
 /// The arguments and the work of a site's restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,9 @@ impl State {
             services: backups.map(|key| key.service.clone()).collect(),
             unpinned: BTreeSet::new(),
         });
+        if at.is_some() && !self.is_drill() {
+            self.suspend_sources(now);
+        }
         // This state cannot know that the run which saved it has succeeded.
         for target in self.targets.keys() {
             if let Some(job) = self
@@ -53,6 +56,18 @@ impl State {
             {
                 job.history.clear();
             }
+        }
+    }
+
+    /// Keeps newer commits away from old data. One of them may be the reason for going back.
+    fn suspend_sources(&mut self, now: Timestamp) {
+        for (_, source) in self.sources.select_mut(|source| !source.is_ending()) {
+            source.suspension = Some(Suspension {
+                by: "orc".to_owned(),
+                at: now,
+                until: None,
+                reason: "orc cluster restore --at".to_owned(),
+            });
         }
     }
 

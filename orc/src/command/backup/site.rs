@@ -63,6 +63,9 @@ pub(crate) async fn restore(
     warn_of_left_out(client, &overview, output).await;
     if is_drill {
         output.note("This is a drill: it writes no backups, runs no jobs, syncs no Git sources, orders no certificates and sends no notifications.");
+    } else if at.is_some() {
+        // The result of the restore matters more, and `orc git ls` shows the suspensions too.
+        let _ = warn_of_suspended_sources(global, output).await;
     }
     restored
 }
@@ -176,6 +179,18 @@ async fn all_services(
     }
     output.note("The other services start as soon as their images are pulled; see `orc ls`.");
     output.missing(&failures)
+}
+
+async fn warn_of_suspended_sources(global: &Global, output: &Output) -> Outcome {
+    for view in global.site()?.sources().await?.list().await? {
+        if view.suspension.is_some() && view.preview.is_none() {
+            output.warning(&format!(
+                "source `{0}` is suspended, so that newer commits do not change the restored data; to deploy its newest commit, run `orc git resume {0}`",
+                view.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Names the services without a backup, and the backups without a service.
