@@ -15,7 +15,7 @@ impl State {
         let Some(id) = self.first_image(key).cloned() else {
             return false;
         };
-        self.set_image(key, id);
+        self.set_image(key, Some(id));
         true
     }
 
@@ -37,11 +37,11 @@ impl State {
         Some(id)
     }
 
-    fn set_image(&mut self, key: &ServiceKey, id: String) {
+    fn set_image(&mut self, key: &ServiceKey, id: Option<String>) {
         if let Some(stack) = self.stacks.get_mut(&key.stack)
             && let Some(service) = stack.services.get_mut(&key.service)
         {
-            Arc::make_mut(&mut service.spec).image_id = Some(id);
+            Arc::make_mut(&mut service.spec).image_id = id;
         }
     }
 
@@ -52,8 +52,12 @@ impl State {
         let (mut renamed, mut unpinned) = (Vec::new(), BTreeSet::new());
         for (key, service) in self.services() {
             let spec = &service.spec;
+            let image = spec.compose.image.as_deref();
             if let Some(id) = spec.image_id.as_ref().and_then(|id| loaded.get(id)) {
-                renamed.push((key, id.clone()));
+                renamed.push((key, Some(id.clone())));
+            } else if spec.image_id.is_some() && image.is_some_and(units::is_built_in_image) {
+                // A rollback has stored this id, but a node creates the built-in image only when asked for its name.
+                renamed.push((key, None));
             } else if follows_tag(spec) && spec.compose.build.is_none() {
                 let mut containers = self.tasks_of(&key).filter_map(|task| task.container());
                 if containers.any(|container| !loaded.contains_key(&container.image)) {

@@ -100,6 +100,7 @@ impl Step<'_> {
                 let request = self.active_rollback(stack)?.0.request.clone();
                 self.apply_stack(request, Deployer::Engine)?;
                 self.end_rollback(stack, None);
+                self.outdate_saved_states(stack);
             }
             RollbackStep::Fail { reason } => {
                 self.active_rollback(stack)?;
@@ -108,6 +109,24 @@ impl Step<'_> {
         }
         self.events.insert(Event::Jobs);
         Ok(())
+    }
+
+    /// Makes the targets save the state again after a rollback, or a restore would run the release that was rolled back.
+    pub(super) fn outdate_saved_states(&mut self, stack: &StackName) {
+        // A state from the middle of a rollback with data would leave the stack stopped.
+        if self.state.cluster_version < crate::ClusterVersion::DATA_CHECKS
+            || self.state.is_rolling_back(stack)
+            || self.state.is_preview(stack)
+        {
+            return;
+        }
+        let targets = self.state.targets.keys();
+        for key in Vec::from_iter(targets.map(|target| JobKey::of_target(target))) {
+            if let Some(job) = self.state.jobs.get_mut(&key).filter(|job| job.count > 0) {
+                job.is_outdated = true;
+                self.events.insert(Event::Jobs);
+            }
+        }
     }
 
     fn active_rollback(

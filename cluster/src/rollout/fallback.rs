@@ -130,6 +130,13 @@ impl History {
         self.policy().is_some_and(|policy| policy.rolls_back)
     }
 
+    /// Returns the revision that an automatic rollback may still restore.
+    #[doc(hidden)] // Only for the scheduler.
+    #[must_use]
+    pub fn pending_fallback(&self) -> Option<&Revision> {
+        self.automatic_target().filter(|_| self.may_roll_back())
+    }
+
     /// Returns the rules for the newest revision while the engine supervises it.
     pub(crate) fn policy(&self) -> Option<crate::RolloutPolicy> {
         let of_rollout = self.guard().map(|guard| guard.policy);

@@ -120,12 +120,12 @@ impl<'a> Images<'a> {
         own().all(is_done).then(problems)
     }
 
-    /// Returns the images that services run, each with the nodes that have it. Each node creates `orc/demo` itself.
-    /// Previews do not count, because they can be built again.
+    /// Returns the images that services run or may automatically return to, each with the nodes that have it. Each node
+    /// creates `orc/demo` itself. Previews do not count, because they can be built again.
     #[must_use]
     pub fn running(&self) -> BTreeMap<String, Vec<NodeId>> {
         let is_own = |own: &&Wanted<'_>| {
-            own.reason == Use::Runs
+            self.may_run(own)
                 && !needed::is_built_in(own.spec)
                 && !self.round.state.is_preview(&own.key.stack)
         };
@@ -143,10 +143,25 @@ impl<'a> Images<'a> {
     /// Returns the name with a digest by which a node would pull the image with this id again.
     #[must_use]
     pub fn pinned_source(&self, id: &str) -> Option<String> {
-        let is_user = |wanted: &&Wanted<'_>| wanted.image == id && wanted.reason == Use::Runs;
+        let is_user = |wanted: &&Wanted<'_>| wanted.image == id && self.may_run(wanted);
         let users = self.wanted.iter().filter(is_user);
         let sources = users.filter_map(|wanted| wanted.source(self.round.state));
         sources.max().filter(|source| source.contains('@'))
+    }
+
+    /// Returns whether a service runs an image, or would return to it if its newest revision failed.
+    fn may_run(&self, wanted: &Wanted<'_>) -> bool {
+        let fallback = || {
+            let history = self.round.state.histories.get(&wanted.key.stack)?;
+            let name = &wanted.key.service;
+            let old = history.pending_fallback()?.services.get(name)?;
+            let new = history.newest()?.services.get(name);
+            let is_replaced = new.is_none_or(|new| !new.is_same_as(old));
+            old.image.as_deref().filter(|_| is_replaced)
+        };
+        wanted.reason == Use::Runs
+            || fallback()
+                .is_some_and(|ids| cluster::pinned::images(ids).any(|id| id == wanted.image))
     }
 
     /// Returns the problems of the images that services run.

@@ -130,6 +130,9 @@ impl Step<'_> {
         before: Before,
     ) {
         self.forget_old_histories();
+        if note.origin == RevisionOrigin::Rollback {
+            self.outdate_saved_states(name);
+        }
         let images = running_images(self.state, name);
         let supervises = self.state.supervises();
         let unchanged = before.broken.into_iter().filter(|(service, version)| {

@@ -318,6 +318,53 @@ fn replicas_after_rollback(old: &Value, new: &Value, replicas: u32, is_automatic
 }
 
 /// Restores the first revision, as `orc rollback` does.
+#[test]
+fn a_rollback_makes_a_saved_state_due_again() {
+    use crate::jobs::{Job, JobKey, Target};
+    for (version, saves, is_automatic, expect) in [
+        (ClusterVersion::CURRENT, 1, true, true),
+        (ClusterVersion::CURRENT, 1, false, true),
+        (ClusterVersion::CURRENT, 0, true, false),
+        (ClusterVersion::SUPERVISION, 1, true, false),
+    ] {
+        let (mut state, stack) = (State::new(), key("web").stack);
+        state.cluster_version = version;
+        let (location, digest) = Default::default();
+        let target = Target { location, digest };
+        state.targets.insert("vault".to_owned(), target);
+        let job = JobKey::of_target("vault");
+        let saved = Job {
+            count: saves,
+            ..Job::default()
+        };
+        state.jobs.insert(job.clone(), saved);
+        up(&mut state, web("old")).unwrap();
+        finish(&mut state);
+        let mut second = web("new");
+        second.rollout = Some(RolloutPolicy {
+            timeout_ms: 1_000,
+            rolls_back: true,
+        });
+        up(&mut state, second).unwrap();
+        assert!(!state.jobs[&job].is_outdated);
+        if is_automatic {
+            let failure = RolloutStep::Fail("slow".to_owned());
+            for step in [failure, RolloutStep::End { output: None }] {
+                let fail = ChangeKind::FailRollout {
+                    stack: stack.clone(),
+                    revision: 2,
+                    step,
+                };
+                apply(&mut state, fail).unwrap();
+            }
+        } else {
+            roll_back(&mut state);
+        }
+        assert_eq!(newest(&state).number, 3);
+        assert_eq!(state.jobs[&job].is_outdated, expect, "{version} {saves}");
+    }
+}
+
 fn roll_back(state: &mut State) {
     let mut put = restore(state, 1);
     let view = state.stack_view(&key("web").stack, &Default::default());
