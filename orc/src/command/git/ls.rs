@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::Client;
-use client::cluster::{FollowedView, StackName, Suspension, SyncState, Timestamp, short_commit};
+use client::cluster::{
+    FollowedView, StackName, Suspension, SyncState, Timestamp, pinned, short_commit,
+};
 use client::failure::Outcome;
 use client::source::{SourceView, Sources, is_moved};
 use serde_json::{Value, json};
@@ -297,7 +299,7 @@ async fn mention_moved_tags(view: &mut SourceView, client: &Client) {
     let images: BTreeSet<_> = healthy
         .iter()
         .flat_map(|stack| stack.images.values().cloned())
-        .filter(|(tag, _)| !units::is_built_in_image(tag))
+        .filter(|(tag, _)| pinned::can_move(tag))
         .collect();
     let checks = images.into_iter().map(|(tag, id)| {
         let client = client.clone();

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::cluster::{FollowedView, Retry, StackName, SyncState, pinned, short_commit};
+use client::cluster::{
+    FollowedView, Retry, StackName, SyncState, has_source_tag, pinned, short_commit,
+};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::source::{SourceView, Sources, SyncWatch};
@@ -101,7 +103,7 @@ async fn pull(
     for (name, followed) in selected(view, only) {
         let stack = client.stack(&name.0).await?;
         for (service, (tag, id)) in &followed.images {
-            if units::is_built_in_image(tag) {
+            if units::is_built_in_image(tag) || has_source_tag(tag) {
                 continue;
             }
             let tag = match stack.as_ref().and_then(|stack| stack.services.get(service)) {
