@@ -176,6 +176,59 @@ fn a_changed_context_rebuilds_only_its_service() {
     end(&machine);
 }
 
+/// Lets a release fail after the image of the previous one was removed, reverts its commit, and syncs.
+fn check_lost_build(sync: &str) {
+    let machine = Machine::new("git-lost-build");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let compose = "name: shop
+services:
+  web:
+    build: web
+    command: [demo, sleep]
+    healthcheck: {test: [CMD, demo, cat, /ready], start_period: 1h, start_interval: 100ms}";
+    let push_release = |file: &str| {
+        let dockerfile = format!("FROM orc/demo\nRUN [\"demo\", \"write\", \"/{file}\", \"x\"]");
+        machine.file("source/web/Dockerfile", &dockerfile);
+        server.push(compose, file);
+    };
+    let has_file = |path| demo(&machine, "web", 1, &["cat", path]).code == 0;
+    push_release("ready");
+    machine.orc(&["git", "add", &server.url]).ok();
+    let name = machine.run("-p shop ps --format {{.Image}}");
+    let image = machine.orc(&["image", "ls", "-q", name.ok()]);
+    push_release("stuck");
+    machine.run("git sync -d").ok();
+    eventually("the second release runs", || has_file("/stuck"));
+    eventually("the old container is gone", || {
+        machine.run("-p shop ps -aq").stdout.lines().count() == 1
+    });
+    let remove = ["image", "rm", "-f", image.ok()];
+    machine.orc(&remove).ok();
+    machine.run("image prune --cache").ok();
+    for pid in machine.pids_of("demo sleep") {
+        machine.kill(pid, "KILL");
+    }
+    eventually("the rollback lacks its image", || {
+        machine.run("-p shop why").stdout.contains("orc git sync")
+    });
+    push_release("ready");
+    machine.run(sync).ok();
+    assert!(has_file("/ready"));
+    end(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_sync_replaces_a_lost_image_with_its_rebuild() {
+    check_lost_build("git sync");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_sync_pulls_no_image_that_its_commit_builds() {
+    check_lost_build("git sync --pull");
+}
+
 #[test]
 #[ignore = "slow"]
 fn files_reach_three_nodes_and_a_rollout_survives_the_manager() {

@@ -73,7 +73,11 @@ pub(super) async fn outdated_services(
 }
 
 /// Returns whether a task is stuck with an image that the request no longer asks for. That image may have been removed.
-fn waits_for_other_image(before: Option<&StackView>, name: &str, spec: &ServiceSpec) -> bool {
+pub(super) fn waits_for_other_image(
+    before: Option<&StackView>,
+    name: &str,
+    spec: &ServiceSpec,
+) -> bool {
     let service = before.and_then(|view| view.services.get(name));
     let tasks = service.iter().flat_map(|service| service.tasks.values());
     let mut stuck = tasks

@@ -9,7 +9,7 @@ use cluster::view::StackView;
 use cluster::{ApplyStack, ServiceSpec, pinned};
 use compose_spec::PullPolicy;
 
-use super::MovedTags;
+use super::{MovedTags, newer_images};
 use crate::Client;
 use crate::failure::Outcome;
 use crate::image_names::Managers;
@@ -176,7 +176,11 @@ pub(super) fn with_replaced_image(
             .services
             .get(name)
             .filter(|new| new.hash == old.hash)?;
-        Some(old.image_id.as_ref()? != new.image_id.as_ref()?)
+        // On a single machine, the request leaves the choice to the first container.
+        let Some(new_id) = &new.image_id else {
+            return Some(newer_images::waits_for_other_image(before, name, new));
+        };
+        Some(old.image_id.as_ref()? != new_id)
     };
     let mut names = super::selected_services(put);
     names.retain(|name| is_replaced(name) == Some(true));
