@@ -25,7 +25,7 @@ pub(crate) fn check(
         node.value = Value::Int(0);
     }
     let Some(shape) = pick(&rule.shape, node) else {
-        report.add(wrong_type(node, &rule.shape, place, key));
+        report.add(wrong_type(node, rule, place, key));
         return false;
     };
     match shape {
@@ -244,11 +244,11 @@ fn identity(node: &Node) -> String {
     }
 }
 
-fn wrong_type(node: &Node, shape: &Shape, place: &AttributePath<'_>, key: Span) -> Diagnostic {
+fn wrong_type(node: &Node, rule: &Rule, place: &AttributePath<'_>, key: Span) -> Diagnostic {
     let scalar = !matches!(node.value, Value::Seq(_) | Value::Map(_) | Value::Null);
     let at = if scalar { node.span } else { key };
     let mut expected = Vec::new();
-    describe(shape, &mut expected);
+    describe(&rule.shape, &mut expected);
     let expected = match expected.as_slice() {
         [start @ .., last] if !start.is_empty() => format!("{} or {last}", start.join(", ")),
         _ => expected.concat(),
@@ -259,25 +259,37 @@ fn wrong_type(node: &Node, shape: &Shape, place: &AttributePath<'_>, key: Span) 
         format!("`{place}` must be {expected}, not {}", node.kind())
     };
     let finding = Diagnostic::error(Code::Schema, at, message);
-    match type_hint(node, shape, place) {
+    match type_hint(node, rule, place) {
         Some(hint) => finding.hint(hint),
         None => finding,
     }
 }
 
 /// Returns a hint with the correct syntax, if that is clear.
-fn type_hint(node: &Node, shape: &Shape, place: &AttributePath<'_>) -> Option<String> {
+fn type_hint(node: &Node, rule: &Rule, place: &AttributePath<'_>) -> Option<String> {
+    let shape = &rule.shape;
     let name = place.name();
     let takes_text = pick(shape, &Node::text("", node.span)).is_some();
     match &node.value {
+        Value::Int(number) if matches!(rule.form, Some(Form::Duration | Form::Pause)) => {
+            Some(format!("add a unit, such as `{number}s`"))
+        }
+        Value::Bool(_) if takes_text && name == "restart" => {
+            Some("write `restart: \"no\"` or `restart: always`".to_owned())
+        }
         Value::Bool(_) | Value::Int(_) | Value::Large(_) | Value::Float(_) if takes_text => {
             Some(format!("put it in quotes: \"{}\"", node.to_text()?))
         }
         Value::String(text) if shape.item().is_some() && text.starts_with('-') => {
             Some("start each entry with `- `, including the space".to_owned())
         }
-        Value::String(text) if shape.item().is_some() => Some(format!("write `{name}: [{text}]`")),
-        Value::Map(_) if shape.item().is_some() => Some("start each entry with `- `".to_owned()),
+        // YAML joins several lines without dashes into one text with spaces.
+        Value::String(text) if shape.item().is_some() && !text.contains(' ') => {
+            Some(format!("write `{name}: [{text}]`"))
+        }
+        Value::String(_) | Value::Map(_) if shape.item().is_some() => {
+            Some("start each entry with `- `".to_owned())
+        }
         Value::Null => Some(format!("give `{name}` a value or remove it")),
         _ => None,
     }

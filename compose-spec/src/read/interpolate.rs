@@ -101,7 +101,7 @@ impl Context<'_> {
                     .related(origin, "this similar variable is set")
                     .hint(format!("did you mean `{near}`?")),
                 None => finding.hint(format!(
-                    "set `{name}=...` in `.env`, or write `${{{name}:-DEFAULT}}`"
+                    "set `{name}=...` in `.env`, or write `${{{name}:-DEFAULT}}`; for a literal `$`, write `$$`"
                 )),
             });
         }

@@ -82,6 +82,23 @@ fn an_attribute_of_orc_gets_a_warning_if_it_is_misplaced_or_misspelled() {
 }
 
 #[test]
+fn the_hint_for_a_common_mistake_leads_to_a_valid_file() {
+    for (attribute, hint) in [
+        ("healthcheck: {interval: 30}", "such as `30s`"),
+        ("restart: false", "`restart: \"no\"`"),
+        ("user: 1000", "in quotes: \"1000\""),
+        ("environment: A=b C=d", "start each entry with `- `"),
+        ("environment: A=b", "`environment: [A=b]`"),
+        ("environment: [A=$2y$10$abc]", "write `$$`"),
+        ("volumes: ['data:/data']", "the top-level `volumes`"),
+        ("volumes: ['conf/x:/data']", "begin it with `./`"),
+    ] {
+        let found = messages(&format!("services: {{web: {{image: a, {attribute}}}}}"));
+        assert!(found.contains(hint), "{attribute}: {found}");
+    }
+}
+
+#[test]
 fn an_error_names_the_no_break_space_that_causes_it() {
     for (service, expect) in [
         (

@@ -160,10 +160,16 @@ impl Checker<'_> {
             self.error(span, message);
             return;
         }
-        let alone = kind == "services" && known.clone().next().is_none();
-        let hint = match alone {
-            true => "no other service is defined".to_owned(),
-            false => suggest::unknown_name_hint(kind, target, known),
+        let is_none_known = known.clone().next().is_none();
+        let hint = match kind {
+            "services" if is_none_known => "no other service is defined".to_owned(),
+            "volumes" if target.contains('/') => {
+                "to mount a path of the host, begin it with `./` or `/`".to_owned()
+            }
+            "volumes" if is_none_known => {
+                format!("declare it under the top-level `volumes`, or mount the path `./{target}`")
+            }
+            _ => suggest::unknown_name_hint(kind, target, known),
         };
         self.report
             .add(Diagnostic::error(Code::Consistency, span, message).hint(hint));
