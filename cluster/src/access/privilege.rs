@@ -8,7 +8,7 @@ use super::{Caller, StackRights, User};
 use crate::apply::conflict_with_hint;
 use crate::attributes::{self, permitted, user_namespace};
 use crate::source::permit::Kind;
-use crate::{Permit, Refusal, ServiceKey, ServiceSpec, StackName, State};
+use crate::{Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, VolumeName};
 
 /// The reason why a service cannot be confined.
 pub(crate) struct Privilege {
@@ -24,7 +24,11 @@ enum Access {
     VolumeOptions,
     Lan,
     DashboardLogin,
-    SharedVolume,
+    SharedVolume {
+        volume: VolumeName,
+        /// The privileged service of another stack that uses it.
+        neighbor: Box<Privilege>,
+    },
 }
 
 impl fmt::Display for Privilege {
@@ -41,7 +45,13 @@ impl fmt::Display for Privilege {
             }
             Access::Lan => f.write_str("has direct access to the node's LAN"),
             Access::DashboardLogin => f.write_str("signs users in to the dashboard"),
-            Access::SharedVolume => f.write_str("shares a volume with a privileged service"),
+            Access::SharedVolume { volume, neighbor } => {
+                let stack = &neighbor.key.stack;
+                write!(
+                    f,
+                    "shares volume `{volume}` with stack `{stack}`, whose {neighbor}"
+                )
+            }
         }
     }
 }
@@ -75,6 +85,13 @@ impl Privilege {
                 self.key.stack,
                 Vec::from_iter(permits.iter().map(Permit::for_shell)).join(" ")
             ),
+            Access::SharedVolume { volume, neighbor } => match neighbor.access {
+                Access::Paths(..) => neighbor.hint(),
+                _ => format!(
+                    "an admin can deploy stack `{}` without that access, or without volume `{volume}`",
+                    neighbor.key.stack
+                ),
+            },
             _ => "an admin can deploy the stack without that access, or move the service to a stack of its own".to_owned(),
         }
     }
@@ -204,20 +221,20 @@ impl State {
         key: &ServiceKey,
         spec: &ServiceSpec,
     ) -> Result<(), Refusal> {
-        let mut neighbors = spec
-            .volumes
-            .values()
-            .flat_map(|name| self.users_of_volume(name));
-        let is_privileged = |other: ServiceKey| {
-            let service = self.service(&other).filter(|_| other.stack != key.stack);
-            service.is_some_and(|service| self.privilege(&other, &service.spec).is_some())
+        let shared_volume = |volume: &VolumeName| {
+            let users = self.users_of_volume(volume);
+            let mut others = users.iter().filter(|other| other.stack != key.stack);
+            let neighbor =
+                others.find_map(|other| self.privilege(other, &self.service(other)?.spec))?;
+            let access = Access::SharedVolume {
+                volume: volume.clone(),
+                neighbor: Box::new(neighbor),
+            };
+            let key = key.clone();
+            Some(Privilege { key, access })
         };
-        let privilege = self.privilege_despite(rights, key, spec).or_else(|| {
-            let (key, access) = (key.clone(), Access::SharedVolume);
-            neighbors
-                .any(is_privileged)
-                .then_some(Privilege { key, access })
-        });
+        let privilege = self.privilege_despite(rights, key, spec);
+        let privilege = privilege.or_else(|| spec.volumes.values().find_map(shared_volume));
         privilege.map_or(Ok(()), |privilege| Err(privilege.refuse_user(&caller.name)))
     }
 }

@@ -255,3 +255,39 @@ fn a_refused_deployment_leaves_a_git_managed_stack_unconfined() {
     machine.run_as("ci", "up -d --build --override").ok();
     assert!(is_confined());
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_refusal_names_the_privileged_stack_that_shares_a_volume() {
+    let machine = Machine::new("shared-volume");
+    let service = "image: orc/demo, command: demo sleep, stop_grace_period: 0s";
+    machine.compose(&format!(
+        "services: {{web: {{{service}, volumes: ['uploads:/uploads']}}}}\nvolumes: {{uploads: }}"
+    ));
+    machine.run("access grant ci deploy shop").ok();
+    let deploy = || machine.run_as("ci", "-p shop up -d --wait");
+    deploy().ok();
+    let archive = |more: &str| {
+        let text = format!(
+            "services: {{copy: {{{service}, volumes: ['uploads:/uploads:ro'{more}}}}}
+volumes: {{uploads: {{external: true, name: shop_uploads}}}}"
+        );
+        machine.file("archive.yaml", &text);
+        machine.run("-p archive -f archive.yaml up -d --wait").ok();
+    };
+
+    archive("], privileged: true");
+    deploy()
+        .exits(1)
+        .says("shares volume `shop_uploads` with stack `archive`, whose service `copy` has access")
+        .says("deploy stack `archive` without that access");
+    archive("]");
+    deploy().ok();
+
+    archive(", './copies:/copies']");
+    let path = machine.work().join("copies");
+    let grant = format!("access grant --stack archive path:{}", path.display());
+    deploy().exits(1).says(&format!("`orc {grant}`"));
+    machine.run(&grant).ok();
+    deploy().ok();
+}
