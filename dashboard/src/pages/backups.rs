@@ -43,7 +43,7 @@ impl View<'_> {
                         td.short { (size(snapshot.bytes as f64)) }
                         td.wide { "r" (snapshot.revision) }
                         td { (restore::notes(snapshot, overview)) }
-                        td.actions { @if !is_restoring { (self.restore_button(stack, &key, snapshot, overview)) } }
+                        td.actions { @if !is_restoring { (self.restore_button(&key, snapshot, overview)) } }
                     } } }
                 }
                 (pages)
@@ -51,13 +51,7 @@ impl View<'_> {
         }
     }
 
-    fn restore_button(
-        &self,
-        stack: &StackView,
-        key: &ServiceKey,
-        snapshot: &Snapshot,
-        overview: &Overview,
-    ) -> Markup {
+    fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot, overview: &Overview) -> Markup {
         let mut effect = format!(
             "Replaces the data of `{}` with the backup from {}. Services that use the data are stopped meanwhile, and the replaced data is kept as a copy.",
             key.service,
@@ -67,7 +61,8 @@ impl View<'_> {
         if !notes.is_empty() {
             effect += &format!(" About this backup: {notes}.");
         }
-        for warning in restore::warnings(Some(stack), key, snapshot) {
+        let stacks = Vec::from_iter(self.model.stacks.values());
+        for warning in restore::warnings_among(&stacks, key, None, snapshot) {
             effect += &format!(" Warning: {warning}.");
         }
         self.button(&Action {

@@ -6,7 +6,7 @@ use client::cluster::view::StackView;
 use client::cluster::{ApplyStack, History, Revision, RevisionOrigin, Rollout};
 use serde_json::json;
 
-use super::backup::restore::RevisionData;
+use super::backup::restore::{RevisionData, WorkingDirectory};
 use super::history::{StackFlags, no_history};
 use super::up;
 use crate::global::Global;
@@ -76,7 +76,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         true => Some(RevisionData::find(&mut client, &stack, &found, target, output).await?),
         false => None,
     };
-    data.iter().for_each(|data| data.show(output));
+    if let Some(data) = &data {
+        data.show(&client.list(None).await?, &put, output);
+    }
+    let _directory = WorkingDirectory::watch(output);
     warn_of_ended_backups(&put, watch.view(), target, output);
     let flags = (global.dry_run, args.with_data);
     client.check_restored_images(&put, flags, output).await?;
@@ -101,11 +104,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         let stopped = data
             .roll_back(&mut client, target.number, &request.put, output)
             .await?;
-        changed.extend(
-            stopped
-                .into_iter()
-                .filter(|name| target.services.contains_key(name)),
-        );
+        let remains = |name: &String| target.services.contains_key(name);
+        changed.extend(stopped.into_iter().filter(remains));
         // The old watch has gone unread for as long as the restores took.
         watch = StackWatch::open(&mut client, &stack).await?;
     } else {

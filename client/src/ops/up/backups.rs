@@ -93,8 +93,12 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
             // The warnings of a commit are shown for a long time.
             _ => ("a backup".to_owned(), id.as_str()),
         };
+        let scope = match newest.mounts.len() {
+            0 | 1 => "",
+            _ => ", which replaces the data in its other mounts too",
+        };
         output.warning(&format!(
-            "`{name}` starts on {storage}, but has {backup}; to bring that data back, run `orc backup restore {name}{id}`"
+            "`{name}` starts on {storage}, but has {backup}; to bring that data back, run `orc backup restore {name}{id}`{scope}"
         ));
     }
 }

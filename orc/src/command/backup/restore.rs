@@ -1,6 +1,7 @@
 //! Brings data back: that of a service, or that of a revision.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use client::Client;
 use client::cluster::compose_spec::Backup;
@@ -65,23 +66,22 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if backups.repository != view.repository {
         snapshot.set_repository(backups.repository.as_ref());
     }
-    let stack_view = client.stack(&stack.0).await?;
-    for warning in restore::warnings(stack_view.as_ref(), key, &snapshot) {
+    let stacks = client.list(None).await?;
+    let stack_view = stacks.iter().find(|view| view.name == stack);
+    for warning in restore::warnings_among(&Vec::from_iter(&stacks), key, None, &snapshot) {
         output.warning(&warning);
     }
     if args.node.is_some()
         && let Ok(cluster) = client.cluster().await
     {
-        for node in silent_hosts(&cluster, stack_view.as_ref(), &key.service) {
+        for node in silent_hosts(&cluster, stack_view, &key.service) {
             output.warning(&format!(
                 "{node} does not respond, so `{}` may still be running there and accepting writes that the restored copy will lack; make sure that {node} is powered off",
                 args.service
             ));
         }
     }
-    let service_view = stack_view
-        .as_ref()
-        .and_then(|view| view.services.get(&key.service));
+    let service_view = stack_view.and_then(|view| view.services.get(&key.service));
     let stopped = match service_view.is_some_and(|view| view.spec.has_data_per_replica()) {
         true => "the services that depend on ",
         false => "",
@@ -92,8 +92,38 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         snapshot.short_id(),
         ago(snapshot.at)
     ))?;
+    let _directory = WorkingDirectory::watch(output);
     service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
     await_health(&mut client, key, output).await
+}
+
+/// Warns when it is dropped if the working directory has been renamed. A restore sets a directory aside by renaming it,
+/// and the user's shell follows, although its prompt still shows the old path.
+pub(crate) struct WorkingDirectory<'a> {
+    path: Option<PathBuf>,
+    output: &'a Output,
+}
+
+impl<'a> WorkingDirectory<'a> {
+    pub(crate) fn watch(output: &'a Output) -> Self {
+        let path = std::env::current_dir().ok();
+        Self { path, output }
+    }
+}
+
+impl Drop for WorkingDirectory<'_> {
+    fn drop(&mut self) {
+        if let Some(path) = &self.path
+            && let Ok(moved) = std::env::current_dir()
+            && moved != *path
+        {
+            self.output.warning(&format!(
+                "your shell is now in the replaced files, in `{}`; run `cd '{}'` before any other command",
+                moved.display(),
+                path.display()
+            ));
+        }
+    }
 }
 
 /// Checks a restore into a preview, which has no backup job.
@@ -237,10 +267,15 @@ impl RevisionData {
     }
 
     /// Says what a restore would do.
-    pub(crate) fn show(&self, output: &Output) {
+    pub(crate) fn show(&self, stacks: &[StackView], put: &ApplyStack, output: &Output) {
+        let stacks = Vec::from_iter(stacks);
         for (key, own) in &self.0 {
             let (name, id) = (&key.service, own.short_id());
             output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in a copy of the replaced data.", own.revision, ago(own.at)));
+            let old_spec = put.spec.services.get(name).map(|spec| &**spec);
+            for warning in restore::warnings_among(&stacks, key, old_spec, own) {
+                output.warning(&warning);
+            }
         }
     }
 
