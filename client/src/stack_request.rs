@@ -163,6 +163,7 @@ impl StackRequest {
         };
         let port = first.port.clone().unwrap_or_default();
         let owner = owner_text(first);
+        let remedy = owner_remedy(first);
         let publishes = |service: &&String| {
             let mut ports = self.put.spec.services[*service]
                 .compose
@@ -182,7 +183,9 @@ impl StackRequest {
         Err(Failure::new(format!(
             "service `{service}`: port {number}/{protocol} is already used by {owner}"
         ))
-        .hint("stop that process, or publish another port; nothing was changed"))
+        .hint(format!(
+            "{remedy}, or publish another port; nothing was changed"
+        )))
     }
 
     /// Warns if another stack created a volume or network that the file declares as its own. As in Docker Compose,
@@ -254,6 +257,16 @@ pub(crate) fn owner_text(owner: &api::node::PortOwner) -> String {
     match (owner.command.as_str(), owner.pid) {
         ("", _) => "another process".to_owned(),
         (command, pid) => format!("`{command}` (pid {pid})"),
+    }
+}
+
+/// Says what to do about the process that uses a port. A rootless engine starts its relay again if that is killed.
+pub(crate) fn owner_remedy(owner: &api::node::PortOwner) -> &'static str {
+    match owner.command.as_str() {
+        "orc-relay" => {
+            "that process belongs to a rootless engine; run orc as its user, without `sudo`"
+        }
+        _ => "stop that process",
     }
 }
 

@@ -101,11 +101,18 @@ impl Abilities {
         match port == 0 || port >= self.lowest_port {
             true => Ok(()),
             false => Err(format!(
-                "publish port {} or higher, or run `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}`",
-                self.lowest_port
+                "publish port {} or higher, or run `{}`",
+                self.lowest_port,
+                sysctl_command("net.ipv4.ip_unprivileged_port_start", port)
             )),
         }
     }
+}
+
+/// Returns a command that changes a kernel setting now and after each reboot. `sysctl` prints the setting in the format
+/// of its configuration files.
+pub(crate) fn sysctl_command(name: &str, value: u16) -> String {
+    format!("sudo sh -c 'sysctl {name}={value} >>/etc/sysctl.d/90-orc.conf'")
 }
 
 /// Returns whether a new engine must get into the cgroup of `systemd --user` to have any. A login is outside of it.

@@ -308,7 +308,10 @@ pub fn how_to_allow(setting: impl Fn(&str) -> String, program: &std::path::Path)
         ("user.max_user_namespaces", 15_000),
     ];
     match switches.into_iter().find(|(name, _)| is(name, "0")) {
-        Some((name, value)) => format!("run `sudo sysctl {name}={value}`, or run orc with `sudo`"),
+        Some((name, value)) => {
+            let command = crate::abilities::sysctl_command(name, value);
+            format!("run `{command}`, or run orc with `sudo`")
+        }
         None => "run orc with `sudo`; if it runs in a container, start that container with `--privileged`".to_owned(),
     }
 }

@@ -247,13 +247,48 @@ fn the_ids_of_a_directory_service_come_before_the_files() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_fix_for_a_low_port_is_stored_and_is_repeated_if_it_gets_lost() {
+    let machine = Machine::for_user("user-low-port");
+    machine.compose("services: {web: {image: orc/demo, command: demo serve, ports: ['80:80']}}");
+    let setting = "net.ipv4.ip_unprivileged_port_start";
+    let fix = format!("sh -c 'sysctl {setting}=80 >>/etc/sysctl.d/90-orc.conf'");
+    machine.run("up -d").exits(1).says("/etc/sysctl.d/");
+    machine
+        .shell(&format!("mount -t tmpfs none /etc/sysctl.d && {fix}"))
+        .ok();
+    machine.run("up -d --wait").ok();
+    machine.run("stop").ok();
+
+    machine.shell(&format!("sysctl {setting}=1024")).ok();
+    machine.run("start");
+    eventually("the status names the fix", || {
+        machine.run("status").stdout.contains("/etc/sysctl.d/")
+    });
+    machine.shell("sysctl -p /etc/sysctl.d/90-orc.conf").ok();
+    machine.answers("127.0.0.1:80");
+}
+
+#[test]
+#[ignore = "slow"]
+fn root_is_not_told_to_stop_the_relay_of_a_user() {
+    let machine = Machine::for_user("user-and-sudo");
+    machine.compose("services: {web: {image: orc/demo, command: demo serve, ports: ['8080:80']}}");
+    machine.run("up -d --wait").ok();
+    let program = crate::support::program();
+    let as_root = |line: &str| machine.shell(&format!("ORC_DATA_DIR=/run/root {program} {line}"));
+    as_root("up -d")
+        .exits(1)
+        .says("without `sudo`")
+        .never_says("stop that process");
+    as_root("engine shutdown").ok();
+}
+
+#[test]
 fn what_needs_root_is_refused_before_anything_starts() {
     let machine = Machine::for_user("user-refusals");
     for (attribute, remedy) in [
-        (
-            "ports: ['80:80']",
-            "sudo sysctl net.ipv4.ip_unprivileged_port_start=80",
-        ),
+        ("ports: ['80:80']", "net.ipv4.ip_unprivileged_port_start=80"),
         ("mem_limit: 64m", "cgroup controller `memory`"),
         ("user: '200000'", "--add-subuids"),
     ] {

@@ -154,7 +154,12 @@ impl Uplink {
                 Err(_) => {
                     let owner =
                         port_owner::find_on_host(port.protocol, port.host_ip, port.host_port);
-                    let reason = io::Error::from_raw_os_error(-answer).to_string();
+                    let reason = match (-answer, port.host_port) {
+                        (libc::EACCES, number @ ..1024) => format!(
+                            "only root may publish it; to allow it, run `sudo sh -c 'sysctl net.ipv4.ip_unprivileged_port_start={number} >>/etc/sysctl.d/90-orc.conf'`"
+                        ),
+                        (code, _) => io::Error::from_raw_os_error(code).to_string(),
+                    };
                     conflicts.push(conflict(port, owner.filter(|owner| owner.pid != 0), reason));
                 }
             }

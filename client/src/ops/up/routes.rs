@@ -78,7 +78,7 @@ impl Client {
             && port < lowest
         {
             return Err(Failure::new(format!("routes need port {port}, which only root may publish"))
-                .hint(format!("run `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}` and `orc engine restart`, or {hint}")));
+                .hint(format!("run `sudo sh -c 'sysctl net.ipv4.ip_unprivileged_port_start={port} >>/etc/sysctl.d/90-orc.conf'` and `orc engine restart`, or {hint}")));
         }
         let port = |port: u16| Port {
             port: port.into(),
@@ -100,10 +100,11 @@ impl Client {
             true => "choose another with `orc route set --health-port PORT`",
             false => hint,
         };
+        let remedy = crate::stack_request::owner_remedy(first);
         Err(Failure::new(format!(
             "routes need port {number}, which is already used by {owner}"
         ))
-        .hint(format!("stop that process, or {hint}; nothing was changed")))
+        .hint(format!("{remedy}, or {hint}; nothing was changed")))
     }
 }
 
