@@ -68,7 +68,7 @@ pub struct Written {
     /// The number of files that were taken from the parent snapshot without being read.
     #[serde(rename = "files_unmodified")]
     pub reused_files: u64,
-    /// The last complaint about a file, if one could not be read.
+    /// The first complaint about a file, if one could not be read.
     pub unread: Option<String>,
 }
 

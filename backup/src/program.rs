@@ -1,7 +1,8 @@
 //! Calls `restic` with a cleared environment, and reads its answers. The program never outlives its caller.
 #![allow(unsafe_code)] // A signal at the death of the parent can be requested only between fork and exec.
 
-use std::collections::BTreeMap;
+mod complaints;
+
 use std::ffi::OsStr;
 use std::process::Stdio;
 use std::sync::mpsc;
@@ -14,41 +15,16 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
 
+use self::complaints::Complaints;
 use crate::limits::{LINE_BYTES, REPLIES};
-use crate::listing::unreadable_snapshot;
 use crate::{Restic, Result, View, Written};
 
+const SSH_OPTIONS: &str = "--option=sftp.args=-oBatchMode=yes";
 const UNREAD_FILES: i32 = 3;
-/// The last complaint of a backup with that exit code. It is the only one if files have merely vanished.
-const UNREAD_SUMMARY: &str = "at least one source file could not be read";
 const NO_REPOSITORY: i32 = 10;
 const LOCKED: i32 = 11;
 const WRONG_KEY: i32 = 12;
-/// The last complaint of a check that has found damage.
-const CHECK_FAILED: &str = "Fatal: repository contains errors";
-/// Precedes that complaint, whatever the check has found.
-const CHECK_ADVICE: &str = "The repository is damaged and must be repaired";
 const DAMAGED: &str = "the repository is damaged";
-/// How servers say that a file exists, but may not be read.
-const REFUSALS: [&str; 4] = [
-    "permission denied",
-    "access denied",
-    "not authorized",
-    "forbidden",
-];
-
-/// What a call has printed to its standard error.
-#[derive(Default)]
-pub(crate) struct Complaints {
-    /// The line that explains a failure best.
-    text: String,
-    /// Why snapshot files could not be loaded, by their IDs. A listing skips them, and still exits with 0.
-    pub(crate) unreadable: BTreeMap<String, String>,
-    /// Whether a check has failed only because of such files.
-    is_rest_intact: bool,
-    /// The first answer of a server that refuses to send a file.
-    pub(crate) refusal: Option<String>,
-}
 
 /// A call that has ended.
 pub(crate) struct Ended {
@@ -136,11 +112,7 @@ impl Restic {
     ) -> Result<Running> {
         let mut command = Command::new("restic");
         command
-            .args([
-                "--json",
-                "--cleanup-cache",
-                "--option=sftp.args=-oBatchMode=yes",
-            ])
+            .args(["--json", "--cleanup-cache", SSH_OPTIONS])
             .args(args);
         let is_inherited = |name: &OsStr| {
             name == "HOME" || host_ops::git::INHERITED.iter().any(|own| name == *own)
@@ -215,25 +187,14 @@ impl Running {
 
     /// Waits for the end of a backup. It has a snapshot even if some files could not be read.
     pub async fn written(self) -> Result<Written> {
-        let Ended {
-            replies, failure, ..
-        } = self.end().await?;
-        let summary = replies
-            .into_iter()
-            .rfind(|own| own["snapshot_id"].is_string());
-        match (
-            summary.and_then(|own| serde_json::from_value(own).ok()),
-            failure,
-        ) {
+        let ended = self.end().await?;
+        let mut replies = ended.replies.into_iter();
+        let summary = replies.rfind(|reply| reply["snapshot_id"].is_string());
+        let written = summary.and_then(|summary| serde_json::from_value(summary).ok());
+        match (written, ended.failure) {
             (Some(written), None) => Ok(written),
-            (
-                Some(written),
-                Some(Error {
-                    code: Some(UNREAD_FILES),
-                    text,
-                }),
-            ) => Ok(Written {
-                unread: Some(text).filter(|text| !text.ends_with(UNREAD_SUMMARY)),
+            (Some(written), Some(failure)) if failure.code == Some(UNREAD_FILES) => Ok(Written {
+                unread: ended.complaints.unread_file(failure.text),
                 ..written
             }),
             (_, failure) => {
@@ -262,12 +223,12 @@ impl Running {
             Ok(())
         });
         let messages = each_line(self.child.stderr.take(), |line| {
-            read_complaint(line, restic, &mut complaints)
+            complaints.read(line, restic)
         });
         tokio::try_join!(answers, messages)?;
         let status = self.child.wait().await?;
-        let text = Some(complaints.text.clone())
-            .filter(|own| !own.is_empty())
+        let text = complaints
+            .cause(restic)
             .unwrap_or_else(|| format!("`restic` has ended with {status}"));
         let failure = (!status.success() && !complaints.is_rest_intact).then_some(Error {
             code: status.code(),
@@ -279,80 +240,6 @@ impl Running {
             failure,
         })
     }
-}
-
-/// Sorts a line into the complaints. Fails once a server has been away for too long.
-fn read_complaint(line: &str, restic: &Restic, complaints: &mut Complaints) -> Result {
-    if let Some((pause, reason)) = line
-        .split_once("retrying after ")
-        .and_then(|(_, rest)| rest.split_once(": "))
-    {
-        // `init` creates it.
-        if reason.contains("bucket does not exist") {
-            return Err(Error {
-                code: Some(NO_REPOSITORY),
-                text: String::new(),
-            });
-        }
-        // Waiting does not make room.
-        if crate::is_out_of_space(reason) {
-            return Err(Error::new(reason.trim()));
-        }
-        return match units::parse_duration(pause)
-            .is_ok_and(|nanos| nanos / 1_000_000 >= restic.patience_ms)
-        {
-            true => Err(Error::new(format!(
-                "cannot reach {}: {}",
-                restic.repository.location,
-                reason.trim()
-            ))),
-            false => Ok(()),
-        };
-    }
-    let reply: Value = serde_json::from_str(line).unwrap_or_default();
-    let message = reply["error"]["message"]
-        .as_str()
-        .or(reply["message"].as_str());
-    let first = message
-        .unwrap_or(line)
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .trim();
-    if first.starts_with("Load(<")
-        && REFUSALS
-            .iter()
-            .any(|words| first.to_lowercase().contains(words))
-    {
-        complaints.refusal.get_or_insert_with(|| first.to_owned());
-    }
-    if let Some((id, reason)) = unreadable_snapshot(first) {
-        complaints
-            .unreadable
-            .insert(id.to_owned(), reason.to_owned());
-        return Ok(());
-    }
-    // Another line has the same information.
-    if first.starts_with("Load(<snapshot/") || first.starts_with(CHECK_ADVICE) {
-        return Ok(());
-    }
-    let text = &mut complaints.text;
-    if first == CHECK_FAILED {
-        complaints.is_rest_intact = text.is_empty() && !complaints.unreadable.is_empty();
-        *text = format!("{DAMAGED} ({})", text.trim_end_matches(':'));
-        return Ok(());
-    }
-    // A file that was deleted during a backup is not missing from it.
-    let is_reading_files = reply["during"] == "scan" || reply["during"] == "archival";
-    if is_reading_files && first.ends_with("no such file or directory") {
-        return Ok(());
-    }
-    // The first complaint is the cause, unless it was only a warning. A restore ends with a mere count.
-    let is_cause = first.starts_with("Fatal: ") && !first.starts_with("Fatal: There were ");
-    if text.is_empty() || is_cause && !text.starts_with("subprocess ssh") {
-        first.trim_start_matches("Fatal: ").clone_into(text);
-    }
-    Ok(())
 }
 
 async fn each_line(

@@ -1,8 +1,8 @@
-//! Each fault at each step of a backup to a server for SFTP.
+//! Faults during backups to an SFTP server.
 //!
 //! `ORC_BACKUP_FAULTS=16` tries all pairs. By default, each fault meets one step.
 
-use super::{has, job, put, store};
+use super::{has, in_box, job, put, start_box, store};
 use crate::support::{Cluster, GitDaemon, Machine, conda, eventually, number_from};
 
 /// The calls of `restic`, in their order.
@@ -114,4 +114,72 @@ fn a_fault_at_any_step_leaves_the_service_running_and_a_whole_backup() {
         1
     );
     super::leaves_nothing(cluster.take_last(), "vault");
+}
+
+/// Starts a service with backups to a small SFTP target. Its `ssh` is the script, which may call `/usr/bin/ssh`.
+fn start_with_ssh(machine: &Machine, script: &str) -> GitDaemon {
+    machine.install_restic();
+    let key = machine.shell("ssh-keygen -qt ed25519 -N '' -f key; cat key.pub");
+    machine
+        .file("served/authorized_keys", key.ok())
+        .shell("mkdir served/vault")
+        .ok();
+    let server = GitDaemon::ssh(machine, "127.0.0.1:22");
+    super::trust_any_host(machine);
+    // The server has its own mount namespace.
+    machine
+        .shell("ssh git@127.0.0.1 mount -t tmpfs -o size=13m none vault")
+        .ok();
+    machine.file("wrapper", &format!("#!/bin/bash\n{script}"));
+    machine.shell("install wrapper /usr/local/sbin/ssh").ok();
+    machine
+        .run("backup target add vault sftp:git@127.0.0.1:vault")
+        .ok();
+    start_box(machine, "", ", keep: {last: 1}, consistency: live");
+    server
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_login_banner_does_not_hide_that_a_target_is_full() {
+    crate::support::skip_own_setup();
+    let machine = Machine::new("sftp-banner");
+    let script = r#"echo 'Authorized use only.' >&2; exec /usr/bin/ssh "$@""#;
+    let server = start_with_ssh(&machine, script);
+    for _ in 0..3 {
+        in_box(&machine, "head -c 5000000 /dev/urandom >/data/rows");
+        machine.run("job run box/backup").ok();
+    }
+    drop(server);
+    machine
+        .run("job run box/backup")
+        .exits(1)
+        .says("the connection to sftp:");
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_dropped_connection_is_not_damage() {
+    crate::support::skip_own_setup();
+    let machine = Machine::new("sftp-dropped");
+    let script = format!(
+        r#"[ -e {}/drop ] || exec /usr/bin/ssh "$@"
+        exec 3<&0
+        stdbuf -o0 head -c 2000000 < <(/usr/bin/ssh "$@" <&3 2>/dev/null)
+        exit 255"#,
+        machine.work().display()
+    );
+    let _server = start_with_ssh(&machine, &script);
+    in_box(&machine, "head -c 5000000 /dev/urandom >/data/rows");
+    machine.run("job run box/backup").ok();
+    machine.file("drop", "");
+    for command in ["backup check", "backup check --repair"] {
+        machine
+            .run(command)
+            .exits(1)
+            .says("the connection to sftp:")
+            .never_says("damaged");
+    }
+    machine.shell("rm drop").ok();
+    machine.run("job run box/backup").ok();
 }
