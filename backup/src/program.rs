@@ -19,7 +19,9 @@ use self::complaints::Complaints;
 use crate::limits::{LINE_BYTES, REPLIES};
 use crate::{Restic, Result, View, Written};
 
-const SSH_OPTIONS: &str = "--option=sftp.args=-oBatchMode=yes";
+/// restic has no time limit for SFTP. Those of `ssh` are generous, because restic does not reconnect.
+const SSH_OPTIONS: &str =
+    "--option=sftp.args=-oBatchMode=yes -oConnectTimeout=60 -oServerAliveInterval=60";
 const UNREAD_FILES: i32 = 3;
 const NO_REPOSITORY: i32 = 10;
 const LOCKED: i32 = 11;
