@@ -75,8 +75,9 @@ impl Registry<'_> {
                         attempts.progressed();
                         (*known, stalls) = (current, 0);
                     }
-                    Ok(current) => (*known, stalls) = (current, stalls + 1),
-                    Err(_) => session = None,
+                    Ok(current) if current.received > 0 => (*known, stalls) = (current, stalls + 1),
+                    // There is nothing to resume, and Gitea refuses all further data in a broken session.
+                    _ => session = None,
                 }
             }
             let failure = self.refresh_token(failure).await;

@@ -191,3 +191,19 @@ fn a_push_begins_again_if_the_registry_refuses_the_rest() {
     assert_eq!(server.requests("POST").len(), 3);
     TestStore::new().pull(&name).unwrap();
 }
+
+#[test]
+fn a_push_abandons_a_broken_session_that_has_no_data() {
+    let server = Server::start(Content::default(), |request, response| {
+        match request.method.as_str() {
+            "PATCH" if request.path.ends_with("/0") => Response::status(500),
+            _ => response,
+        }
+    });
+    server.content.lock().unwrap().breaks_at = Some(0);
+    let test = TestStore::new();
+    let name = build(&test, &server, &noise(500_000));
+    push(&test, &name, &Credentials::default()).unwrap();
+    assert_eq!(server.requests("POST").len(), 3);
+    TestStore::new().pull(&name).unwrap();
+}
