@@ -26,6 +26,8 @@ pub fn set(dirs: &Dirs, new: Option<SocketAddr>) -> Outcome<bool> {
         return Ok(false);
     }
     super::lock::private_dir(&dirs.data)?;
+    // The first engine would refuse an open directory that already has this file.
+    super::lock::close_to_others(&dirs.data)?;
     let written = match new {
         Some(new) => {
             // The engine itself may hold the port.

@@ -139,3 +139,26 @@ fn ip_forwarding_is_turned_on_again() {
     machine.run("engine logs").says("turned IP forwarding off");
     machine.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_setting_may_be_the_first_file_in_an_open_data_directory() {
+    crate::support::skip_own_setup();
+    for (name, command) in [
+        ("open-metrics", "engine metrics 127.0.0.1:9323"),
+        ("open-ssh", "up -d"),
+    ] {
+        let machine = Machine::new(name);
+        machine
+            .compose("services: {app: {image: orc/demo, command: demo sleep}}")
+            .shell("install -d -m 755 \"$ORC_DATA_DIR\"")
+            .ok();
+        let mut first = machine.orc_command(&Vec::from_iter(command.split(' ')));
+        let output = first
+            .env("SSH_CONNECTION", "any")
+            .output()
+            .expect("orc starts");
+        assert!(output.status.success(), "{output:?}");
+        machine.run("up -d").ok();
+    }
+}
