@@ -1,4 +1,4 @@
-//! Changes the limits of a cgroup that has processes. The values are those that libcontainer writes at a start.
+//! Changes the limits of a cgroup that has processes. The values are the same as after a start.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -8,6 +8,24 @@ use crate::config::Resources;
 use crate::limits::{DEFAULT_CPU_PERIOD_US, DEFAULT_PIDS};
 
 impl Cgroup {
+    /// Writes the limits that libcgroups gets wrong on cgroup v2. It skips a swap limit of 0, which leaves swap
+    /// unlimited, and its conversion of an I/O weight overflows.
+    pub(crate) fn correct_limits(&self, limits: &Resources) -> io::Result<()> {
+        if self.unified().is_none() {
+            return Ok(());
+        }
+        if limits.memory_bytes.is_some() {
+            self.write_group_limits(limits, &["memory"], false)?;
+        }
+        match limits.block_io.weight {
+            // The BFQ scheduler takes the weight without a conversion.
+            Some(weight) if self.limit_file("io.bfq.weight").is_none() => {
+                self.write_files([("io.weight", io_weight(weight).to_string())].iter())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Writes the limits that differ. After a failure, the old ones apply.
     pub(crate) fn change_limits(&self, old: &Resources, new: &Resources) -> io::Result<()> {
         self.write_limits(old, new)
@@ -122,6 +140,11 @@ fn weight(shares: u64) -> u64 {
     10_f64.powf((power - 1.0) * (power + 126.0) / 612.0).ceil() as u64
 }
 
+/// Converts a block I/O weight from 10 to 1000 into the range from 1 to 10000.
+fn io_weight(weight: u16) -> u32 {
+    1 + u32::from(weight.saturating_sub(10)) * 9_999 / 990
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,5 +161,34 @@ mod tests {
         let values = Vec::from_iter(files(&limits, true).into_iter().map(|file| file.1));
         assert_eq!(values, ["10", "20", "0", "50000 100000", "100", "max"]);
         assert_eq!([2, 262_144].map(weight), [1, 10_000]);
+        assert_eq!([10, 300, 1_000].map(io_weight), [1, 2_930, 10_000]);
+    }
+
+    #[test]
+    fn a_memory_limit_allows_only_the_requested_swap_on_version_2() {
+        for (sum, expected) in [
+            (None, "0"),
+            (Some(10), "0"),
+            (Some(30), "20"),
+            (Some(-1), "max"),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("memory.swap.max");
+            fs::write(&file, "").unwrap();
+            let cgroup = Cgroup {
+                hierarchies: vec![crate::cgroup::Hierarchy {
+                    controllers: Vec::new(),
+                    directory: directory.path().to_owned(),
+                }],
+                container: None,
+            };
+            let limits = Resources {
+                memory_bytes: Some(10),
+                memory_swap_bytes: sum,
+                ..Resources::default()
+            };
+            cgroup.correct_limits(&limits).unwrap();
+            assert_eq!(fs::read_to_string(file).unwrap().trim(), expected);
+        }
     }
 }

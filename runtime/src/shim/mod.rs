@@ -236,6 +236,9 @@ fn complete_cgroup(
             .restrict_devices(devices)
             .map_err(Error::system("cannot restrict devices"))?;
     }
+    cgroup
+        .correct_limits(&bundle.config.resources)
+        .map_err(Error::system("cannot set the limits"))?;
     if bundle.config.resources.oom_kill_disable {
         cgroup.disable_oom_killer().map_err(Error::system(
             "cannot disable the kernel's out-of-memory killer",
