@@ -262,7 +262,12 @@ pub(crate) fn mount(destination: &str, kind: &str, source: &str, options: &[&str
 
 pub(super) fn bind(destination: &str, source: &Path, read_only: bool, propagation: &str) -> Value {
     // Mounts below the source become read-only, too, as in Docker since version 25.
-    let access: &[&str] = if read_only { &["ro", "rro"] } else { &["rw"] };
+    let access: &[&str] = match read_only {
+        // A file has no mounts below it, and crun 1.8 fails if it gets `rro` for one.
+        true if source.metadata().is_ok_and(|found| !found.is_dir()) => &["ro"],
+        true => &["ro", "rro"],
+        false => &["rw"],
+    };
     let options = [&["rbind", propagation], access].concat();
     json!({ "destination": destination, "type": "bind", "source": source, "options": options })
 }
