@@ -1,7 +1,6 @@
 //! The directories of an engine. All paths follow from the data directory, so that engines do not interfere.
 
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::failure::{Context, Failure, Outcome};
@@ -36,18 +35,11 @@ struct UserContext {
 impl Dirs {
     /// Returns the default directories of this user, or those of `--data-dir`.
     pub fn new(data_dir: Option<&Path>) -> Outcome<Self> {
-        // `su` keeps the variable of the former user.
-        let is_own = |dir: &PathBuf| {
-            dir.metadata()
-                .is_ok_and(|found| found.uid() == rustix::process::geteuid().as_raw())
-        };
         let context = UserContext {
             root: rustix::process::geteuid().is_root(),
             home: project::variable("HOME").map(PathBuf::from),
             data_home: project::variable("XDG_DATA_HOME").map(PathBuf::from),
-            runtime_dir: project::variable("XDG_RUNTIME_DIR")
-                .map(PathBuf::from)
-                .filter(is_own),
+            runtime_dir: super::service::user_runtime_dir(),
         };
         let data_dir = data_dir.map(std::path::absolute).transpose();
         let data_dir = data_dir.doing(|| "cannot find the current directory".to_owned())?;

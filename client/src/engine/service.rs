@@ -1,5 +1,6 @@
 //! Finds and starts the engine's system service.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -85,14 +86,12 @@ impl Service {
 
     /// Runs `systemctl` for the manager of this service.
     pub fn systemctl(&self, args: &[&str]) -> Outcome {
-        let user = self.is_users().then_some("--user");
-        call("systemctl", &[user.as_slice(), args].concat())
+        run(systemd_command("systemctl", self.is_users()).args(args))
     }
 
     /// Returns a property of a unit. It is empty if systemd does not answer.
     fn property(&self, unit: &str, name: &str) -> String {
-        let output = Command::new("systemctl")
-            .args(self.is_users().then_some("--user"))
+        let output = systemd_command("systemctl", self.is_users())
             .args(["show", "--value", "--property", name, "--", unit])
             .output();
         let text = output.map(|output| output.stdout).unwrap_or_default();
@@ -178,18 +177,48 @@ impl Init {
     }
 }
 
+/// Returns this user's runtime directory. `su` and `sudo` leave `XDG_RUNTIME_DIR` unset or keep the former user's
+/// value, so the directory of a running `systemd --user` is the fallback.
+pub(super) fn user_runtime_dir() -> Option<PathBuf> {
+    let uid = rustix::process::geteuid().as_raw();
+    let standard = PathBuf::from(format!("/run/user/{uid}"));
+    project::variable("XDG_RUNTIME_DIR")
+        .map(PathBuf::from)
+        .filter(|dir| dir.metadata().is_ok_and(|found| found.uid() == uid))
+        .or_else(|| {
+            standard
+                .join("systemd/private")
+                .exists()
+                .then_some(standard)
+        })
+}
+
 /// Returns the runtime directory of this user's `systemd --user`, if that is running.
 fn user_manager() -> Option<PathBuf> {
-    let manager = Path::new(&project::variable("XDG_RUNTIME_DIR")?).join("systemd");
+    let manager = user_runtime_dir()?.join("systemd");
     manager.join("private").exists().then_some(manager)
+}
+
+/// Returns a command that talks to the system's service manager, or to this user's.
+pub(super) fn systemd_command(program: &str, is_users: bool) -> Command {
+    let mut command = Command::new(program);
+    if is_users {
+        command.arg("--user");
+        let inherited = project::variable("XDG_RUNTIME_DIR").map(PathBuf::from);
+        if let Some(dir) = user_runtime_dir().filter(|dir| Some(dir) != inherited.as_ref()) {
+            // Without an address, systemd's programs look for the bus in the runtime directory.
+            command
+                .env("XDG_RUNTIME_DIR", dir)
+                .env_remove("DBUS_SESSION_BUS_ADDRESS");
+        }
+    }
+    command
 }
 
 /// Returns whether systemd is shutting this machine down, or for an ordinary user, that user's services.
 pub fn is_host_stopping() -> bool {
-    let user = (!rustix::process::geteuid().is_root()).then_some("--user");
     let state = || {
-        Command::new("systemctl")
-            .args(user)
+        systemd_command("systemctl", !rustix::process::geteuid().is_root())
             .arg("is-system-running")
             .output()
     };
@@ -210,8 +239,14 @@ fn detect(root: &Path) -> Option<Init> {
 
 /// Runs a program of the service manager.
 pub fn call(program: &str, args: &[&str]) -> Outcome {
-    let action = || format!("cannot run `{program} {}`", args.join(" "));
-    let output = Command::new(program).args(args).output().doing(action)?;
+    run(Command::new(program).args(args))
+}
+
+fn run(command: &mut Command) -> Outcome {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
+    let action = || format!("cannot run `{line}`");
+    let output = command.output().doing(action)?;
     if output.status.success() {
         return Ok(());
     }

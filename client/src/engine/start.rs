@@ -53,9 +53,8 @@ fn start_locked(dirs: &Dirs, _starting: &Lock) -> Outcome {
         return service.start(dirs);
     }
     if host_ops::abilities::needs_user_manager() {
-        let mut scope = Command::new("systemd-run");
+        let mut scope = service::systemd_command("systemd-run", true);
         scope.args([
-            "--user",
             "--scope",
             "--quiet",
             "--collect",
