@@ -22,6 +22,7 @@ mod sources;
 mod state;
 mod subject;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;
 pub use self::state::Observations;
 pub use self::subject::Subject;
-use crate::{TaskId, Timestamp};
+use crate::{NodeId, TaskId, Timestamp};
 
 /// Something that needs attention. Its kind and subject identify it, while its texts may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +134,8 @@ pub struct Survey {
     now: Timestamp,
     problems: Vec<Problem>,
     valid_until: Option<Timestamp>,
+    /// When each node was last heard of again, after its own outage or the leader's. Empty without the state.
+    returns: BTreeMap<NodeId, Timestamp>,
 }
 
 impl Survey {
@@ -143,6 +146,7 @@ impl Survey {
             now,
             problems: Vec::new(),
             valid_until: None,
+            returns: BTreeMap::new(),
         }
     }
 

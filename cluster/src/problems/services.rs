@@ -4,7 +4,7 @@ use super::{Kind, Problem, Subject, Survey};
 use crate::health::{self, Condition, Replica};
 use crate::limits::{DOWNTIMES, PROBLEM_TASKS, SLOW_START_MS};
 use crate::view::{ServiceView, TaskView, Wait};
-use crate::{ServiceKey, Timestamp, UpdateState};
+use crate::{ContainerState, ServiceKey, Task, Timestamp, UpdateState};
 
 /// What is wrong with a replica or a service.
 struct Fault {
@@ -206,6 +206,17 @@ impl Survey {
         })
     }
 
+    /// Returns since when a replica has been trying to start. After a shutdown, it keeps the status of its stop until
+    /// it runs again, and the time in which its machine was off does not count.
+    fn starting_since(&self, task: &Task) -> Timestamp {
+        let changed_at = task.status.at.max(task.created_at);
+        let state = task.container().map(|container| container.state);
+        match (state, self.returns.get(&task.node)) {
+            (Some(ContainerState::Stopping), Some(returned_at)) => changed_at.max(*returned_at),
+            _ => changed_at,
+        }
+    }
+
     /// Describes a service that lacks replicas, or its new version, although no container has failed.
     fn shortage(&mut self, replicas: &Replicas<'_>) -> Option<Fault> {
         let Replicas {
@@ -238,7 +249,7 @@ impl Survey {
                 task.container()
                     .is_none_or(|container| container.generation >= task.generation)
             })
-            .map(|task| task.status.at.max(task.created_at));
+            .map(|task| self.starting_since(task));
         let since = changes
             .min()
             .or(replicas.waits().map(|wait| wait.since).min());

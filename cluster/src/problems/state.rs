@@ -21,11 +21,18 @@ pub struct Observations {
     pub sources: BTreeMap<String, SourceCheck>,
     /// The result of the last notification for each receiver.
     pub deliveries: BTreeMap<String, Result<(), String>>,
+    /// When the leader's engine started.
+    pub started_at: Timestamp,
 }
 
 impl Survey {
     /// Checks everything.
     pub fn check_state(&mut self, state: &State, waits: &Waits, observed: &Observations) {
+        for node in state.nodes.keys() {
+            let returned_at = state.returned_at(*node).unwrap_or_default();
+            self.returns
+                .insert(*node, returned_at.max(observed.started_at));
+        }
         if let Some(managers) = state.managers() {
             let nodes = Vec::from_iter(state.nodes.values());
             self.check_managers(&observed.group);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use client::Client;
 use cluster::problems::{Observations, Problem};
 use cluster::routes::ProxyStatus;
-use cluster::{NodeId, State, Version};
+use cluster::{NodeId, State, Timestamp, Version};
 use manager::Group;
 use tokio::sync::watch;
 use tonic::Status;
@@ -24,6 +24,7 @@ use crate::drive::{Executor, Trigger, drive, trigger};
 pub(crate) struct Problems {
     context: Context,
     git: gitops::Follower,
+    started_at: Timestamp,
     checked: watch::Sender<Checked>,
     pub(crate) deliveries: crate::notify::Deliveries,
     /// `None` while another manager leads.
@@ -46,6 +47,7 @@ impl Problems {
         Self {
             context,
             git,
+            started_at: api::now(),
             checked: watch::Sender::default(),
             deliveries: watch::Sender::default(),
             list: watch::Sender::default(),
@@ -161,6 +163,7 @@ impl Problems {
             .as_ref()
             .map(Group::view)
             .unwrap_or_default();
+        observed.started_at = self.started_at;
         observed.sources = self.git.checks();
         observed.deliveries.clone_from(&self.deliveries.borrow());
         let checked = self.checked.borrow();

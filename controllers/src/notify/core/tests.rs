@@ -245,6 +245,26 @@ fn waiting_for_a_database_after_a_power_cut_is_a_failure_only_if_it_lasts() {
 }
 
 #[test]
+fn the_time_between_a_shutdown_and_the_next_boot_is_not_starting_time() {
+    let mut bench = Bench::new();
+    bench.container("web").state = ContainerState::Stopping;
+    bench.pass(1);
+    bench.now = bench.now.plus_ms(3_600_000);
+    bench.observed.started_at = bench.now;
+    assert_eq!(bench.pass(290), NOTHING);
+    assert_eq!(bench.listed(), ["warning service_starting shop/web"]);
+    assert_eq!(bench.pass(30), ["service_failing shop/web"]);
+
+    // A restart of the engine does not excuse a container that has been starting all along.
+    bench.container("web").state = ContainerState::Running;
+    bench.container("web").health = Health::Starting;
+    bench.pass(310);
+    bench.observed.started_at = bench.now;
+    bench.pass(1);
+    assert_eq!(bench.listed(), ["error service_unavailable shop/web"]);
+}
+
+#[test]
 fn a_message_names_the_cause_and_quotes_no_output() {
     let mut bench = Bench::new();
     for service in ["db", "web"] {
