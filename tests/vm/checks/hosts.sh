@@ -4,7 +4,7 @@
 define_machine single debian12
 define_machine selinux selinux
 
-register crun "debian12 package" "\`runtime: crun\` runs a service with resource limits on cgroup v2"
+register crun "debian12 package" "\`runtime: crun\` runs a service with resource limits and read-only files"
 check_crun() {
     local pid cgroup
     use_machines single
@@ -23,9 +23,50 @@ check_crun() {
     assert_equal "limits" "$(on single "cd $cgroup; cat memory.max pids.max cpu.max | xargs")" \
         "$((64 * 1024 * 1024)) 50 50000 100000"
     assert_equal "cgroup of exec" "$(on single orc -p crun exec -T web cat /sys/fs/cgroup/pids.max)" 50
+    assert_equal "read-only files" \
+        "$(on single "grep -cE ' (/file|/run/secrets/file) ro[, ]' /proc/$pid/mountinfo")" 2
 
     remove_stack crun single
     wait_until 30 on single "test ! -e /proc/$pid && test ! -e $cgroup"
+}
+
+# limits_of SERVICE FILE...: prints files of the service's cgroup on one line.
+limits_of() { on single "orc -p limits exec -T -w /sys/fs/cgroup $1 cat ${*:2} | xargs"; }
+
+register limits "debian12 package" "The built-in runtime writes each resource limit on cgroup v2"
+check_limits() {
+    use_machines single
+    install_package single current
+    build_toolbox single
+    deploy limits single
+    assert_equal "default swap" "$(limits_of plain memory.swap.max)" 0
+    assert_equal "no swap" "$(limits_of equal memory.swap.max)" 0
+    assert_equal "some swap" "$(limits_of more memory.swap.max)" $((1024 * 1024))
+    assert_equal "unlimited swap" "$(limits_of unlimited memory.swap.max)" max
+    assert_equal "other limits" \
+        "$(limits_of plain memory.max memory.low cpu.max cpu.weight cpuset.cpus pids.max io.weight)" \
+        "$((64 * 1024 * 1024)) $((32 * 1024 * 1024)) 50000 100000 59 0 50 default 2930"
+    remove_stack limits single
+}
+
+# Runs a script as `sudo -iu alice` does, without a login session.
+as_alice() { on single "runuser -u alice -- env -u XDG_RUNTIME_DIR -C /home/alice sh -ec '$1'"; }
+
+register user_service "debian12 package" "A shell without a login session uses the user's service, so limits apply"
+check_user_service() {
+    local login="export XDG_RUNTIME_DIR=/run/user/2000"
+    use_machines single
+    install_package single current
+    on single "useradd --create-home --uid 2000 alice; loginctl enable-linger alice; systemctl start user@2000"
+    as_alice "$login; orc engine install"
+
+    as_alice "orc engine restart"
+    assert_equal "service" "$(as_alice "$login; systemctl --user is-active orc || true")" active
+    as_alice "cp -r $PAYLOAD/stacks/toolbox .; cp /bin/busybox toolbox; orc image build -t toolbox toolbox
+        echo \"services: {box: {image: toolbox, network_mode: none, mem_limit: 64m}}\" >compose.yaml; orc up -d"
+    assert_equal "limits" "$(as_alice "orc exec -T -w /sys/fs/cgroup box cat memory.max memory.swap.max | xargs")" \
+        "$((64 * 1024 * 1024)) 0"
+    as_alice "orc down; orc engine uninstall"
 }
 
 define_machine service debian12

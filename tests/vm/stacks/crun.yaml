@@ -7,3 +7,8 @@ services:
     mem_limit: 64m
     pids_limit: 50
     cpus: 0.5
+    init: true
+    secrets: [file]
+    volumes: ["./crun.yaml:/file:ro"]
+secrets:
+  file: {file: crun.yaml}
