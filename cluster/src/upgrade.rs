@@ -97,7 +97,7 @@ impl ClusterVersion {
     pub const STACK_RIGHTS: Self = Self(0, 5);
     /// Nodes report out-of-memory kills, their memory reserve and what fills their disk. A full disk holds back new previews.
     pub(crate) const MEMORY_REPORTS: Self = Self(0, 5);
-    /// Stores the output of a source's failed build, and lets previews restore backups.
+    /// Stores the output of a source's failed build. Previews restore backups, and keep their volumes if `expire` shrinks.
     #[doc(hidden)]
     pub const PREVIEW_TOOLS: Self = Self(0, 5);
     /// Scaling keeps the replicas that exist, `--no-recreate` adds replicas of the new version, and a removed container

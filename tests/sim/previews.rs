@@ -82,6 +82,7 @@ impl Run {
         self.delete(BRANCHES[3]);
         BRANCHES[..3].iter().for_each(|branch| self.push(branch));
         self.converge()?;
+        self.expire_by_mistake()?;
         BRANCHES.iter().for_each(|branch| self.delete(branch));
         self.converge()?;
         let state = self.world.leader_state()?;
@@ -96,6 +97,26 @@ impl Run {
         }
     }
 
+    /// Adds an `expire` that removes all previews, which must keep their volumes, and takes it back.
+    fn expire_by_mistake(&mut self) -> Result<(), Violation> {
+        let sources = self.world.leader_state()?.sources.values();
+        let mut previews =
+            BTreeSet::from_iter(sources.flat_map(|it| &it.preview).map(|it| it.name()));
+        self.rule.expire = Some(Duration::from_secs(1));
+        self.converge_to(Vec::new())?;
+        let volumes = self.world.leader_state()?.volumes.values();
+        for volume in volumes.filter(|volume| !volume.removing) {
+            previews.remove(&volume.stack);
+        }
+        if !previews.is_empty() {
+            return Err(format!(
+                "a new `expire` deletes the volumes of {previews:?}"
+            ));
+        }
+        self.rule.expire = None;
+        self.converge()
+    }
+
     fn push(&mut self, branch: &str) {
         self.pushes += 1;
         (self.branches).insert(branch.to_owned(), format!("{branch} {}", self.pushes));
@@ -108,7 +129,12 @@ impl Run {
 
     /// Waits until each branch has one container with its newest commit, and nothing else is left.
     fn converge(&mut self) -> Result<(), Violation> {
-        let commits = self.branches.values().cloned().chain(["main".to_owned()]);
+        self.converge_to(self.branches.values().cloned().collect())
+    }
+
+    /// Waits until only production and these commits run.
+    fn converge_to(&mut self, previews: Vec<String>) -> Result<(), Violation> {
+        let commits = previews.into_iter().chain(["main".to_owned()]);
         let (mut expected, mut found) = (Vec::from_iter(commits), Vec::new());
         expected.sort();
         for _ in 0..2 * REQUEST_MS / STEP_MS {

@@ -63,7 +63,7 @@ pub struct Preview {
     pub stack: StackName,
     /// The name of its branch.
     pub branch: String,
-    /// The last rule that covered it.
+    /// The last rule that covered it, with the longest `expire` that it has had.
     pub rule: PreviewRule,
     /// Set while it is being removed.
     pub end: Option<PreviewEnd>,
@@ -191,6 +191,11 @@ impl Source {
         current.filter_map(|(name, stack)| Some((name, stack.definition.previews.as_deref()?)))
     }
 
+    pub(super) fn preview_rule(&self, stack: &StackName) -> Option<&PreviewRule> {
+        let mut rules = self.preview_rules();
+        rules.find_map(|(name, rule)| (name == stack).then_some(rule))
+    }
+
     /// Returns the action that records a successful listing, unless it would change nothing.
     #[doc(hidden)]
     #[must_use]
@@ -274,16 +279,17 @@ impl State {
         urls.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
         let source = self.sources.get(&preview.source);
         let branch = source.and_then(|source| source.branches.get(&preview.branch));
+        let rule = source.and_then(|source| source.preview_rule(&preview.stack));
         PreviewView {
             source: preview.source.clone(),
             stack: preview.stack.clone(),
             branch: preview.branch.clone(),
             urls,
-            expires_at: branch.and_then(|branch| branch.expires_at(&preview.rule)),
+            expires_at: branch.and_then(|branch| branch.expires_at(rule.unwrap_or(&preview.rule))),
             deletes_volumes: preview.deletes_volumes(),
             end: preview.end,
             is_deletion_suspended: source
-                .is_some_and(|source| super::preview_plan::is_deletion_due(source, preview)),
+                .is_some_and(|source| self.is_deletion_due(source, preview)),
         }
     }
 }

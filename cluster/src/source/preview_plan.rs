@@ -93,14 +93,9 @@ impl State {
         let rules = BTreeMap::from_iter(source.preview_rules());
         let mut counts = BTreeMap::<&StackName, usize>::new();
         for (old, preview) in self.previews_of(name) {
-            let rule = rules.get(&preview.stack).copied();
             let is_held = source.suspension.is_some()
                 || old.stacks.values().any(|stack| stack.suspension.is_some());
-            let new = Preview {
-                rule: rule.unwrap_or(&preview.rule).clone(),
-                end: end_of(source, preview, rule).filter(|_| !is_held),
-                ..preview.clone()
-            };
+            let new = self.under_current_rule(source, preview, is_held);
             *counts.entry(&preview.stack).or_default() += usize::from(new.end.is_none());
             let new = derive(source, new, old.clone());
             plan.changes.extend((new != *old).then_some(new));
@@ -143,6 +138,31 @@ impl State {
         plan
     }
 
+    /// Returns a preview with the current rule of its source, and with the end that is due unless a suspension holds it.
+    fn under_current_rule(&self, source: &Source, old: &Preview, is_held: bool) -> Preview {
+        let rule = source.preview_rule(&old.stack);
+        let mut new = Preview {
+            rule: rule.unwrap_or(&old.rule).clone(),
+            end: end_of(source, old, rule).filter(|_| !is_held),
+            ..old.clone()
+        };
+        // A new or shorter `expire` may be a mistake, so it removes the preview but does not delete its volumes.
+        if self.cluster_version >= ClusterVersion::PREVIEW_TOOLS {
+            let both = old.rule.expire.zip(new.rule.expire);
+            new.rule.expire = both.map(|(old, new)| old.max(new));
+            if new.end == Some(PreviewEnd::Expired) {
+                new.rule.deletes_volumes &= end_of(source, old, Some(&new.rule)).is_some();
+            }
+        }
+        new
+    }
+
+    /// Returns whether a preview has not ended, although its rule says to remove it with its volumes.
+    pub(super) fn is_deletion_due(&self, source: &Source, preview: &Preview) -> bool {
+        let due = self.under_current_rule(source, preview, false);
+        preview.end.is_none() && due.end.is_some() && due.deletes_volumes()
+    }
+
     /// A preview's build and data could take the rest of a disk that production needs.
     fn node_with_full_disk(&self) -> Option<&str> {
         let mut nodes = self
@@ -172,17 +192,6 @@ impl State {
             || self.owner_of(name).is_some()
             || sources.any(|source| source.first_name == name.0)
     }
-}
-
-/// Returns whether a preview has not ended, although its rule says to remove it with its volumes.
-pub(super) fn is_deletion_due(source: &Source, preview: &Preview) -> bool {
-    let mut rules = source.preview_rules();
-    let rule = rules.find_map(|(stack, rule)| (*stack == preview.stack).then_some(rule));
-    let due = Preview {
-        end: end_of(source, preview, rule),
-        ..preview.clone()
-    };
-    preview.end.is_none() && due.end.is_some() && due.deletes_volumes()
 }
 
 /// Returns why a preview must not exist.

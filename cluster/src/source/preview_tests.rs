@@ -218,6 +218,39 @@ fn volumes_are_deleted_only_if_a_rule_still_says_so() {
 }
 
 #[test]
+fn a_new_or_shorter_expiry_removes_a_preview_but_keeps_its_volumes() {
+    let days = |count: i64| Some(compose_spec::Duration::from_secs(count * 24 * 3_600));
+    for (old, new, day, keeps_volumes) in [
+        (None, days(1), 5, true),
+        (days(7), days(1), 5, true),
+        (days(7), days(1), 7, false),
+        (days(3), days(5), 5, false),
+    ] {
+        for is_suspended in [false, true] {
+            let mut bench = Bench::new(|rule| (rule.expire, rule.deletes_volumes) = (old, true));
+            bench.list("a1");
+            let name = bench.name("a");
+            if is_suspended {
+                bench.act(&name, SourceAction::Suspend(None, Suspension::default()));
+            }
+            bench.now = Timestamp(2 * DAY_MS);
+            bench.rule.as_mut().unwrap().expire = new;
+            bench.push_main();
+            let view = bench.state.source_view(&name, bench.now).unwrap();
+            assert!(view.preview.unwrap().expires_at <= Some(Timestamp(day * DAY_MS)));
+            bench.now = Timestamp(day * DAY_MS);
+            bench.list("a1");
+            if is_suspended {
+                bench.act(&name, SourceAction::Resume(None));
+            }
+            assert_eq!(bench.settle(), "");
+            let volumes = 1 + usize::from(keeps_volumes);
+            assert_eq!(bench.state.volumes.len(), volumes, "{old:?}, day {day}");
+        }
+    }
+}
+
+#[test]
 fn the_working_directory_of_a_removed_preview_is_its_own_until_a_source_takes_the_name() {
     let mut bench = Bench::new(|_| {});
     bench.list("a1");
