@@ -85,6 +85,8 @@ pub(super) fn select(listing: &str, wanted: Option<&str>) -> Result<Target, Chec
         ) {
             (Some(near), _) => missing("branch").hint(format!("did you mean `{near}`?")),
             (None, Some(near)) => missing("tag").hint(format!("did you mean `{near}`?")),
+            // Previews use the full name of their branch, and have no `--ref`.
+            (None, None) if wanted.starts_with(BRANCHES) => missing("branch"),
             (None, None) => missing("branch")
                 .hint("`--ref` takes a branch, a tag, a full commit id or `semver:RANGE`"),
         }
@@ -163,6 +165,8 @@ mod tests {
             "branch `mian` does not exist (did you mean `main`?)",
         );
         check(Some("v1.9.1"), "tag `v1.9.1` does not exist");
+        let hint = |wanted| select(&listing, Some(wanted)).unwrap_err().hint;
+        assert!(hint("release").is_some() && hint("refs/heads/preview/gone").is_none());
         assert!(select("", None).unwrap_err().message.contains("no commits"));
 
         let others = |wanted| {

@@ -223,9 +223,9 @@ async fn find_for_previews(sources: &mut Sources, name: &str) -> Outcome<SourceV
 
 fn unknown_source(name: &str) -> Failure {
     // Only a branch can have a slash in its name.
-    let kind = match name.contains('/') {
-        true => "source or preview for",
-        false => "source",
-    };
-    Failure::new(format!("there is no {kind} `{name}`")).hint("see `orc git ls`")
+    match name.contains('/') {
+        true => Failure::new(format!("there is no source or preview for `{name}`"))
+            .hint("see `orc git ls`; if you have just pushed the branch, sync its source first"),
+        false => Failure::new(format!("there is no source `{name}`")).hint("see `orc git ls`"),
+    }
 }

@@ -1,7 +1,7 @@
 //! `orc git suspend`, `orc git resume` and `--override`: times in which users change a followed stack themselves.
 
 use client::Site;
-use client::cluster::{FollowedView, SourceAction, StackName, Suspension, Timestamp};
+use client::cluster::{SourceAction, StackName, Suspension, Timestamp};
 use client::failure::Outcome;
 use client::now_ms;
 use client::source::{SourceView, Sources};
@@ -37,7 +37,7 @@ pub(crate) struct ResumeArgs {
     detach: bool,
     /// Source or stack to resume [default: everything that is suspended]
     ///
-    /// A preview that would be deleted with its volumes is resumed only if you name it or its source.
+    /// If you have suspended a preview whose rule has `volumes: delete`, you must name it.
     #[arg(value_name = "SOURCE[/STACK]")]
     selection: Option<Selection>,
 }
@@ -108,15 +108,17 @@ pub(super) async fn resume(
     Ok(())
 }
 
-/// Returns everything that is suspended, except for the previews that would lose their data. These stay suspended.
+/// Returns everything that is suspended, except for the previews that could lose their data. These stay suspended.
 async fn select_all(
     sources: &mut Sources,
     global: &Global,
     output: &Output,
 ) -> Outcome<Vec<Selection>> {
     let (kept, mut views): (Vec<_>, Vec<_>) = sources.list().await?.into_iter().partition(|view| {
-        let preview = view.preview.as_ref();
-        preview.is_some_and(|preview| preview.is_deletion_suspended)
+        // The engine may not know yet that the branch is gone, or that the preview has expired.
+        view.preview.as_ref().is_some_and(|preview| {
+            preview.is_deletion_suspended || preview.deletes_volumes && has_own_suspension(view)
+        })
     });
     views.retain(|view| match &view.suspension {
         // A preview shares the suspension of its source.
@@ -130,15 +132,22 @@ async fn select_all(
         output.note("nothing is suspended");
     }
     for view in &kept {
-        let has_own = |stack: &FollowedView| stack.suspension != view.suspension;
         if let Some(inherited) = &view.suspension
-            && !view.stacks.values().any(has_own)
+            && !has_own_suspension(view)
         {
             let action = SourceAction::Suspend(None, inherited.clone());
             sources.change(&view.name, &action).await?;
         }
+        let reason = match view
+            .preview
+            .iter()
+            .any(|preview| preview.is_deletion_suspended)
+        {
+            true => "it would be deleted with its volumes; to delete it",
+            false => "its rule has `volumes: delete`; to resume it",
+        };
         output.warning(&format!(
-            "preview `{0}` stays suspended, because it would be deleted with its volumes; to delete it, run `orc git resume {0}`",
+            "preview `{0}` stays suspended, because {reason}, run `orc git resume {0}`",
             view.name
         ));
     }
@@ -147,6 +156,12 @@ async fn select_all(
         stack: None,
     });
     Ok(selections.collect())
+}
+
+/// Returns whether a preview has a suspension other than the one that it shares with its source.
+fn has_own_suspension(view: &SourceView) -> bool {
+    let mut stacks = view.stacks.values();
+    stacks.any(|stack| stack.suspension != view.suspension)
 }
 
 /// Suspends the stack of a command if it follows a source, and runs the command. A command that fails before it has changed

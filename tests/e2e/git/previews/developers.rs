@@ -1,6 +1,8 @@
 //! What developers do with previews, without a role on production.
 
-use super::{answers, delete, end, exec, file, follow, lacks, preview, previews, push, serves};
+use super::{
+    MANIFEST, answers, delete, end, exec, file, follow, lacks, preview, previews, push, serves,
+};
 use crate::support::{Dashboard, GitServer, Machine, eventually};
 
 #[test]
@@ -94,17 +96,15 @@ fn resuming_everything_keeps_a_preview_that_would_lose_its_volumes() {
         "volumes: delete, expire: 24h",
         "--interval 1s",
     );
-    let [kept, other] = ["preview/a", "preview/b"].map(|branch| {
+    let [kept, _] = ["preview/a", "preview/b"].map(|branch| {
         let commit = push(&machine, branch, &file("branch", ""));
         serves(&machine, branch, &commit, "branch")
     });
     exec(&machine, &kept, "write /data/row draft");
-    for (selection, name) in [("preview/b", other.as_str()), ("infra", "infra")] {
-        machine
-            .run(&format!("git suspend {selection}"))
-            .exits(0)
-            .says(&format!("until `orc git resume {name}`"));
-    }
+    machine
+        .run("git suspend infra")
+        .exits(0)
+        .says("until `orc git resume infra`");
     delete(&machine, "preview/a");
     // The branch of a preview has an expiry as long as the source knows it.
     eventually("the source has noticed the deletion", || {
@@ -121,7 +121,67 @@ fn resuming_everything_keeps_a_preview_that_would_lose_its_volumes() {
     machine
         .run("git resume preview/a")
         .exits(1)
-        .says("no source or preview for `preview/a`");
+        .says("no source or preview for `preview/a`")
+        .says("sync its source first");
+    end(&machine);
+}
+
+/// Starts a preview with data and the rule `volumes: delete`, and returns its name. Only syncs list the branches.
+fn preview_without_polling(machine: &Machine, server: &GitServer<'_>) -> String {
+    follow(machine, server, "volumes: delete", "--interval 99999h");
+    let commit = push(machine, "preview/a", &file("branch", ""));
+    machine.run("git sync").ok();
+    let name = serves(machine, "preview/a", &commit, "branch");
+    exec(machine, &name, "write /data/row draft");
+    name
+}
+
+fn change_rule(machine: &Machine, server: &GitServer<'_>, rule: &str) {
+    machine.file("source/orc.yaml", &MANIFEST.replace("MORE", rule));
+    server.push(&file("production", ""), "Change the rule");
+    machine.run("git sync").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn resuming_everything_keeps_a_preview_whose_branch_was_deleted_since_the_last_poll() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-resume-early");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let name = preview_without_polling(&machine, &server);
+    let command = format!("`orc git resume {name}`");
+    machine.run("git suspend preview/a").exits(0).says(&command);
+    machine.run("git suspend infra/shop").ok();
+    delete(&machine, "preview/a");
+    machine.run("git resume").exits(0).says(&command);
+    machine.run("git sync").ok();
+    assert_eq!(exec(&machine, &name, "cat /data/row"), "draft");
+
+    let commit = push(&machine, "preview/a", &file("again", ""));
+    change_rule(&machine, &server, "volumes: keep");
+    machine
+        .run("git resume")
+        .exits(0)
+        .never_says("stays suspended");
+    serves(&machine, "preview/a", &commit, "again");
+    end(&machine);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_preview_returns_with_its_data_after_a_wrong_expiry() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("preview-wrong-expiry");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let name = preview_without_polling(&machine, &server);
+    change_rule(&machine, &server, "volumes: delete, expire: 1s");
+    eventually("the preview has expired", || {
+        machine.run("git sync").ok();
+        previews(&machine).is_empty()
+    });
+    change_rule(&machine, &server, "volumes: delete, expire: 30d");
+    preview(&machine, "preview/a", "State", "healthy");
+    assert_eq!(exec(&machine, &name, "cat /data/row"), "draft");
     end(&machine);
 }
 
