@@ -64,7 +64,7 @@ Examples:
         /// Name of the user
         #[arg(value_name = "NAME")]
         user: String,
-        /// A role followed by stack names, or permissions [default: all]
+        /// A role followed by stack names, or permissions [default: all of a user's rights]
         #[arg(value_name = "RIGHTS")]
         rights: Vec<String>,
     },
