@@ -295,3 +295,21 @@ fn an_update_backs_up_a_stopped_database_and_reports_a_backup_that_it_skips() {
     release(4, "scale: 0").exits(0).says("not backed up");
     machine.run("status").says("not backed up before an update");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_with_a_dump_runs_a_changed_one_time_service() {
+    let machine = Machine::new("dump-and-once");
+    add_directory(&machine, "vault");
+    let options =
+        ", before_update: true, consistency: {dump: [echo, rows], load: [cat], covers: /data}";
+    let first = super::start_box(&machine, "", options);
+    for word in ["old", "new"] {
+        let task =
+            format!("  task: {{image: orc/demo, command: demo echo {word}, x-workload: once}}");
+        machine.compose(&format!("{first}{task}"));
+        machine.run("up -d --wait").ok();
+    }
+    machine.run("rollback --with-data -y").ok();
+    assert_eq!(machine.container("task")["State"], "exited");
+}
