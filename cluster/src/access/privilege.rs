@@ -26,8 +26,8 @@ enum Access {
     DashboardLogin,
     SharedVolume {
         volume: VolumeName,
-        /// The privileged service of another stack that uses it.
-        neighbor: Box<Privilege>,
+        /// The privileged service of another stack that uses it, if the user has a role on that stack.
+        neighbor: Option<Box<Privilege>>,
     },
 }
 
@@ -46,11 +46,11 @@ impl fmt::Display for Privilege {
             Access::Lan => f.write_str("has direct access to the node's LAN"),
             Access::DashboardLogin => f.write_str("signs users in to the dashboard"),
             Access::SharedVolume { volume, neighbor } => {
-                let stack = &neighbor.key.stack;
-                write!(
-                    f,
-                    "shares volume `{volume}` with stack `{stack}`, whose {neighbor}"
-                )
+                write!(f, "shares volume `{volume}` with ")?;
+                match neighbor {
+                    Some(other) => write!(f, "stack `{}`, whose {other}", other.key.stack),
+                    None => f.write_str("a privileged service of another stack"),
+                }
             }
         }
     }
@@ -85,11 +85,14 @@ impl Privilege {
                 self.key.stack,
                 Vec::from_iter(permits.iter().map(Permit::for_shell)).join(" ")
             ),
-            Access::SharedVolume { volume, neighbor } => match neighbor.access {
-                Access::Paths(..) => neighbor.hint(),
-                _ => format!(
+            Access::SharedVolume { volume, neighbor } => match neighbor {
+                Some(other) if matches!(other.access, Access::Paths(..)) => other.hint(),
+                Some(other) => format!(
                     "an admin can deploy stack `{}` without that access, or without volume `{volume}`",
-                    neighbor.key.stack
+                    other.key.stack
+                ),
+                None => format!(
+                    "an admin can deploy the other stack without that access or without volume `{volume}`, or allow any host paths that it mounts with `orc access grant --stack`"
                 ),
             },
             _ => "an admin can deploy the stack without that access, or move the service to a stack of its own".to_owned(),
@@ -228,7 +231,7 @@ impl State {
                 others.find_map(|other| self.privilege(other, &self.service(other)?.spec))?;
             let access = Access::SharedVolume {
                 volume: volume.clone(),
-                neighbor: Box::new(neighbor),
+                neighbor: caller.sees(&neighbor.key.stack).then(|| Box::new(neighbor)),
             };
             let key = key.clone();
             Some(Privilege { key, access })

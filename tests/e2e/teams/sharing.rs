@@ -258,7 +258,7 @@ fn a_refused_deployment_leaves_a_git_managed_stack_unconfined() {
 
 #[test]
 #[ignore = "slow"]
-fn a_refusal_names_the_privileged_stack_that_shares_a_volume() {
+fn a_refusal_names_a_privileged_stack_that_shares_a_volume_only_to_its_users() {
     let machine = Machine::new("shared-volume");
     let service = "image: orc/demo, command: demo sleep, stop_grace_period: 0s";
     machine.compose(&format!(
@@ -276,6 +276,15 @@ volumes: {{uploads: {{external: true, name: shop_uploads}}}}"
         machine.run("-p archive -f archive.yaml up -d --wait").ok();
     };
 
+    archive(", './copies:/copies']");
+    deploy()
+        .exits(1)
+        .says("shares volume `shop_uploads` with a privileged service of another stack")
+        .never_says("archive")
+        .never_says("`copy`")
+        .never_says("/copies");
+
+    machine.run("access grant ci read archive").ok();
     archive("], privileged: true");
     deploy()
         .exits(1)
