@@ -135,8 +135,11 @@ fn other_data_warnings(
                 let is_local_path = mount.kind == MountKind::Bind
                     && other.spec.path_kind(mount) != PathKind::Shared;
                 let is_on_other_disk = is_local_path && is_elsewhere;
-                let is_inside =
-                    |inner: Location| replaced.iter().any(|outer| outer.way_to(&inner).is_some());
+                let is_inside = |inner: Location| {
+                    // Users know which services of the stack share the same mount.
+                    let is_shared = stack.name == key.stack && replaced.contains(&inner);
+                    !is_shared && replaced.iter().any(|outer| outer.way_to(&inner).is_some())
+                };
                 !mount.read_only
                     && !is_expected
                     && !is_on_other_disk

@@ -101,6 +101,7 @@ fn a_restore_first_names_all_data_that_it_replaces() {
     let file = file
         + &service("db", "./host/db:/rows", &backup)
         + &service("reader", "./host/db:/rows:ro", "")
+        + &service("worker", "./host:/files", "")
         + &service("beside", "./host-2:/rows", "");
     machine.compose(&file).run("up -d --wait").ok();
     let other = service("db", "./host/other:/rows", "");
@@ -118,6 +119,7 @@ fn a_restore_first_names_all_data_that_it_replaces() {
             .says("also replaces the data of `db` in `/rows`")
             .says("also replaces the data of `blog/db` in `/rows`")
             .never_says("data of `reader`")
+            .never_says("data of `worker`")
             .never_says("data of `beside`")
             .never_says("data of `box`")
             .never_says("your shell");
