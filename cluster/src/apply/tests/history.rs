@@ -317,7 +317,6 @@ fn replicas_after_rollback(old: &Value, new: &Value, replicas: u32, is_automatic
     state.service(&key("web")).unwrap().replicas
 }
 
-/// Restores the first revision, as `orc rollback` does.
 #[test]
 fn a_rollback_makes_a_saved_state_due_again() {
     use crate::jobs::{Job, JobKey, Target};
@@ -365,6 +364,7 @@ fn a_rollback_makes_a_saved_state_due_again() {
     }
 }
 
+/// Restores the first revision, as `orc rollback` does.
 fn roll_back(state: &mut State) {
     let mut put = restore(state, 1);
     let view = state.stack_view(&key("web").stack, &Default::default());
