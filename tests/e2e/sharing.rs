@@ -194,6 +194,27 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
+fn up_ends_when_a_container_exits_with_the_owner_of_its_pid_namespace() {
+    let machine = Machine::new("pid-owner-exits");
+    machine.compose(
+        "
+services:
+  owner: {image: orc/demo, command: [demo, sleep, '1000']}
+  side: {image: orc/demo, command: [demo, sleep, '2000'], pid: 'service:owner', restart: always}
+",
+    );
+    machine.run("up -d --wait").ok();
+    let up = machine.start("up --no-color");
+    up.says("1/1 running");
+    machine.kill(machine.pids_of("sleep 1000")[0], "KILL");
+    eventually("`up` ends", || machine.pids_of("up --no-color").is_empty());
+    drop(up);
+    machine.run("ps -a").never_says("restarting");
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_process_namespace_can_be_joined_after_many_processes() {
     const LAST_PID: &str = "/proc/sys/kernel/ns_last_pid";
     if !std::path::Path::new(LAST_PID).exists() {

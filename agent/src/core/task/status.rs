@@ -264,6 +264,8 @@ impl LocalTask {
             None if self.starts.generation < task.generation => return None,
             // The record counts this start already, so the policy would see one attempt too many.
             None if self.starts.is_next_recorded => return Some(ended.at),
+            // It ended with a container whose namespaces it shares, and that one will not run again.
+            None if self.join_state.is_some() && self.report.blocked.is_some() => return None,
             None => restart_decision(task, &self.starts.record, ended),
         };
         match decision {
