@@ -269,10 +269,11 @@ impl AttachSession<'_> {
                 .is_some_and(|c| matches!(c.state, ContainerState::Restarting { .. }))
         };
         let mut tasks = tasks(self.watch.view(), &self.options.attached);
-        // Another command may be replacing or restarting the containers.
+        // Another command may be replacing or restarting the containers. A wait for a node may never end.
         let is_starting = || {
-            let convergence = self.condition.convergence(self.watch.view());
-            matches!(convergence, Convergence::Pending { .. })
+            let (condition, view) = (self.condition, self.watch.view());
+            matches!(condition.convergence(view), Convergence::Pending { .. })
+                && !condition.is_stalled(view)
         };
         self.start_reported
             && tasks.all(|view| !view.task.is_alive() && !waits(view))

@@ -132,6 +132,29 @@ fn a_rollback_gives_up_while_a_dependency_is_on_a_lost_node() {
 
 #[test]
 #[ignore = "slow"]
+fn an_attached_up_ends_while_a_dependency_is_on_a_lost_node() {
+    let mut cluster = Cluster::new("lost-attached", 1);
+    let db = "volumes: ['data:/data'], deploy: {placement: {constraints: [node.hostname == n2]}}";
+    let web = "depends_on: [db], deploy: {placement: {constraints: [node.hostname == n1]}}";
+    let n1 = cluster.on(1);
+    n1.compose(&crate::data::stack(&[("db", db), ("web", web)]));
+    n1.run("up -d --wait").ok();
+    let orc = n1.orc_path();
+    n1.shell(&format!("exec >out 2>&1; {orc} up web &")).ok();
+    eventually("`up` has attached", || {
+        n1.shell("cat out").stdout.matches("unchanged").count() >= 2
+    });
+    cluster.power_off(2);
+    let n1 = cluster.on(1);
+    eventually("the node is down", || {
+        n1.run("node ls").stdout.contains("down")
+    });
+    n1.run("stop web");
+    eventually("`up` ends", || n1.pids_of("up web").is_empty());
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_followed_stack_names_its_lost_node_also_during_an_election() {
     let cluster = Cluster::with_managers("lost-followed", 3, 0);
     let file = |version: u32| {
