@@ -130,7 +130,8 @@ impl Complaints {
     /// Returns why the call has failed, if restic has said so.
     pub(super) fn cause(&self, restic: &Restic) -> Option<String> {
         let (_, text) = self.cause.as_ref()?;
-        Some(match text.contains("unable to start the sftp session") {
+        let has_no_session = text.contains("unable to start the sftp session");
+        Some(match has_no_session && self.ssh_line.is_some() {
             true => self.connection_failure(restic),
             false => text.clone(),
         })

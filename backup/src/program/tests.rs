@@ -105,6 +105,8 @@ fn a_failed_connection_is_explained_by_ssh_and_is_not_damage() {
     let start = "Fatal: unable to open repository: unable to start the sftp session, error: EOF";
     let complaints = read(&[BANNER, closed, start]).unwrap();
     assert_eq!(complaints.cause(&restic()).unwrap(), expected);
+    let without_ssh = read(&[start]).unwrap().cause(&restic()).unwrap();
+    assert!(without_ssh.ends_with("error: EOF"), "{without_ssh}");
 
     let load = "Load(<data/e6dd77a072>, 771, 0) failed: ssh command exited: exit status 255";
     let error = read(&[BANNER, closed, load, CHECK_FAILED]).err().unwrap();
