@@ -22,6 +22,9 @@ fn a_task_waits_for_its_volume_after_its_node_left() {
     let (n1, n2) = (cluster.on(1), cluster.on(2));
     n1.compose(STACK);
     n1.orc(&["up", "-d"]).ok();
+    eventually("the job has finished", || {
+        n1.container("job")["State"] == "exited"
+    });
     let job = n1.container("job")["ID"].clone();
     n2.orc(&["leave"])
         .says("these volumes stay on this machine: shop_data");
