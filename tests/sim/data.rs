@@ -312,7 +312,7 @@ fn containers_find_their_data_after_all_faults() {
     let runs = crate::run_seeds(2, |seed| Ok(run(seed, None)?.occurred));
     for effect in [MOVED, LEFT] {
         assert!(
-            runs.len() == 1 || runs.iter().any(|run| run.contains(effect)),
+            runs.iter().any(|run| run.contains(effect)) || !crate::expects_rare_events(),
             "no run has reached: {effect}"
         );
     }

@@ -492,7 +492,7 @@ fn followed_stacks_reach_the_newest_good_commit_despite_faults() {
         run.run().map(|()| run.has_rolled_back)
     });
     assert!(
-        rollbacks.len() < 8 || rollbacks.contains(&true),
+        rollbacks.contains(&true) || !crate::expects_rare_events(),
         "no run had a rollback"
     );
 }

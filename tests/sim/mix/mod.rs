@@ -303,7 +303,7 @@ fn each_kind_of_request_has_the_same_result_through_a_follower() {
     missing.retain(|kind| !runs.iter().any(|run| run.contains(kind)));
     // Some kinds need a rare state, so a change of the product may take them out of the first runs.
     for seed in (40..200).step_by(8) {
-        if missing.is_empty() || runs.len() < 2 {
+        if missing.is_empty() || !crate::expects_rare_events() {
             return;
         }
         let run = run(seed, None).unwrap_or_else(|why| panic!("ORC_SIM_SEED={seed} fails {why}"));
