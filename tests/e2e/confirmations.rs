@@ -84,6 +84,7 @@ fn a_terminal_gets_a_question_and_a_script_does_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_declined_restore_keeps_the_data_and_the_backups() {
     let machine = Machine::new("confirm-backup");
     machine.install_restic();

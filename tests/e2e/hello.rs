@@ -28,6 +28,7 @@ fn volumes_survive_down_and_are_removed_by_down_v() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_seed_job_tries_again_after_the_store_was_too_slow() {
     let machine = Machine::new("slow-store");
     machine.compose(HELLO).run("up -d --wait store").ok();

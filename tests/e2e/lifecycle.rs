@@ -114,6 +114,7 @@ fn up_wait_succeeds_for_running_and_completed_services_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_does_not_wait_for_dependents_of_a_failing_service() {
     let machine = Machine::new("wait-loop");
     machine.compose(

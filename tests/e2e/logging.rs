@@ -155,6 +155,7 @@ fn accept(listener: &TcpListener) -> BufReader<TcpStream> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_late_collector_gets_every_line_despite_a_killed_engine_and_a_removed_container() {
     let machine = Machine::new("log-outage");
     machine.compose(

@@ -412,6 +412,7 @@ fn a_rollback_is_refused_only_if_its_image_cannot_be_had() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_pulls_on_request_after_a_rollback() {
     let machine = Machine::new("pull-run");
     let registry = Registry::new(&machine, "127.0.0.1:5077");

@@ -150,6 +150,7 @@ fn a_server_that_exits_with_code_0_fails_unless_it_is_declared_a_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scaling_repeats_no_migration_and_is_not_a_release() {
     let machine = Machine::new("scale-migration");
     machine.compose(

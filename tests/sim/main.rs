@@ -36,7 +36,7 @@ use serde_json::json;
 use world::{Setup, World};
 
 /// The number of seeds without `ORC_SIM_SEEDS`.
-const DEFAULT_SEEDS: u64 = 4;
+const DEFAULT_SEEDS: u64 = 2;
 /// The number of seeds that is sure to reach every fault and effect. `.ci/run` runs that many.
 const SEEDS: u64 = 12;
 

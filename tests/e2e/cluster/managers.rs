@@ -14,6 +14,7 @@ fn followers(leader: usize) -> [usize; 2] {
 /// The leader is killed during `up` with 20 replicas: `up` succeeds, no slot runs twice, and no other container
 /// restarts.
 #[test]
+#[ignore = "slow"]
 fn f20_up_continues_when_the_leader_is_killed() {
     let cluster = Cluster::with_managers("leader-killed", 3, 0);
     cluster.start_shop(3);

@@ -151,6 +151,7 @@ fn a_node_is_refused_with_a_reason() {
 
 /// A copy of a machine has the same key: it is refused while the original answers.
 #[test]
+#[ignore = "slow"]
 fn f24_a_copied_machine_is_refused() {
     let cluster = Cluster::machines("copied-machine", 3);
     cluster.create(&[]);

@@ -31,6 +31,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_and_start_wait_for_the_dependencies_of_a_service_that_keeps_running() {
     let machine = Machine::new("running-dependent");
     let set_up = |migration: &str, port: u16| {

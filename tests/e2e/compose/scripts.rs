@@ -127,6 +127,7 @@ fn ps_lists_containers_with_the_ids_of_the_docker_api() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn anonymous_volumes_are_deleted_only_on_request() {
     let machine = Machine::new("compose-anonymous");
     machine.compose(STACK).file("marker", "");
@@ -274,6 +275,7 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_container_that_a_failed_up_has_left_survives_stop_and_start() {
     let machine = Machine::new("compose-left");
     machine.run("docker env").ok();

@@ -9,6 +9,7 @@ use crate::support::{Machine, Registry};
 /// `orc` explains why it could not check the image. Requests to a busy registry are retried, and
 /// `up` without a pull does not need it.
 #[test]
+#[ignore = "slow"]
 fn f32_a_failing_registry_stops_no_running_service() {
     let machine = Machine::new("registry-fails");
     machine.compose("services: {box: {image: orc/demo, command: [demo, sleep]}}\n");

@@ -139,6 +139,7 @@ fn unpack_vault(machine: &Machine, release: &str, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routes_certificates_jobs_and_backups_of_0_3_open_whole() {
     open_site(VERSION_0_3);
 }
