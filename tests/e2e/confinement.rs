@@ -145,8 +145,8 @@ fn i386_program() -> Vec<u8> {
 #[cfg(target_arch = "x86_64")]
 fn programs_for_32_bits_run() {
     let machine = Machine::new("32-bits");
-    std::fs::write(machine.work().join("exit7"), i386_program()).expect("it can be written");
-    if machine.shell("chmod +x exit7 && ./exit7").code != 7 {
+    crate::support::write_program(&machine.work().join("exit7"), &i386_program());
+    if machine.shell("./exit7").code != 7 {
         skip::kernel_lacks("a kernel that runs programs for 32 bits");
     }
     machine.compose(

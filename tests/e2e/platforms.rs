@@ -1,9 +1,8 @@
 //! Images for amd64 and arm64 on a host with amd64. The programs are real, and the emulator is that of `qemu-user-static`.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 
-use crate::support::{Cluster, GitServer, Machine, eventually, program};
+use crate::support::{Cluster, GitServer, Machine, eventually, program, write_program};
 
 const APP: &str = "127.0.0.1:5000/team/app:1";
 const BOTH: &str = "platforms: [linux/amd64, linux/arm64]";
@@ -183,8 +182,7 @@ fn disguise_as_arm64(machine: &Machine) {
     for position in Vec::from_iter(memchr::memmem::find_iter(&code, b"amd64")) {
         code[position..position + 3].copy_from_slice(b"arm");
     }
-    fs::write(&path, code).expect("write the copy");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("make it executable");
+    write_program(&path, &code);
     machine.install(Some(&path));
 }
 

@@ -60,6 +60,20 @@ pub(crate) fn client() -> String {
     std::env::var("ORC_TESTS_CLIENT").unwrap_or_else(|_| program().to_owned())
 }
 
+/// Creates an executable file.
+///
+/// The kernel does not execute a file that is open for writing, and a process that another test is starting at the same
+/// moment inherits all open files. So this process never opens the file itself.
+pub(crate) fn write_program(path: &std::path::Path, code: &[u8]) {
+    let draft = path.with_extension("draft");
+    std::fs::write(&draft, code).expect("write the program");
+    let install = std::process::Command::new("install")
+        .args([&draft, path])
+        .status();
+    assert!(install.expect("coreutils is installed").success());
+    std::fs::remove_file(draft).expect("remove the draft");
+}
+
 /// Returns whether a line of the list is the beginning of this scenario's name.
 fn is_listed(list: &str) -> bool {
     let thread = std::thread::current();

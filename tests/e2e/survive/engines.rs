@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::kills::STACK;
-use crate::support::{Machine, eventually};
+use crate::support::{Machine, eventually, write_program};
 
 /// The bytes before the build ID in the ELF notes: the lengths of name and ID, `NT_GNU_BUILD_ID`,
 /// and `GNU`.
@@ -22,9 +22,7 @@ fn other_build(dir: &Path) -> PathBuf {
         None => bytes.push(0),
     }
     let path = dir.join("orc-next");
-    fs::write(&path, bytes).expect("room for another program");
-    fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
-        .expect("it is ours");
+    write_program(&path, &bytes);
     path
 }
 
