@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures GitOps against real git servers on loopback. Needs `git`, `curl`, `openssl` and `python3`.
+# Measures GitOps against real git servers on loopback. Needs `git`, `curl`, `openssl`, `python3`, and apt for sshd.
 # All parts together take about nine minutes.
 #
 #   benches/gitops.sh [push] [previews] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
@@ -8,6 +8,8 @@
 set -euo pipefail
 RUNS=${RUNS:-20}
 source "$(dirname "$0")/lib.sh"
+export SSHD_PACKAGE=${orc%/*/*}/tmp/sshd
+tests/git/ssh-server "$work"
 own_machine "$@"
 servers=$PWD/tests/git count=${STACKS:-200} commits=${COMMITS:-1000} idle=${IDLE:-60} http=http://127.0.0.1:3000
 unset http_proxy HTTP_PROXY
@@ -184,10 +186,6 @@ measure_repositories() {
     commit first
     follow_all http "$http/"
     reset
-    if [ ! -x /usr/sbin/sshd ]; then
-        echo 'skipped ssh: install the package `openssh-server`' >&2
-        return
-    fi
     read -r host_key < <(sleep infinity | "$servers/ssh-server" "$work/served" 127.0.0.1:22)
     ssh-keygen -q -t ed25519 -N '' -f "$work/key"
     cp "$work/key.pub" "$work/served/authorized_keys"
