@@ -108,7 +108,7 @@ impl ClusterVersion {
     /// On a single machine, further containers of a service get the image of its first one.
     pub(crate) const DEPLOYED_IMAGES: Self = Self(0, 5);
     /// The version of this program.
-    pub const CURRENT: Self = Self(0, 5);
+    pub const CURRENT: Self = Self(0, 6);
 
     /// Parses the version of a release: `0.2` or `0.2.1`.
     #[must_use]
