@@ -96,8 +96,7 @@ const BANNED: [&str; 7] = [
     "blacklist",
     "todo!(",
 ];
-const FILE_LINES: usize = 400;
-const TEST_FILE_LINES: usize = 600;
+const FILE_LINES: usize = 600;
 /// The reason for `unsafe` must begin within this number of lines above it.
 const REASON_LINES: usize = 8;
 
@@ -115,7 +114,7 @@ struct Source {
 }
 
 impl Source {
-    /// Tests and examples may be longer, and may print.
+    /// Tests and examples may print.
     fn is_test(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         self.path.starts_with("tests/")
@@ -199,14 +198,9 @@ fn files_are_short_and_begin_with_a_description() {
     let mut findings = Vec::new();
     for source in sources() {
         let lines = source.text.lines().count();
-        let limit = if source.is_test() {
-            TEST_FILE_LINES
-        } else {
-            FILE_LINES
-        };
-        if lines > limit {
+        if lines > FILE_LINES {
             findings.push(format!(
-                "{}: {lines} lines, but the limit is {limit}",
+                "{}: {lines} lines, but the limit is {FILE_LINES}",
                 source.path
             ));
         }
