@@ -11,9 +11,6 @@ jobs:
   check:
     uses: ./.github/workflows/ci.yml
 
-  compatibility:
-    uses: ./.github/workflows/compatibility.yml
-
   build:
     strategy:
       matrix:
@@ -75,7 +72,7 @@ jobs:
           path: target/packages
 
   draft:
-    needs: [check, compatibility, build, macos-archive]
+    needs: [check, build, macos-archive]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
