@@ -11,7 +11,6 @@
 #[macro_use]
 extern crate skip;
 
-#[doc(hidden)] // Only for orc's own crates.
 pub mod access;
 pub mod assignments;
 pub mod chunks;
@@ -45,7 +44,6 @@ pub mod x509;
 pub use clock::{now, now_ms};
 pub use identity::{Identity, SharedIdentity};
 pub use router::Router;
-#[doc(hidden)] // Only for orc's own crates.
 #[cfg(target_os = "linux")]
 pub use steady_clock::SteadyClock;
 pub use units::size_text;
@@ -75,7 +73,6 @@ pub mod control {
 }
 
 /// Users and the audit log (`proto/access.proto`).
-#[doc(hidden)] // Only for orc's own crates.
 #[allow(
     unreachable_pub,
     clippy::all,
@@ -303,7 +300,6 @@ mod limited {
         crate::managers::recovery_server::Recovery
     );
 }
-#[doc(hidden)]
 pub use limited::{access_client, access_server};
 pub use limited::{
     admission_client, admission_server, control_client, control_server, dispatch_client,

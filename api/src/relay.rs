@@ -17,7 +17,6 @@ pub type Request = http::Request<Body>;
 pub type Response = http::Response<Body>;
 
 /// The header with the id of the node that a request is for. Without it, the request is for the node that receives it.
-#[doc(hidden)]
 pub const NODE_HEADER: &str = "orc-node";
 /// The header in which a node states the highest epoch that it knows.
 pub const EPOCH_HEADER: &str = "orc-epoch";

@@ -31,7 +31,6 @@ pub struct Users {
 
 impl Client {
     /// Returns the name and the rights of this client. Fails with `Unimplemented` on a worker and on an earlier release.
-    #[doc(hidden)]
     pub async fn identify(&mut self) -> Result<Caller, Status> {
         let identity = self.access.identify(Empty {}).await?.into_inner();
         from_json(&identity.caller_json, "the caller")
@@ -39,13 +38,11 @@ impl Client {
 
     /// Returns whether this client has a role, so that a command can leave out an optional step. The engine decides in
     /// any case, so this is true if it cannot tell.
-    #[doc(hidden)]
     pub async fn can(&mut self, role: Role, stack: Option<&StackName>) -> bool {
         let caller = self.identify().await.ok();
         caller.is_none_or(|caller| caller.can(role, stack))
     }
 
-    #[doc(hidden)]
     pub async fn users(&mut self) -> Outcome<Users> {
         let reply = self.access.list_users(Empty {}).await;
         let users = self.access_reply(reply, "cannot list the users").await?;
@@ -57,7 +54,6 @@ impl Client {
     }
 
     /// Returns the permissions and the confinement of the stacks that this client has a role on.
-    #[doc(hidden)]
     pub async fn stack_rights(&mut self) -> Outcome<BTreeMap<StackName, RightsView>> {
         let reply = self.access.list_stacks(Empty {}).await;
         let stacks = self
@@ -81,7 +77,6 @@ impl Client {
         }
     }
 
-    #[doc(hidden)]
     pub async fn change_access(&mut self, action: &Action, doing: &str) -> Outcome {
         let action_json = to_json(action);
         let reply = self.access.change(ChangeRequest { action_json }).await;
@@ -89,7 +84,6 @@ impl Client {
     }
 
     /// Returns entries of the audit log, the oldest first.
-    #[doc(hidden)]
     pub async fn audit_log(&mut self, query: &AuditQuery) -> Outcome<Vec<AuditEntry>> {
         let query_json = to_json(query);
         let reply = self.access.read_log(LogRequest { query_json }).await;
@@ -100,7 +94,6 @@ impl Client {
     }
 
     /// Returns a link that signs a user in to the dashboard, and that user. `None` means this client's user.
-    #[doc(hidden)]
     pub async fn login_link(&mut self, user: Option<&str>) -> Outcome<(String, String)> {
         let user = user.unwrap_or_default().to_owned();
         let reply = self.access.create_link(LinkRequest { user }).await;
@@ -111,21 +104,18 @@ impl Client {
     }
 
     /// Exchanges the token of a link for that of a session.
-    #[doc(hidden)]
     pub async fn sign_in(&mut self, token: &str) -> Outcome<String> {
         let text = token.to_owned();
         let reply = self.access.sign_in(Token { text }).await;
         Ok(self.access_reply(reply, "cannot sign in").await?.text)
     }
 
-    #[doc(hidden)]
     pub async fn sign_out(&mut self) -> Outcome {
         let reply = self.access.sign_out(Empty {}).await;
         self.access_reply(reply, "cannot sign out").await.map(drop)
     }
 
     /// Waits until the shared dashboard and the reverse proxy in front of it run.
-    #[doc(hidden)]
     pub async fn await_dashboard(&mut self, output: &dyn Report) -> Outcome {
         let key = dashboard_service();
         let mut watch = StackWatch::open(self, &key.stack.0).await?;

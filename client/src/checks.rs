@@ -19,7 +19,6 @@ use crate::{Client, Reply, now_ms};
 
 /// A problem of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NodeProblem {
     /// The name of the node.
     pub node: String,
@@ -147,7 +146,6 @@ impl Nodes {
     }
 
     /// Changes the memory ceilings that a request names, and returns the memory usage of each node.
-    #[doc(hidden)]
     pub async fn memory(&self, request: MemoryRequest) -> Vec<(&str, Outcome<MemoryReply>)> {
         let ask = async |(name, mut client): (_, Client)| {
             let reply = client.node.memory(client.request(request)).await;

@@ -53,7 +53,6 @@ type Download = dyn Fn(&str) -> Option<Result<PathBuf, String>> + Send + Sync;
 static DOWNLOAD: OnceLock<Box<Download>> = OnceLock::new();
 
 /// Lets the projects of this process's user include URLs. See [`compose_spec::Files::download`].
-#[doc(hidden)] // Only for the command line.
 pub fn download_includes_with(download: Box<Download>) {
     DOWNLOAD.get_or_init(|| download);
 }

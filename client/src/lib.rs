@@ -16,7 +16,6 @@
 #[cfg(test)]
 extern crate skip;
 
-#[doc(hidden)] // Only for orc's own crates.
 pub mod access;
 pub mod activity;
 pub mod audit;
@@ -32,7 +31,6 @@ pub mod container_events;
 mod convergence_tests;
 pub mod docker;
 pub mod engine;
-#[doc(hidden)] // Only for orc's own crates.
 pub mod event;
 pub mod exec_session;
 pub mod failure;
@@ -42,7 +40,6 @@ pub mod files;
 mod fuzz;
 pub mod history;
 mod host;
-#[doc(hidden)] // Only for orc's own crates.
 pub mod host_check;
 pub mod http;
 mod image_names;
@@ -90,7 +87,6 @@ pub use checks::NodeProblem;
 pub use client::{Client, incompatible_reply, refusal};
 pub use cluster::{convergence, step};
 pub use host::architecture;
-#[doc(hidden)] // Only for orc's own crates.
 pub use host::scheduling::cluster_rules;
 pub use refusal::{Kind, Reply};
 pub use site::Site;

@@ -75,7 +75,6 @@ impl Client {
     }
 
     /// Returns the end of the engine's own log.
-    #[doc(hidden)] // Only for `orc engine logs`.
     pub async fn engine_log(&mut self) -> Outcome<Vec<u8>> {
         let request = api::membership::EngineLogRequest {};
         let reply = self.membership.engine_log(request).await;
@@ -83,7 +82,6 @@ impl Client {
     }
 
     /// Asks the engine to check its host. Returns `None` if the engine is older than 0.4.
-    #[doc(hidden)] // Only for `orc doctor`: `host_check` defines both JSON documents.
     pub async fn diagnose(&mut self, scope_json: Vec<u8>) -> Outcome<Option<Vec<u8>>> {
         let request = api::membership::DiagnoseRequest { scope_json };
         match self.membership.diagnose(request).await {

@@ -32,7 +32,6 @@ impl Receiver {
 
 /// The options of a new receiver.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ReceiverOptions {
     /// `None` chooses the format by the URL.
     pub format: Option<ReceiverFormat>,

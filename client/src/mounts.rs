@@ -19,7 +19,6 @@ use crate::report::Report;
 
 impl Client {
     /// Returns whether [`Client::replaced_mounts`] asks about a task.
-    #[doc(hidden)] // Only for orc's own crates.
     #[must_use]
     pub fn checks_mounts_of(task: &Task) -> bool {
         let stack = &task.service.stack;
@@ -32,7 +31,6 @@ impl Client {
 
     /// Asks the nodes which running containers have other files than those at their host paths. Returns one problem for
     /// each such service. A node that does not answer has none.
-    #[doc(hidden)] // Only for orc's own crates.
     pub async fn replaced_mounts(&self, mut tasks: Vec<Task>) -> Vec<Problem> {
         tasks.retain(Self::checks_mounts_of);
         let end = Instant::now() + CHECK_ANSWER;

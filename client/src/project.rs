@@ -283,7 +283,6 @@ pub fn docker_config() -> Option<PathBuf> {
 }
 
 /// Returns the content of Docker's configuration file; null if it is missing or invalid.
-#[doc(hidden)] // Only for orc's own crates.
 pub fn docker_settings() -> serde_json::Value {
     let read = |path: PathBuf| {
         host_ops::file::read_regular(&path, crate::limits::DOCKER_CONFIG_BYTES).ok()

@@ -7,7 +7,6 @@ use crate::failure::{Failure, Outcome};
 
 /// The class of a refusal, for front ends that answer with a status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     NotFound,
     /// The current state does not allow the request.

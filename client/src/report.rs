@@ -27,23 +27,19 @@ pub trait Report: Sync {
     }
 
     /// Like [`Report::progress`], for a phase that events or [`crate::Site::observe`] describe as well.
-    #[doc(hidden)]
     fn progress_or_events(&self) -> Box<dyn Renderer> {
         self.progress()
     }
 
     /// Reports a fact that the progress shows as text.
-    #[doc(hidden)]
     fn event(&self, _event: Event) {}
 
     /// Reports a fact that has no progress, either as an event or as a note.
-    #[doc(hidden)]
     fn event_or_note(&self, _event: Event, text: &str) {
         self.note(text);
     }
 
     /// Reports a part of a dry run, either as events or as lines.
-    #[doc(hidden)]
     fn planned(&self, _events: &[Event], text: &str) {
         text.lines().for_each(|line| self.line(line));
     }

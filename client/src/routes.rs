@@ -33,7 +33,6 @@ impl Client {
     }
 
     /// Returns the settings of the reverse proxy.
-    #[doc(hidden)]
     pub async fn route_settings(&mut self) -> Outcome<cluster::routes::Settings> {
         let request = RoutesRequest {
             only_settings: true,

@@ -90,7 +90,6 @@ pub enum ChangeKind {
     /// Changes the managers of the cluster.
     Managers(crate::ManagersAction),
     /// Changes users, dashboard logins or the audit log.
-    #[doc(hidden)]
     Access(Box<crate::access::Action>),
     /// A request with a random id. A manager may repeat it after a change of leader, and it has its effect only once.
     /// With several managers, every request has this wrapper. [`crate::State::apply`] opens it before any rule runs.

@@ -19,7 +19,6 @@ const RANDOM_NAME_LENGTH: usize = 64;
 
 /// The place of a standalone container in a Compose project.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ComposeLabels {
     /// The project and the service.
     pub service: ServiceKey,
@@ -150,7 +149,6 @@ fn belongs_to(owner: &StackName, labels: &BTreeMap<String, String>, stack: &Stac
 }
 
 /// A standalone container that has a place in a Compose project.
-#[non_exhaustive]
 pub struct ComposeContainer<'a> {
     /// The container's key in the standalone stack.
     pub key: ServiceKey,

@@ -47,7 +47,6 @@ pub(crate) struct Detection {
 
 /// A longer timeout that a user has lowered. Nodes may still hold leases of its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FormerTimeout {
     pub timeout: NodeTimeout,
     /// The change that has lowered it last.
@@ -69,14 +68,12 @@ impl State {
     }
 
     /// Returns the longer timeout whose leases may not have ended yet.
-    #[doc(hidden)] // Only for the manager.
     #[must_use]
     pub fn former_node_timeout(&self) -> Option<FormerTimeout> {
         self.detection.former
     }
 
     /// Returns the highest node timeout under which a node may have got its lease.
-    #[doc(hidden)] // Only for the manager.
     #[must_use]
     pub fn longest_node_timeout(&self) -> NodeTimeout {
         let former = self.detection.former.map(|former| former.timeout);
@@ -84,7 +81,6 @@ impl State {
     }
 
     /// Returns roughly how long a lease lasts, for messages.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn lease_in_words(&self) -> String {
         match self.longest_node_timeout().scale(LEASE_MS) / 1_000 {
@@ -95,13 +91,11 @@ impl State {
     }
 
     /// Returns the nodes that have a [`State::returned_at`].
-    #[doc(hidden)] // Only for the scheduler.
     pub fn returned_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.detection.outages.keys().copied()
     }
 
     /// Returns when a node last came back after it was down.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn returned_at(&self, node: NodeId) -> Option<Timestamp> {
         Some(self.detection.outages.get(&node)?.last()?.until)

@@ -37,7 +37,6 @@ pub enum Event {
     /// A job or a target of backups changed.
     Jobs,
     /// A user, a dashboard login or the audit log changed.
-    #[doc(hidden)]
     Access,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,

@@ -73,7 +73,6 @@ pub enum Lease {
 
 impl State {
     /// Returns a task that must be gone before an exclusive service gets its first one, because the service may be its new name.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn removed_exclusive_task(&self, key: &crate::ServiceKey) -> Option<&crate::Task> {
         let is_new = self.tasks_of(key).next().is_none();

@@ -20,7 +20,6 @@ pub(crate) const INTERFACES: &str = "/sys/class/net/";
 
 /// The parsed driver options of such a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lan {
     /// The driver and its mode.
     pub driver: Driver,
@@ -85,7 +84,6 @@ pub enum IpvlanFlag {
 /// A driver option that a network cannot have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`driver_opts.{option}` {reason}")]
-#[non_exhaustive]
 pub struct OptionError {
     /// The name of the option.
     pub option: String,

@@ -60,7 +60,6 @@
 //! - **Version:** The log index of an object's last change. A change that is based on an older version is *stale*.
 //! - **Weight:** A task's share of new connections, relative to the service's other replicas.
 
-#[doc(hidden)] // Only for orc's own crates.
 pub mod access;
 mod apply;
 mod apply_stack;
@@ -84,14 +83,12 @@ mod from_project;
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod hash;
-#[doc(hidden)] // Only for orc's own crates.
 pub mod health;
 mod heartbeat;
 mod id;
 mod import;
 mod index;
 pub mod jobs;
-#[doc(hidden)] // Only for orc's own crates.
 pub mod lan;
 pub mod limits;
 pub mod load;
@@ -133,7 +130,6 @@ pub use apply_stack::ApplyStack;
 pub use bundle::Bundle;
 pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
 pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
-#[doc(hidden)] // Only for orc's own crates.
 pub use clock::ClockOffset;
 pub use compose_labels::{ComposeContainer, ComposeLabels};
 pub use compose_spec::{OnUnhealthy, Probe};

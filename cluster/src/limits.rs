@@ -45,7 +45,6 @@ pub(crate) const RELEASED_NODE_TIMEOUT_MS: u64 = 2_000;
 /// The node timeouts that users can set. With the highest, a lease is still shorter than that for a planned stop.
 pub(crate) const NODE_TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u64> = 2_000..=180_000;
 /// Milliseconds for which a heartbeat allows exclusive tasks to run.
-#[doc(hidden)] // Only for the manager.
 pub const LEASE_MS: u64 = 30_000;
 /// A node is flapping if it has returned from this many outages within [`FLAPPING_MS`].
 pub(crate) const FLAPPING_OUTAGES: usize = 3;
@@ -68,7 +67,6 @@ pub const WATCH_MS: u64 = 60_000;
 /// Milliseconds for which a watched container may be unhealthy, or wait for its restart.
 pub(crate) const WATCH_DOWN_MS: u64 = 20_000;
 /// Milliseconds after its end for which a watch follows up on the faults that began during it, at most.
-#[doc(hidden)]
 pub const FOLLOW_UP_MS: u64 = 5 * 60_000;
 /// Milliseconds that the result of a health check needs to reach the leader.
 pub(crate) const REPORT_MS: u64 = 2_000;
@@ -87,7 +85,6 @@ pub(crate) const DEFAULT_STOP_MS: u64 = 10_000;
 /// Exits and unhealthy periods that the state keeps for each task.
 pub(crate) const DOWNTIMES: usize = 20;
 /// Milliseconds after the start of a container for which its agent looks for an open port.
-#[doc(hidden)]
 pub const LISTEN_SCAN_MS: u64 = 10 * 60_000;
 /// Milliseconds for which commands keep waiting for a rollout that an outside cause has paused.
 pub(crate) const PAUSE_PATIENCE_MS: u64 = 15_000;
@@ -201,7 +198,6 @@ pub(crate) const PATTERN_BYTES: usize = 255;
 /// Milliseconds for which a login link is valid.
 pub(crate) const LOGIN_LINK_MS: u64 = 5 * 60_000;
 /// Milliseconds for which a dashboard session is valid.
-#[doc(hidden)]
 pub const SESSION_MS: u64 = 12 * 3_600_000;
 /// Sessions of one user, and also unused links.
 pub(crate) const LOGINS_PER_USER: usize = 16;

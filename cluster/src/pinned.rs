@@ -47,7 +47,6 @@ impl State {
 
     /// Adapts the state of a [`crate::jobs::Recovery`] to the images that its backup has brought. `loaded` has their ids by
     /// their former ids, because saving changes the id of an image with the built-in layer.
-    #[doc(hidden)] // Only for the job controller.
     pub fn adopt_restored_images(&mut self, loaded: &BTreeMap<String, String>) {
         let (mut renamed, mut unpinned) = (Vec::new(), BTreeSet::new());
         for (key, service) in self.services() {
@@ -92,7 +91,6 @@ fn follows_tag(spec: &ServiceSpec) -> bool {
 }
 
 /// Returns whether a build or a pull can give this name to another release.
-#[doc(hidden)]
 #[must_use]
 pub fn can_move(name: &str) -> bool {
     !name.contains('@') && !units::is_built_in_image(name) && !crate::has_source_tag(name)

@@ -48,8 +48,6 @@ pub struct Store {
 
 /// A process that the kernel has killed for lack of memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct OomKill {
     /// `None` for a build step.
     pub(crate) task: Option<TaskId>,
@@ -68,8 +66,6 @@ impl OomKill {
 /// The limit whose exhaustion has led to a kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-#[doc(hidden)]
 pub enum MemoryLimit {
     /// The container's own limit.
     Container,
@@ -84,7 +80,6 @@ pub enum MemoryLimit {
 /// The reason why the containers on a node may be cut off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum NetworkFault {
     /// The node cannot set up its network, and keeps trying.
     Broken { cause: String },
@@ -158,7 +153,6 @@ impl State {
     }
 
     /// Returns the memory that the containers of a node can use.
-    #[doc(hidden)]
     #[must_use]
     pub fn usable_memory_bytes(&self, node: &crate::Node) -> u64 {
         let reserved = self

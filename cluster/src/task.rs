@@ -280,7 +280,6 @@ impl Task {
 
     /// Returns whether the container has survived SIGKILL, because a process waits in the kernel. Waiting for it may never
     /// end.
-    #[doc(hidden)] // Only for the scheduler and the client.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
         const SIGKILL: i32 = 9;

@@ -87,18 +87,14 @@ impl ClusterVersion {
     /// Stores [`crate::health::Facts`], and judges rollouts by them.
     pub(crate) const HEALTH_FACTS: Self = Self(0, 5);
     /// Checks the data behind mounts and the content of backups.
-    #[doc(hidden)]
     pub const DATA_CHECKS: Self = Self(0, 5);
     /// Adds [`crate::NetworkFault`], forwarded probes and the node timeout. Keeps a replica on a node that returns.
-    #[doc(hidden)]
     pub const HOSTS: Self = Self(0, 5);
     /// Stores permissions, image names and the confinement on stacks instead of on users and specs.
-    #[doc(hidden)]
     pub const STACK_RIGHTS: Self = Self(0, 5);
     /// Nodes report out-of-memory kills, their memory reserve and what fills their disk. A full disk holds back new previews.
     pub(crate) const MEMORY_REPORTS: Self = Self(0, 5);
     /// Stores the output of a source's failed build. Previews restore backups, and keep their volumes if `expire` shrinks.
-    #[doc(hidden)]
     pub const PREVIEW_TOOLS: Self = Self(0, 5);
     /// Scaling keeps the replicas that exist, `--no-recreate` adds replicas of the new version, and a removed container
     /// frees its name.

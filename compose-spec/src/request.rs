@@ -56,12 +56,10 @@ pub struct LoadRequest {
 
 /// Further options for [`crate::load_with`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LoadOptions {
     /// `--no-deps`: remove the dependencies of the selected services, see [`Loaded::skipped_dependencies`].
     pub no_deps: bool,
     /// With `no_deps`: leave the removed services in `depends_on`, for a caller that stores the start order.
-    #[doc(hidden)] // Only for the client.
     pub keeps_depends_on: bool,
 }
 
@@ -81,7 +79,6 @@ pub struct Loaded {
     /// The Compose files that were loaded, in order of merging.
     pub files: Vec<PathBuf>,
     /// The files that `--env-file` or `COMPOSE_ENV_FILES` names, as absolute paths.
-    #[doc(hidden)]
     pub env_files: Vec<PathBuf>,
     /// Services whose profiles are not enabled.
     pub disabled: BTreeSet<String>,

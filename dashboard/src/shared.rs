@@ -42,7 +42,6 @@ struct Shared {
 }
 
 /// Serves the dashboard for a host name. Returns only if it cannot listen.
-#[doc(hidden)]
 pub async fn serve_shared(host: &str, user_header: Option<&str>) -> Outcome {
     let shared = Arc::new(Shared {
         host: host.to_owned(),

@@ -33,7 +33,6 @@ static SKIPPED: Mutex<BTreeMap<String, Vec<String>>> = Mutex::new(BTreeMap::new(
 struct Skipped;
 
 /// Runs the body of a test.
-#[doc(hidden)]
 pub fn run(body: impl FnOnce()) {
     let start = Instant::now();
     match catch_unwind(AssertUnwindSafe(body)) {

@@ -22,14 +22,12 @@ const PREVIEW_PREFIX: &str = "preview:";
 
 impl Restriction {
     /// Returns the value of [`Restriction::source`] for the previews of a source.
-    #[doc(hidden)]
     #[must_use]
     pub fn previews_of(source: &str) -> String {
         format!("{PREVIEW_PREFIX}{source}")
     }
 
     /// Returns whether this is the restriction of a preview.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_for_preview(&self) -> bool {
         self.source.starts_with(PREVIEW_PREFIX)
@@ -45,7 +43,6 @@ impl Restriction {
     }
 
     /// Returns the reason for the restriction, as the start of a sentence.
-    #[doc(hidden)]
     #[must_use]
     pub fn subject(&self) -> String {
         match self.user() {
@@ -56,7 +53,6 @@ impl Restriction {
     }
 
     /// Returns the start of the command that gives a permit.
-    #[doc(hidden)]
     #[must_use]
     pub fn grant_command(&self) -> String {
         match self.user() {

@@ -21,7 +21,6 @@ pub struct Daemon {
 
 impl Daemon {
     /// Returns the daemon at `DOCKER_HOST` or at the usual path, without asking it. The API of orc itself does not count.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn find(dirs: &Dirs) -> Option<Self> {
         let is_other = |path: &String| host_ops::file::is_other_socket(path.as_ref(), &dirs.run);
         // A `DOCKER_HOST` that names a remote or missing daemon does not mean the local one.
@@ -90,7 +89,6 @@ impl Daemon {
     }
 
     /// Returns the Compose project with this name if it runs, or all projects that have containers.
-    #[doc(hidden)] // Only for orc's own crates.
     pub async fn projects(&self, name: Option<&str>, output: &dyn Report) -> Vec<Project> {
         let mut projects = BTreeMap::<String, Project>::new();
         for container in self.compose_containers(name, output).await {
@@ -112,7 +110,6 @@ impl Daemon {
     }
 
     /// Returns commands that import a project or stop it in Docker. They also work if `docker` and `docker compose` both run orc.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn import_or_stop_hint(&self, project: &str) -> String {
         let docker = format!("docker -H unix://{}", self.socket.display());
         format!(
@@ -123,7 +120,6 @@ impl Daemon {
 }
 
 /// A Compose project in Docker.
-#[doc(hidden)] // Only for orc's own crates.
 pub struct Project {
     pub name: String,
     pub directory: Option<String>,

@@ -4,8 +4,6 @@ pub mod access;
 pub mod container;
 pub mod daemon;
 pub mod event;
-// Hidden, so that `Image` can still gain fields.
-#[doc(hidden)]
 pub mod image;
 pub mod network;
 mod times;
@@ -17,7 +15,6 @@ use cluster::StackName;
 pub use times::{ago, rfc3339, time};
 
 /// Docker Compose's label for the project that created an object.
-#[doc(hidden)] // Only for orc's own crates.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.

@@ -130,7 +130,6 @@ impl Dirs {
     }
 
     /// Returns the path of the socket whose connections begin with the name of their user.
-    #[doc(hidden)]
     pub fn user_socket(&self) -> PathBuf {
         self.run.join("user.sock")
     }

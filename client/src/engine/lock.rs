@@ -117,7 +117,6 @@ pub fn close_to_others(data: &Path) -> Outcome<bool> {
 }
 
 /// Returns the result of [`close_to_others`] without changing anything.
-#[doc(hidden)] // Only for the engine's host check.
 pub fn needs_closing(data: &Path) -> Outcome<bool> {
     let doing = || format!("cannot inspect the data directory `{}`", data.display());
     if fs::metadata(data).doing(doing)?.mode() & 0o077 == 0 {

@@ -99,7 +99,6 @@ impl Service {
     }
 
     /// Returns whether systemd is starting the service, or is about to try again after a failure.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn is_starting(&self) -> bool {
         self.init == Init::Systemd && self.property(&self.name, "ActiveState") == "activating"
     }

@@ -15,7 +15,6 @@ use crate::{Client, history, refusal};
 
 /// The options of [`Lines::search`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Search {
     /// A regular expression; empty means all lines.
     pub pattern: String,

@@ -7,7 +7,6 @@ const MARK: &str = "#orc-format=";
 
 /// The form in which a receiver expects messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReceiverFormat {
     /// All fields of a message. Mattermost and similar chats show its `text`.
     Json,

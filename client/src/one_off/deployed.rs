@@ -39,7 +39,6 @@ pub fn of_running_at(
 }
 
 /// Like [`of_running_at`], with the stack's volumes by their keys. Also returns a request with the files to upload.
-#[doc(hidden)]
 pub fn of_deployed(
     site: &Site,
     (running, stack_volumes): (&ServiceSpec, &BTreeMap<String, VolumeName>),

@@ -18,7 +18,6 @@ enum LocalRelease {
 }
 
 /// Returns the deployed stack with its exact images, if `local` is the version of a service that a rollback has replaced.
-#[doc(hidden)]
 pub async fn restored_stack(
     client: &mut Client,
     stack: &StackName,
@@ -57,7 +56,6 @@ pub async fn restored_stack(
 
 /// Keeps a container from running an image that a rollback has replaced in another service. A tool in a profile often
 /// shares the image of the application, but is not deployed.
-#[doc(hidden)]
 pub async fn avoid_rejected_image(
     client: &mut Client,
     stack: &StackName,

@@ -51,7 +51,6 @@ pub(super) fn declarations(names: &BTreeSet<&str>) -> String {
 }
 
 /// Creates the missing volumes that `-v` names. They belong to no stack, so `down -v` keeps them.
-#[doc(hidden)]
 pub async fn create_volumes(
     client: &mut Client,
     spec: &ServiceSpec,

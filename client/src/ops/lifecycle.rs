@@ -325,7 +325,6 @@ impl Target {
     }
 
     /// Warns about the volumes that [`Target::remove_anonymous`] had to keep, because other containers mount them.
-    #[doc(hidden)]
     pub async fn warn_of_kept_volumes(
         &mut self,
         slots: &[(String, Option<u32>)],

@@ -53,7 +53,6 @@ pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot)
 
 /// Returns the effects of a restore on these stacks that a user may not expect. `old_spec` is the service in the revision
 /// that a rollback returns to.
-#[doc(hidden)] // Only for orc's own crates.
 pub fn warnings_among(
     stacks: &[&StackView],
     key: &ServiceKey,

@@ -105,14 +105,12 @@ impl Scope {
     }
 
     /// Applies `--remove-orphans` of `down`.
-    #[doc(hidden)]
     pub fn set_removes_orphans(&mut self, removes_orphans: bool) {
         self.removes_orphans = removes_orphans;
     }
 
     /// Lets `down -v` refuse the stack of another project. Scripts get a warning, because CI runs one project from several
     /// checkouts.
-    #[doc(hidden)]
     pub fn set_interactive(&mut self, is_interactive: bool) {
         self.is_interactive = is_interactive;
     }

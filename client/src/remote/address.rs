@@ -71,7 +71,6 @@ impl FromStr for Address {
 
 impl Address {
     /// Returns a separate address for each host.
-    #[doc(hidden)] // Only for `orc server`.
     #[must_use]
     pub fn split(&self) -> Vec<Self> {
         let single = |host: &String| Self {
@@ -83,7 +82,6 @@ impl Address {
     }
 
     /// Returns the first host as `HOST[:PORT]`, and the data directory.
-    #[doc(hidden)] // Only for `orc server`.
     #[must_use]
     pub fn parts(&self) -> (&str, Option<&str>) {
         (
@@ -93,7 +91,6 @@ impl Address {
     }
 
     /// Returns the `ssh` command that logs in to the first host. The caller adds the remote command.
-    #[doc(hidden)] // Only for `orc server`.
     #[must_use]
     pub fn ssh_command(&self, connect_seconds: u32) -> std::process::Command {
         let mut command = std::process::Command::new("ssh");

@@ -79,7 +79,6 @@ impl Site {
     }
 
     /// Returns the engine behind the socket of the shared dashboard, for one of its users.
-    #[doc(hidden)]
     pub async fn for_dashboard(
         socket: &Path,
         credential: &cluster::access::Credential,
@@ -119,7 +118,6 @@ impl Site {
 
     /// Passes each state of each stack that an operation watches to a function, beginning with the state before the change.
     /// A site has at most one observer.
-    #[doc(hidden)]
     pub fn observe(&self, observer: impl Fn(&str, Option<&StackView>) + Send + Sync + 'static) {
         self.observer
             .get_or_init(|| StackObserver(Box::new(observer)));

@@ -22,7 +22,6 @@ impl Site {
     }
 
     /// Like [`Site::load_selected`], but `depends_on` still names the skipped services, as the stored spec does.
-    #[doc(hidden)] // Only for orc's front ends.
     pub fn load_keeping_order(
         &self,
         request: &LoadRequest,

@@ -17,7 +17,6 @@ use crate::remote::mounts;
 impl Site {
     /// Asks the engine how to build and deploy a project. Later requests and builds at this site follow the answer.
     /// Returns whether it changes them.
-    #[doc(hidden)]
     pub async fn prepare_stack(
         &self,
         loaded: &Loaded,
@@ -79,14 +78,12 @@ impl Site {
     }
 
     /// Returns the name under which the stack builds an image, if that is not the name in the Compose file.
-    #[doc(hidden)]
     #[must_use]
     pub fn private_image_name(&self, image: &str) -> Option<String> {
         self.stack_settings().private_names.get(image).cloned()
     }
 
     /// Checks that builds set these image names, and not only private ones.
-    #[doc(hidden)]
     pub fn check_pushable(&self, names: &[String]) -> Outcome {
         let settings = self.stack_settings();
         let is_taken = |name: &&String| {
@@ -101,7 +98,6 @@ impl Site {
     }
 
     /// Gives the stack's current images these names from its file, so that a push uploads what `up` would run.
-    #[doc(hidden)]
     pub async fn name_for_push(&self, loaded: &Loaded, names: &[String]) -> Outcome {
         let mut client = self.connect().await?;
         // Nobody else may push, and the refusal of the push itself says so.
@@ -184,7 +180,6 @@ impl Site {
 
 impl Client {
     /// Tells the engine that a stack pulls these images, which then replace its earlier builds.
-    #[doc(hidden)]
     pub async fn record_pulls(
         &mut self,
         stack: &str,

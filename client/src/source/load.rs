@@ -35,7 +35,6 @@ pub fn read_manifest(
 }
 
 /// Like [`read_manifest`]. Also returns the rules for previews.
-#[doc(hidden)]
 pub fn read_manifest_with_previews(
     repository: &Repository<'_>,
     path: &str,
@@ -60,7 +59,6 @@ pub fn read_manifest_with_previews(
 
 /// Returns the first errors in an `orc.yaml`, with excerpts and hints. Unlike the line that a source stores, this text
 /// can contain any value of the file.
-#[doc(hidden)]
 #[must_use]
 pub fn manifest_errors(
     repository: &Repository<'_>,

@@ -173,7 +173,6 @@ impl Sources {
 
 impl SyncWatch {
     /// Reports the errors in a rejected `orc.yaml` with excerpts of that file, if the caller may plan the source.
-    #[doc(hidden)]
     pub async fn explain(&self, view: &SourceView, report: &dyn Report) {
         // Only an error with a line number has an excerpt.
         let location = view

@@ -355,7 +355,6 @@ impl crate::ServiceSpec {
     }
 
     /// Returns whether the service has a name for the address of its host.
-    #[doc(hidden)]
     #[must_use]
     pub fn names_its_host(&self) -> bool {
         self.compose

@@ -132,7 +132,6 @@ pub struct AuditQuery {
     pub tail: Option<usize>,
 }
 
-#[doc(hidden)]
 impl State {
     /// Returns whether requests are recorded. The log begins with the first grant or shared dashboard, so that it costs
     /// nothing on a laptop.

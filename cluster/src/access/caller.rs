@@ -193,7 +193,6 @@ impl Caller {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Returns the caller behind a credential. A user without roles is a caller who may do nothing.
     ///

@@ -24,21 +24,18 @@ impl ServiceSpec {
     }
 
     /// Returns whether this is the spec of a confined container.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_confined(&self) -> bool {
         self.host_mark().is_some()
     }
 
     /// Returns whether the service's containers must not connect to their node.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_kept_from_host(&self) -> bool {
         self.host_mark() == Some(true)
     }
 
     /// Asks for a user namespace. The hash stays the same, so no container is replaced.
-    #[doc(hidden)]
     pub fn request_user_namespace(&mut self) {
         if !is_requested(&self.compose) {
             self.compose.userns_mode = Some(OPTIONAL.to_owned());
@@ -61,7 +58,6 @@ impl ServiceSpec {
     }
 
     /// Removes what the engine has added to confine a spec.
-    #[doc(hidden)]
     pub fn remove_confinement(spec: &mut Arc<Self>) {
         if spec.is_confined() {
             let compose = &mut Arc::make_mut(spec).compose;
@@ -128,7 +124,6 @@ impl State {
     }
 
     /// Describes how the replacement of a task would be less confined, or differently.
-    #[doc(hidden)]
     #[must_use]
     pub fn confinement_change(&self, task: &Task) -> Option<&'static str> {
         let wanted = self.rights_of(&task.service.stack.original()).host_mark();

@@ -46,14 +46,12 @@ pub fn dashboard_service() -> ServiceKey {
 
 impl StackName {
     /// Returns whether this is the stack of the shared dashboard.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_dashboard(&self) -> bool {
         self.0 == STACK
     }
 
     /// Returns whether the stack belongs to the engine. Such a stack is not listed, and has no history.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_system(&self) -> bool {
         self.is_proxy() || self.is_dashboard()
@@ -62,7 +60,6 @@ impl StackName {
 
 impl State {
     /// Returns the URL of the shared dashboard, if that is enabled.
-    #[doc(hidden)]
     #[must_use]
     pub fn dashboard_url(&self) -> Option<String> {
         let route = self.service(&dashboard_service())?.spec.routes().pop()?;

@@ -15,8 +15,6 @@ use crate::{Permit, Refusal, ServiceSpec, StackName, StackSpec, State, Timestamp
 /// A client's question about a stack that it is about to build or deploy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct StackQuery {
     /// The name of the stack.
     pub stack: String,
@@ -34,8 +32,6 @@ pub struct StackQuery {
 
 /// The answer to a [`StackQuery`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct StackSettings {
     /// Whether the stack is confined.
     pub is_confined: bool,
@@ -50,7 +46,6 @@ pub struct StackSettings {
     pub pulled_at: BTreeMap<String, Timestamp>,
 }
 
-#[doc(hidden)]
 impl State {
     /// Returns the stack that has reserved an image name.
     pub(crate) fn owner_of_image(&self, name: &Permit) -> Option<&StackName> {

@@ -119,7 +119,6 @@ impl User {
     }
 
     /// Returns whether the user has the role `deploy` on a stack.
-    #[doc(hidden)]
     #[must_use]
     pub fn deploys(&self, stack: &StackName) -> bool {
         self.role_on(stack) >= Some(Role::Deploy)
@@ -181,7 +180,6 @@ pub enum Action {
     /// Adds an entry to the audit log.
     Record(AuditEntry),
     /// Changes the permissions or the confinement of a stack.
-    #[doc(hidden)]
     Stack {
         /// The stack, which need not exist.
         stack: StackName,

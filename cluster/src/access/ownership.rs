@@ -30,7 +30,6 @@ impl Volume {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Returns the specs that a stack runs, or that an update may return to.
     pub(crate) fn live_specs(&self, stack: &StackName) -> Vec<(ServiceKey, &ServiceSpec)> {

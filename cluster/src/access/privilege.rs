@@ -177,7 +177,6 @@ impl State {
     ///
     /// # Errors
     /// The stack has such a service, or an automatic rollback could restore one.
-    #[doc(hidden)]
     pub fn check_stack_unprivileged(
         &self,
         caller: &Caller,

@@ -70,8 +70,6 @@ impl StackRights {
 /// A change of the rights of one stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-#[doc(hidden)]
 pub enum StackChange {
     /// Adds permissions.
     Grant(BTreeSet<Permit>),
@@ -94,8 +92,6 @@ pub enum StackChange {
 
 /// The rights of a stack, as `orc access` shows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct RightsView {
     /// Whether new containers are confined.
     pub is_confined: bool,
@@ -132,14 +128,12 @@ impl State {
     }
 
     /// Returns whether the new containers of a stack are confined.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_confined(&self, stack: &StackName) -> bool {
         self.rights_of(&stack.original()).is_confined()
     }
 
     /// Returns whether any stack is confined.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_confined_stacks(&self) -> bool {
         self.rights.values().any(StackRights::is_confined)
@@ -160,7 +154,6 @@ impl State {
     }
 
     /// Returns the rights of the stacks that have some, or that a user can deploy.
-    #[doc(hidden)]
     #[must_use]
     pub fn rights_for(&self, caller: &Caller) -> BTreeMap<&StackName, RightsView> {
         let existing = self.stacks.keys();

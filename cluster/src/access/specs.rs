@@ -34,8 +34,6 @@ pub struct Unverified {
 
 /// What remains to be done before the request of a user may enter the log.
 #[derive(Debug, Default)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct Admitted {
     /// What the caller must check.
     pub unverified: Unverified,
@@ -43,7 +41,6 @@ pub struct Admitted {
     pub change: Option<Action>,
 }
 
-#[doc(hidden)]
 impl State {
     /// Checks and confines the request of a user who may deploy its stack.
     ///

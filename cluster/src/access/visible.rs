@@ -31,7 +31,6 @@ pub struct Visible {
 
 impl Visible {
     /// Lets a preview say why other branches have none, for a caller who cannot see the stack that would say so.
-    #[doc(hidden)]
     pub fn add_skipped_previews(&self, view: &mut SourceView) {
         let preview = view.preview.as_ref();
         if let Some(texts) = preview.and_then(|preview| self.skipped_previews.get(&preview.stack)) {
@@ -60,7 +59,6 @@ impl Visible {
     }
 }
 
-#[doc(hidden)]
 impl State {
     /// Returns the tasks, volumes and routes of a caller's stacks.
     #[must_use]

@@ -19,7 +19,6 @@ pub(super) fn is_plain_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() <= 255 && name.chars().all(is_allowed)
 }
 
-#[doc(hidden)]
 impl StackSpec {
     /// Checks that a Compose file could have produced this spec. Only the `changed` services go through the loader, so
     /// that an earlier revision can always be restored.

@@ -253,7 +253,6 @@ impl TaskStatus {
     }
 
     /// Removes the PID and the results of health checks, which only the leader keeps, and returns them.
-    #[doc(hidden)] // Only for the manager.
     pub fn take_details(&mut self) -> Option<(Option<u32>, Vec<crate::CheckResult>)> {
         self.shorten();
         let container = self.container.as_mut()?;

@@ -2,7 +2,6 @@
 
 #[cfg(test)]
 mod page;
-#[doc(hidden)]
 pub mod permitted;
 mod table;
 pub mod user_namespace;
@@ -102,7 +101,6 @@ impl Found<'_> {
     }
 
     /// Returns whether the attribute is below `build`. In a spec, that section has no effect.
-    #[doc(hidden)]
     pub fn is_of_build(&self) -> bool {
         self.steps.first() == Some(&Step::Attribute("build"))
     }

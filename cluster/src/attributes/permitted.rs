@@ -46,7 +46,6 @@ const SYSTEM_PATHS: [&str; 8] = [
 
 /// Returns a service without the values that a confined stack may have, provided that it has the [`permits`] for them.
 /// Mounts keep their positions.
-#[doc(hidden)]
 #[must_use]
 pub fn without_permitted(service: &Service) -> Service {
     let mut service = service.clone();
@@ -72,7 +71,6 @@ pub(crate) fn permits(service: &Service) -> impl Iterator<Item = Permit> {
 }
 
 /// Returns whether a service needs a permission for a host path.
-#[doc(hidden)]
 #[must_use]
 pub fn needs_host_path(service: &Service) -> bool {
     permits(service).any(|permit| permit.kind == Kind::Path)

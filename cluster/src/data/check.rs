@@ -12,7 +12,6 @@ use crate::{ClusterVersion, PathKind, Place, Service, ServiceKey, ServiceSpec, S
 
 /// What nodes need to know to check the mounts of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DataCheck {
     /// Set until the containers that a user's command asked for have started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -26,7 +25,6 @@ pub struct DataCheck {
 /// The command for which the containers of a service are about to start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Consent {
     /// `orc start` or `orc restart`. They use stored paths, which are outdated if the project has moved.
     Start,
@@ -38,7 +36,6 @@ pub enum Consent {
 
 /// The identity of a mounted directory or file. It has no device number, because those can change at boot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[doc(hidden)] // Only for agents.
 pub struct Directory {
     pub inode: u64,
     /// The creation time in nanoseconds, if the file system records it. Inode numbers are reused.
@@ -54,14 +51,12 @@ const LOSS: &str = "`, which was mounted on `";
 impl Place {
     /// Describes what has happened to the data in this place.
     #[must_use]
-    #[doc(hidden)] // Only for agents.
     pub fn describe_loss(&self, target: &str, what: &str) -> String {
         format!("`{self}{LOSS}{target}`, {what}")
     }
 
     /// Returns the command that lets services start without the data in this place.
     #[must_use]
-    #[doc(hidden)] // Only for messages.
     pub fn forget_command(&self) -> String {
         let place = self.to_string();
         match place
@@ -77,7 +72,6 @@ impl Place {
 impl ServiceKey {
     /// Returns the way forward if the host path of a running container's mount leads to other files.
     #[must_use]
-    #[doc(hidden)] // Only for messages.
     pub fn replaced_mount_hint(&self, target: &str) -> String {
         let Self { stack, service } = self;
         format!(
@@ -89,7 +83,6 @@ impl ServiceKey {
 impl Task {
     /// Returns the place whose data the task waits for.
     #[must_use]
-    #[doc(hidden)] // Only for the scheduler and the controllers.
     pub fn lost_place(&self) -> Option<Place> {
         let message = &self.status.problem.as_ref()?.message;
         let (place, _) = message.strip_prefix('`')?.split_once(LOSS)?;
@@ -98,7 +91,6 @@ impl Task {
 
     /// Returns the key in [`DataCheck::shared`] for the host path of a mount, if the managers keep its directory.
     #[must_use]
-    #[doc(hidden)] // Only for agents.
     pub fn directory_key(&self, mount: &Mount, path: &str) -> Option<String> {
         match self.spec.path_kind(mount) {
             PathKind::Shared => Some(path.to_owned()),
@@ -113,7 +105,6 @@ impl Task {
 
 impl ServiceSpec {
     /// Returns the target and the source of each bind mount, except those of system paths.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn host_mounts(&self) -> impl Iterator<Item = (&str, &str)> {
         let binds = self.binds();
         binds
@@ -124,7 +115,6 @@ impl ServiceSpec {
     /// If a container runs a database server, returns its project and a text that is equal for the same server in other
     /// projects. A backup tool on the same files has another image or command, and so another text.
     #[must_use]
-    #[doc(hidden)] // Only for agents.
     pub fn database_server(&self, key: &ServiceKey) -> Option<(String, String)> {
         self.database_mount()?;
         let (project, is_one_off) = match self.compose_labels() {

@@ -7,7 +7,6 @@ use crate::{State, VolumeName};
 
 /// An operation that needs a volume to stay as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)] // Only for the scheduler and the controllers.
 pub enum Holder<'a> {
     Move,
     Backup(&'a JobKey),
@@ -16,7 +15,6 @@ pub enum Holder<'a> {
 
 impl State {
     /// Returns the operations that hold a volume.
-    #[doc(hidden)]
     pub fn holders_of<'a>(&'a self, name: &'a VolumeName) -> impl Iterator<Item = Holder<'a>> {
         let moving = self
             .volumes

@@ -20,7 +20,6 @@ pub const MISSING_VOLUME_ADVICE: &str = "; mount its disk, or see `orc why` for 
 
 /// What the state expects of a volume on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExpectedVolume {
     /// The node may create it, and should report its id.
     New,

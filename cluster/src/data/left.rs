@@ -14,8 +14,6 @@ use crate::{
 
 /// A place that had the data of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)] // Only for the client.
-#[non_exhaustive]
 pub struct LeftPlace {
     pub place: Place,
     /// The revision that moved the service away.
@@ -71,7 +69,6 @@ impl History {
 
     /// Returns the writable data directories that a request moves. `anonymous` lists the anonymous volumes of a service.
     #[must_use]
-    #[doc(hidden)] // Only for the client.
     pub fn data_moves<'a>(
         &self,
         request: &ApplyStack,
@@ -116,7 +113,6 @@ impl History {
 
     /// Returns the record of a place that a service has left, and that no command has filled since.
     #[must_use]
-    #[doc(hidden)] // Only for the client.
     pub fn left_place(&self, place: &Place) -> Option<&LeftPlace> {
         self.left_places.iter().find(|left| left.place == *place)
     }

@@ -16,8 +16,6 @@ const DEFAULT_PGDATA: &str = "/var/lib/postgresql/data";
 
 /// Where the files of a directory in a container are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)] // Only for the client.
-#[non_exhaustive]
 pub struct DataDirectory {
     /// The path at which the container mounts `mount`.
     pub target: String,
@@ -29,8 +27,6 @@ pub struct DataDirectory {
 
 /// A data directory that leads to other files after a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)] // Only for the client.
-#[non_exhaustive]
 pub struct DataMove {
     /// The name that the service had before.
     pub service: String,
@@ -60,7 +56,6 @@ impl ServiceSpec {
 
     /// Returns whether all directories of two versions of a service resolve to the same places.
     #[must_use]
-    #[doc(hidden)] // Only for the client.
     pub fn has_same_storage(&self, other: &Self) -> bool {
         self.compose.volumes == other.compose.volumes
             && self.volumes == other.volumes

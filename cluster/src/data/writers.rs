@@ -74,7 +74,6 @@ impl ServiceSpec {
     }
 
     /// Returns whether a template gives each replica its own volume or directory, as in a replicated database.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_data_per_replica(&self) -> bool {
         let mut mounts = self.compose.volumes.iter();
@@ -104,14 +103,12 @@ impl ServiceSpec {
     }
 
     /// Returns the database mount if all replicas share it.
-    #[doc(hidden)]
     #[must_use]
     pub fn shared_database_mount(&self) -> Option<&Mount> {
         self.database_mount().filter(|mount| self.is_shared(mount))
     }
 
     /// Returns whether the replicas on one node would share a database.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_database_per_node(&self) -> bool {
         self.database_mount().and_then(|mount| self.sharing(mount)) == Some(Sharing::Node)
@@ -135,7 +132,6 @@ impl ServiceSpec {
     }
 
     /// Returns the last part of the image's name, without its tag and digest.
-    #[doc(hidden)]
     #[must_use]
     pub fn image_name(&self) -> Option<&str> {
         let reference = self.compose.image.as_deref()?.split('@').next()?;
@@ -143,7 +139,6 @@ impl ServiceSpec {
     }
 
     /// Returns the usual paths of such mounts, including those that only an image may declare.
-    #[doc(hidden)]
     #[must_use]
     pub fn database_paths(&self) -> Vec<String> {
         let known = DIRECTORIES.split(' ');
@@ -241,7 +236,6 @@ impl ServiceSpec {
 
 impl State {
     /// Returns whether the rules for services with data for each replica apply to a spec.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_replica_data(&self, spec: &ServiceSpec) -> bool {
         self.cluster_version >= crate::ClusterVersion::REPLICA_DATA && spec.has_data_per_replica()
@@ -249,7 +243,6 @@ impl State {
 
     /// Returns whether the successor of a replica gets the files of its database. Besides a database mount, it inherits
     /// anonymous volumes and writable copies of project files.
-    #[doc(hidden)]
     #[must_use]
     pub fn hands_over_database(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let has_copy = spec.compose.volumes.iter().any(|mount| {

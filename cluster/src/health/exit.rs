@@ -72,7 +72,6 @@ impl Replica<'_> {
     }
 
     /// Returns whether the container was restarted after a failure within the watch period. This needs no facts.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_recently_crashed(&self, now: Timestamp) -> bool {
         let restarted = self

@@ -97,7 +97,6 @@ fn current_spec<'a>(of_service: &'a ServiceSpec, task: &'a Task) -> &'a ServiceS
     }
 }
 
-#[doc(hidden)] // Only for orc's own crates.
 impl State {
     /// Returns whether [`Facts`] are replicated, so that [`State::apply`] may use them. Until then, each manager keeps
     /// those since its start in memory.

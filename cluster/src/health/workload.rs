@@ -132,7 +132,6 @@ impl ServiceSpec {
     }
 
     /// Returns the ports in the container that routes lead to.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn routed_ports(&self) -> impl Iterator<Item = u16> {
         let routes = self.routes().into_iter();
         routes
@@ -141,7 +140,6 @@ impl ServiceSpec {
     }
 
     /// Returns the TCP ports in the container that published ports lead to.
-    #[doc(hidden)] // Only for orc's own crates.
     #[must_use]
     pub fn published_targets(&self) -> BTreeSet<u16> {
         let ports = self.compose.ports.iter().filter(|port| {

@@ -68,7 +68,6 @@ impl State {
     }
 
     /// Returns whether each replica of a service has its own data.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_replicated(&self, key: &ServiceKey) -> bool {
         self.service(key)
@@ -97,7 +96,6 @@ impl State {
     }
 
     /// Returns the services that a test of some services' backups starts: those, and the ones that they depend on.
-    #[doc(hidden)] // Only for the job controller.
     pub fn needed_in_copy<'a>(
         &'a self,
         stack: &StackName,

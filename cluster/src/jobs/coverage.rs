@@ -32,7 +32,6 @@ impl ServiceSpec {
     }
 
     /// Returns whether this added service is a removed one under a new name: it has that one's image name and data.
-    #[doc(hidden)] // Only for orc's front ends.
     #[must_use]
     pub fn is_rename_of(&self, removed: &Self) -> bool {
         self.has_image_name_of(removed) && self.shares_data_with(removed)
@@ -64,7 +63,6 @@ impl ServiceSpec {
 /// Selects the mounts whose files a dump replaces. Only a node knows all mounts, because images declare some.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum DumpScope {
     /// Those at or below the paths in `covers`.
     Declared { paths: Vec<String> },

@@ -13,7 +13,6 @@ use crate::{
 
 impl State {
     /// Records in a new backup whose migrations the service's data has now.
-    #[doc(hidden)] // Only for the job controller.
     pub fn label_migrations(&self, key: &ServiceKey, backup: &mut Snapshot) {
         let service = self
             .service(key)
@@ -123,7 +122,6 @@ impl State {
 
     /// Returns the migrations that are newer than a backup, in the stacks that depend on a service's stack in `orc.yaml`.
     /// A restore does not run them, because nothing says which of the stack's databases they use.
-    #[doc(hidden)] // Only for the job controller.
     #[must_use]
     pub fn newer_in_dependent_stacks(
         &self,
@@ -232,7 +230,6 @@ impl State {
     }
 
     /// Returns whether a service has a migration that is not known to have completed.
-    #[doc(hidden)] // Only for the job controller.
     #[must_use]
     pub fn has_unfinished_migration(&self, key: &ServiceKey) -> bool {
         let Some(service) = self

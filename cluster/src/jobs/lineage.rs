@@ -15,7 +15,6 @@ const FORGOTTEN_KEPT: usize = 3;
 impl Snapshot {
     /// Numbers a new backup of a node, and makes it keep the backups after the one that the node remembers. Returns the
     /// number, and the newest forgotten backup. `old` begins with the oldest snapshot.
-    #[doc(hidden)] // Only for agents.
     pub fn follow<'a>(
         &mut self,
         old: &'a [Snapshot],
@@ -53,7 +52,6 @@ impl Snapshot {
     }
 
     /// Returns the IDs of the earlier backups that may have newer data than this one.
-    #[doc(hidden)] // Only for retention.
     pub fn kept_ids(&self) -> impl Iterator<Item = &str> {
         self.notes
             .iter()
@@ -61,14 +59,12 @@ impl Snapshot {
     }
 
     /// Returns whether a release that has failed or was rolled back is the last one to have used its data.
-    #[doc(hidden)] // Only for retention.
     #[must_use]
     pub fn is_after_failed_release(&self) -> bool {
         self.notes.iter().any(|note| note == AFTER_FAILED_RELEASE)
     }
 
     /// Records that.
-    #[doc(hidden)]
     pub fn set_after_failed_release(&mut self) {
         self.notes.push(AFTER_FAILED_RELEASE.to_owned());
     }

@@ -67,7 +67,6 @@ pub struct JobKey {
 /// The record of a job. It exists as long as its declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Job {
     /// The declared schedule.
     pub schedule: Option<Schedule>,
@@ -229,7 +228,6 @@ impl JobKey {
     }
 
     /// Returns the advice for a backup job whose backups have shrunk.
-    #[doc(hidden)] // Only for messages.
     #[must_use]
     pub fn shrunk_advice(&self) -> String {
         let ServiceKey { stack, service } = &self.service;
@@ -271,7 +269,6 @@ impl ServiceSpec {
     const RESTORE_RULE: &str = "x-orc-restore";
 
     /// Lets the service of a preview restore backups, with the value of the `x-backup` that it has lost.
-    #[doc(hidden)]
     pub fn set_restore_rule(&mut self, rule: serde_json::Value) {
         self.compose
             .extensions

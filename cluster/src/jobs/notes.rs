@@ -17,7 +17,6 @@ const REPOSITORY: &str = "repository=";
 
 /// A property of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mark {
     /// It has a dump. Backups of 0.3 show that only by an empty mount.
     Dump,
@@ -147,14 +146,12 @@ impl Snapshot {
     }
 
     /// Returns how long the schedule and the retention policy at its time would keep it. Backups before 0.5 lack this.
-    #[doc(hidden)] // Only for retention.
     #[must_use]
     pub fn kept_until(&self) -> Option<Timestamp> {
         self.values(KEPT_UNTIL).next()?.parse().ok().map(Timestamp)
     }
 
     /// Returns that policy.
-    #[doc(hidden)]
     #[must_use]
     pub fn policy(&self) -> Option<Keep> {
         let counts = self
@@ -175,7 +172,6 @@ impl Snapshot {
     }
 
     /// Records the policy and that time.
-    #[doc(hidden)]
     pub fn set_retention(&mut self, keep: Keep, until: Timestamp) {
         let counts = [
             keep.last,
@@ -208,14 +204,12 @@ impl Snapshot {
     }
 
     /// Only in listings: returns why another backup of its repository, which may be newer, cannot be listed.
-    #[doc(hidden)] // Only for orc's front ends.
     #[must_use]
     pub fn listing_gap(&self) -> Option<&str> {
         self.values(LISTING_GAP).next()
     }
 
     /// Records that reason.
-    #[doc(hidden)]
     pub fn set_listing_gap(&mut self, problem: &str) {
         self.notes.push(format!("{LISTING_GAP}{problem}"));
     }

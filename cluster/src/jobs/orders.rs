@@ -66,7 +66,6 @@ pub struct Order {
 
 /// The result of an [`Order`]: its verdict, a text, and the warnings of a backup. Leaders before 0.5 expect only the first
 /// two, but their orders never lead to warnings.
-#[doc(hidden)] // Only for agents and the job controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderResult(
     pub Verdict,
@@ -237,7 +236,6 @@ pub enum Call {
 /// A file, directory or link in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SavedFile {
     /// The path in the container.
     pub path: String,

@@ -10,7 +10,6 @@ use crate::{NodeId, ServiceKey, State, Suspension, Timestamp};
 /// The arguments and the work of a site's restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Recovery {
     /// The location of the target.
     pub location: String,
@@ -29,7 +28,6 @@ pub struct Recovery {
 
 impl State {
     /// Prepares a state from a target for the restore of its site.
-    #[doc(hidden)] // Only for the job controller.
     pub fn begin_recovery(&mut self, location: &str, at: Option<Timestamp>, now: Timestamp) {
         let backups = self
             .jobs

@@ -11,7 +11,6 @@ use crate::{ApplyStack, NodeId, Timestamp};
 
 /// The current or last rollback with data of a stack.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Rollback {
     /// `None` once the rollback has ended.
     pub plan: Option<RollbackPlan>,
@@ -20,7 +19,6 @@ pub struct Rollback {
 
 /// What a rollback restores.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RollbackPlan {
     pub revision: u64,
     /// The request that applies that revision.
@@ -32,7 +30,6 @@ pub struct RollbackPlan {
 /// The progress of a rollback. It contains no specs, so read-only keys may see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RollbackStatus {
     pub revision: u64,
     pub began_at: Timestamp,
@@ -52,7 +49,6 @@ pub struct RollbackStatus {
 /// A step of a rollback. The first comes from a user, and the others from the leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RollbackStep {
     /// Stops the stack, so that neither revision meets the data of the other.
     Begin { plan: Box<RollbackPlan> },

@@ -9,7 +9,6 @@ use crate::{NodeId, ServiceKey, TaskId, Timestamp, VolumeName};
 
 /// One run of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Run {
     /// Counts the runs of the job, from 1.
     pub number: u64,
@@ -42,10 +41,8 @@ pub struct Run {
 }
 
 /// The signs that a successful backup may not have the right data.
-#[doc(hidden)] // Only for agents and orc's front ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BackupWarnings {
     /// The earlier and the new size in bytes, if the backup has shrunk.
     pub shrinkage: Option<(u64, u64)>,
@@ -76,7 +73,6 @@ impl BackupWarnings {
 /// The flags of a command that starts a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RunOptions {
     /// Whether a backup may be much smaller than the earlier ones.
     pub accepts_size: bool,
@@ -87,7 +83,6 @@ pub struct RunOptions {
 /// What a restore needs in order to return to the previous data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RestoreProgress {
     /// How far it is.
     pub phase: RestorePhase,
@@ -110,7 +105,6 @@ pub struct RestoreProgress {
 /// The phases of a restore, in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RestorePhase {
     /// The data is being fetched, switched or loaded.
     #[default]

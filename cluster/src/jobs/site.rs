@@ -11,7 +11,6 @@ use crate::{ServiceKey, StackName, State, Timestamp, limits, stable_hash};
 /// What sets a restored cluster or machine apart from its original, which may still be running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RestoredSite {
     /// Follows [`State::series`] in the backups of this site. Each restore appends a dot and a number.
     pub series_suffix: String,
@@ -24,7 +23,6 @@ pub struct RestoredSite {
 
 /// The repository of a service in a target.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RepositoryName {
     /// The name of the target.
     pub target: String,
@@ -94,7 +92,6 @@ impl State {
     }
 
     /// Returns whether anyone but an admin can change or start the backups of a stack.
-    #[doc(hidden)] // Only for the job controller.
     #[must_use]
     pub fn is_delegated(&self, stack: &StackName) -> bool {
         let mut roles = self.users.values().filter_map(|user| user.role_on(stack));

@@ -7,9 +7,7 @@ use compose_spec::Consistency;
 use crate::{Gate, RunState, ServiceKey, State, Task, VolumeName, anonymous_name};
 
 /// Why a service's data cannot be backed up now.
-#[doc(hidden)] // Only for orc's own crates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NoBackup {
     NoContainer,
     NodeDown {
@@ -43,7 +41,6 @@ impl State {
     ///
     /// # Errors
     /// The reason why there is none now.
-    #[doc(hidden)] // Only for the job controller.
     pub fn task_with_data(&self, key: &ServiceKey) -> Result<&Task, NoBackup> {
         let tasks = self
             .tasks_of(key)
@@ -78,7 +75,6 @@ impl State {
     ///
     /// # Errors
     /// The reason why an update has to do without that backup.
-    #[doc(hidden)] // Only for the scheduler.
     pub fn source_before_update(&self, key: &ServiceKey) -> Result<&Task, NoBackup> {
         let task = match self.task_with_data(key) {
             // Any ready replica can make a dump.
@@ -100,7 +96,6 @@ impl State {
     }
 
     /// Returns whether a container is down, and no requested start can happen before the awaited backups have ended.
-    #[doc(hidden)] // Only for the job controller.
     #[must_use]
     pub fn stays_down_for_backup(&self, task: &Task) -> bool {
         let key = &task.service;

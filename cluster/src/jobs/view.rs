@@ -11,7 +11,6 @@ use crate::{NodeId, StackName, State, Timestamp, age};
 /// All jobs and targets. It holds no command and no key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Overview {
     /// The jobs, by key.
     pub jobs: Vec<JobView>,
@@ -30,7 +29,6 @@ pub struct Overview {
 
 /// A job with its record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JobView {
     /// The job.
     pub key: JobKey,
@@ -77,7 +75,6 @@ impl Job {
     }
 
     /// Returns the run that says why an update got no backup, unless a later backup has succeeded or is awaited.
-    #[doc(hidden)] // Only for messages.
     #[must_use]
     pub fn skipped_before_update(&self) -> Option<&Run> {
         let last = self.history.iter().rfind(|run| run.cause == Cause::Update);

@@ -9,7 +9,6 @@ use super::Severity;
 /// The kind of a problem. Users' scripts and alert rules depend on these names. Likely causes come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Kind {
     QuorumLost,
     NoLeader,
@@ -63,7 +62,6 @@ pub enum Kind {
 
 /// The notifications about a kind of problem. Kinds with the same alert count as one incident per subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Alert {
     /// The event that reports the problem.
     pub begin: &'static str,

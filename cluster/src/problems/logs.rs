@@ -13,7 +13,6 @@ const LOSS_PROBLEM_MS: u64 = 3_600_000;
 
 /// The lines of a service that a node may have failed to forward.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)] // Only for the agent.
 pub struct LogLoss {
     pub service: ServiceKey,
     lines: u64,

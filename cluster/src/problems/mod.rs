@@ -37,7 +37,6 @@ use crate::{NodeId, TaskId, Timestamp};
 
 /// Something that needs attention. Its kind and subject identify it, while its texts may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Problem {
     pub kind: Kind,
     pub subject: Subject,

@@ -56,7 +56,6 @@ fn published_ports(key: &ServiceKey, spec: &crate::ServiceSpec) -> BTreeSet<u16>
 
 impl crate::State {
     /// Returns the nodes to ask for their [`ProxyStatus`]: those with a proxy, and one for each service with published ports.
-    #[doc(hidden)] // Only for the controllers.
     #[must_use]
     pub fn nodes_with_listeners(&self) -> BTreeSet<NodeId> {
         let is_ready = |node| {

@@ -10,7 +10,6 @@ use crate::{NodeId, Service, SourceCheck, State, Timestamp};
 
 /// The facts that the rules need besides the replicated state. Only the leader has them, in memory.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Observations {
     /// Empty on a single machine.
     pub group: GroupView,

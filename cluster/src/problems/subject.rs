@@ -10,7 +10,6 @@ use crate::{ServiceKey, StackName, State};
 /// The object that a problem is about. It prints as its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Subject {
     Cluster,
     Node {
@@ -85,7 +84,6 @@ impl Subject {
     }
 
     /// Returns whether the object is the stack of a preview, or a part of it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_of_preview(&self, state: &State) -> bool {
         match (self, self.services()) {

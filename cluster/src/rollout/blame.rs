@@ -108,7 +108,6 @@ impl State {
     }
 
     /// Returns the unavailable services of a stack.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn outages(&self, stack: &StackName, now: Timestamp) -> Outages {
         let services = self
@@ -138,7 +137,6 @@ impl State {
 
     /// Returns the replicas of the newest revision that went down before a time through no fault of their own, if the
     /// engine supervises that revision.
-    #[doc(hidden)] // Only for the scheduler.
     pub fn victims<'a>(
         &'a self,
         stack: &'a StackName,
@@ -159,7 +157,6 @@ impl State {
     }
 
     /// Returns a task's replica as evidence about the newest revision.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn evidence<'a>(&'a self, task: &'a Task) -> Replica<'a> {
         let history = self.histories.get(&task.service.stack);
@@ -168,7 +165,6 @@ impl State {
     }
 
     /// Returns whether [`crate::Supervision::Retry`] would start a task sooner than its restart policy does.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn can_retry(&self, task: &Task, now: Timestamp) -> bool {
         use Condition::{CrashLoop, Delayed, Exited, Interrupted};

@@ -17,7 +17,6 @@ fn portable(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
 
 impl History {
     /// Returns the number of the revision that first had the content of the newest one, if that is a rollback.
-    #[doc(hidden)]
     #[must_use]
     pub fn restored_revision(&self) -> Option<u64> {
         let is_rollback =
@@ -131,7 +130,6 @@ impl History {
     }
 
     /// Returns the revision that an automatic rollback may still restore.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn pending_fallback(&self) -> Option<&Revision> {
         self.automatic_target().filter(|_| self.may_roll_back())

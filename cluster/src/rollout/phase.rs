@@ -13,7 +13,6 @@
 use crate::{Guard, History, Pause, Rollout, Timestamp};
 
 /// The phase of a stack's newest revision.
-#[doc(hidden)] // Only for orc's own crates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RolloutPhase<'a> {
     /// Some services are not ready yet. Without a guard, there is no deadline and no rollback.
@@ -32,7 +31,6 @@ pub enum RolloutPhase<'a> {
 
 impl History {
     /// Returns the phase of the newest revision.
-    #[doc(hidden)] // Only for orc's own crates.
     #[must_use]
     pub fn phase(&self) -> RolloutPhase<'_> {
         let newest = self.newest().filter(|_| self.removed_at.is_none());

@@ -300,7 +300,6 @@ impl State {
     }
 
     /// Returns when the progress of any service may change only because time has passed.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn progress_changes_at(&self, stack: &StackName, now: Timestamp) -> Option<Timestamp> {
         // A healthy container only passes at its time, which matters once all others have.

@@ -120,7 +120,6 @@ impl State {
     }
 
     /// Returns whether the time limit of a rollout, an update or a watch is running.
-    #[doc(hidden)] // Only for the manager.
     #[must_use]
     pub fn has_timed_rollout(&self) -> bool {
         let is_judged = |stack| self.guard_of(stack).is_some() || self.watch_of(stack).is_some();
@@ -168,7 +167,6 @@ impl State {
     }
 
     /// Returns whether a watch has ended while the leader may not have been listening to the agents.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn may_have_missed_reports(&self, stack: &StackName, now: Timestamp) -> bool {
         self.has_facts()
@@ -192,7 +190,6 @@ impl State {
     }
 
     /// Describes a replica that is ready only between its faults, with the time at which it can be trusted.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn instability(&self, stack: &StackName, now: Timestamp) -> Option<(String, Timestamp)> {
         let mut replicas = self.judged_tasks(stack).map(|task| self.replica(task));

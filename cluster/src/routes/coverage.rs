@@ -49,7 +49,6 @@ impl State {
     }
 
     /// Returns the hosts that only previews use.
-    #[doc(hidden)]
     #[must_use]
     pub fn preview_hosts(&self) -> BTreeSet<String> {
         let routes = self.lookup.routes.all();

@@ -44,7 +44,6 @@ pub struct Routing {
 /// The choices of `orc route set`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Settings {
     /// The host ports for HTTP and HTTPS; `None` until something has chosen them.
     pub ports: Option<(u16, u16)>,
@@ -67,7 +66,6 @@ pub struct Settings {
 /// The settings for a load balancer or a router in front of the nodes. `None` means the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Front {
     /// The peers whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<IpNet>,
@@ -88,7 +86,6 @@ pub struct Front {
 /// The authority, and the proofs that it gets. Empty texts mean the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AcmeSettings {
     /// The URL of its directory.
     pub directory: String,
@@ -114,7 +111,6 @@ pub struct AcmeSettings {
 /// The certificate of a host, and the attempts to get the next one. It outlives the host's routes until it expires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Certificate {
     /// The newest one.
     pub issued: Option<Issued>,
@@ -134,7 +130,6 @@ pub struct Certificate {
 
 /// A certificate from an authority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Issued {
     /// The blob with the chain and the key, as PEM.
     pub digest: String,

@@ -10,7 +10,6 @@ use crate::{NodeId, RunState, ServiceKey, State, Timestamp, Version};
 /// The leader's knowledge of all routes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Overview {
     /// See [`super::Routing::version`].
     pub version: Version,
@@ -26,7 +25,6 @@ pub struct Overview {
 
 /// A route.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RouteView {
     /// Its host.
     pub host: String,
@@ -46,7 +44,6 @@ pub struct RouteView {
 
 /// A service behind a route.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TargetView {
     /// The service with its port and share.
     pub target: Target,

@@ -50,7 +50,6 @@ pub enum SourceAction {
         reason: String,
     },
     /// Does the same, for a build that has failed.
-    #[doc(hidden)]
     RejectBuild {
         stack: StackName,
         inputs: String,

@@ -157,15 +157,12 @@ pub struct Rejection {
     /// The time of the next attempt.
     pub retry_at: Timestamp,
     /// The build that has failed, if that is the reason.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<FailedBuild>,
 }
 
 /// A build of a commit that has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct FailedBuild {
     /// The name of the service.
     pub service: String,

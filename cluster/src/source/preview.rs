@@ -16,17 +16,14 @@ use super::{Permit, Source, SourceAction};
 use crate::{ServiceSpec, StackName, State, Timestamp, limits};
 
 /// The variable that has a preview's label.
-#[doc(hidden)]
 pub const PREVIEW_VARIABLE: &str = "ORC_PREVIEW";
 /// Characters of a branch name in a label. A whole label has at most 38, which leaves room for a prefix such as `api-`.
 const LABEL_NAME_CHARS: usize = 25;
 const LABEL_HASH_CHARS: usize = 12;
 
 /// What an administrator has given to the previews of a source.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PreviewSettings {
     /// See [`super::SourceSettings::env`].
     pub env: BTreeMap<String, String>,
@@ -39,9 +36,7 @@ pub struct PreviewSettings {
 }
 
 /// A branch that matches a rule.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Branch {
     /// The id of its commit; empty for the branch that the source itself follows.
     pub commit: String,
@@ -53,9 +48,7 @@ pub struct Branch {
 }
 
 /// The origin of a source that is a preview.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Preview {
     /// The source that has the rule.
     pub source: String,
@@ -70,10 +63,8 @@ pub struct Preview {
 }
 
 /// The reason why a preview is removed.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "`Display` explains them")]
 pub enum PreviewEnd {
     BranchDeleted,
@@ -83,9 +74,7 @@ pub enum PreviewEnd {
 }
 
 /// A preview as users see it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PreviewView {
     /// See [`Preview::source`].
     pub source: String,
@@ -197,7 +186,6 @@ impl Source {
     }
 
     /// Returns the action that records a successful listing, unless it would change nothing.
-    #[doc(hidden)]
     #[must_use]
     pub fn branch_update(
         &self,
@@ -238,7 +226,6 @@ impl Source {
     }
 
     /// Returns whether it is a preview that is being removed.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_ending(&self) -> bool {
         (self.preview.as_ref()).is_some_and(|preview| preview.end.is_some())
@@ -250,7 +237,6 @@ impl ServiceSpec {
     pub(crate) const PREVIEW: &str = "x-orc-preview";
 
     /// Returns whether a preview has deployed the service.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_preview(&self) -> bool {
         self.compose.extensions.0.contains_key(Self::PREVIEW)
@@ -259,7 +245,6 @@ impl ServiceSpec {
 
 impl State {
     /// Returns whether a stack is a preview.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_preview(&self, stack: &StackName) -> bool {
         self.sources.get(&stack.0).is_some_and(|source| {

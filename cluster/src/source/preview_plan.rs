@@ -63,7 +63,6 @@ impl PreviewPlan {
 
 impl State {
     /// Decides whether a source must update its previews, or is a preview whose stack is gone.
-    #[doc(hidden)]
     #[must_use]
     pub fn decide_previews(&self, name: &str, now: Timestamp) -> SyncDecision {
         let Some(source) = self.sources.get(name) else {

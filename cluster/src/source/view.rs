@@ -79,11 +79,9 @@ pub struct SourceView {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub permits: BTreeSet<super::Permit>,
     /// See [`Source::preview_settings`].
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub preview_settings: super::PreviewSettings,
     /// Set if it is a preview.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<super::PreviewView>,
 }
@@ -133,11 +131,9 @@ pub struct FollowedView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Explains why branches that match its rule have no preview.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_previews: Vec<String>,
     /// See [`super::Rejection::build`].
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_build: Option<super::FailedBuild>,
 }

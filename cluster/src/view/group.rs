@@ -39,7 +39,6 @@ pub struct MemberView {
 
 /// Why a manager takes no part in decisions. [`GroupView::problems`] holds the text, which all releases understand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ManagerFault {
     /// It has no space for its log.
     DiskFull,

@@ -141,7 +141,6 @@ pub struct ServiceEndpoints {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_check: Option<crate::DataCheck>,
     /// Whether the service belongs to a preview, which must not answer to production's names.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_preview: bool,
 }

@@ -10,7 +10,6 @@ use crate::ServiceKey;
 /// The problems with disks and images, the cost of losing each node, and the ways on after such a loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Outlook {
     /// Some of the problems as text, for clients of release 0.3. Failed jobs come last.
     pub problems: Vec<String>,

@@ -30,7 +30,6 @@ pub struct Resources {
 /// The rules for images and tokens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Rules {
     /// The keys for signed images, by prefix.
     pub trusted_keys: BTreeMap<String, Vec<String>>,

@@ -5,7 +5,6 @@ use crate::{RunState, Service, ServiceKey, StackName, State, Task};
 
 impl ServiceView {
     /// Returns the number of replicas, which is lower than the highest slot number if some were removed.
-    #[doc(hidden)] // Only for orc's own crates.
     #[must_use]
     pub fn size(&self) -> u32 {
         crate::stack::size_without_gaps(self.replicas, &self.stopped_slots)

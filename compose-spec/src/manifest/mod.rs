@@ -44,7 +44,6 @@ pub struct Manifest {
 }
 
 /// The rules for previews, by the name of their stack.
-#[doc(hidden)]
 pub type PreviewRules = BTreeMap<String, PreviewRule>;
 
 /// A stack of the manifest.
@@ -194,7 +193,6 @@ impl Repository<'_> {
     ///
     /// # Errors
     /// Returns the mistakes in the file, in the order of their locations.
-    #[doc(hidden)]
     pub fn read_with_previews(
         &self,
         directory: &Path,

@@ -36,9 +36,7 @@ keys! {
 }
 
 /// The settings for the previews of a stack.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PreviewRule {
     /// Patterns for branch names.
     pub branches: Vec<String>,

@@ -23,7 +23,6 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// An entry of `x-jobs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Job {
     /// `None` if only users start the job.
     pub schedule: Option<Schedule>,
@@ -37,7 +36,6 @@ pub struct Job {
 
 /// The value of `x-backup`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Backup {
     /// The name of the target.
     pub to: String,
@@ -64,7 +62,6 @@ pub struct Backup {
 /// How many of the newest backups stay, and for how many hours, days and so on the last one stays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it all")]
 pub struct Keep {
     pub last: u32,
@@ -78,7 +75,6 @@ pub struct Keep {
 /// The way to a copy that the program can open.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Consistency {
     /// Pauses all writers for at most these milliseconds.
     Freeze(u64),

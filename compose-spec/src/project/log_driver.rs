@@ -41,7 +41,6 @@ pub(crate) const OPTIONS: &[&str] = &[
 
 impl Logging {
     /// Returns the driver without the aliases and the version of a plugin.
-    #[doc(hidden)]
     #[must_use]
     pub fn driver_name(&self) -> &str {
         let driver = self.driver.as_deref().unwrap_or_default();

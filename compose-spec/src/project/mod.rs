@@ -17,7 +17,6 @@ mod hash;
 mod jobs;
 mod load_rules;
 pub(crate) mod log_driver;
-#[doc(hidden)]
 pub mod log_forwarding;
 mod logging;
 mod network;
@@ -61,7 +60,6 @@ pub(crate) use probe::{ON_UNHEALTHY, PROBE};
 pub use probe::{OnUnhealthy, Probe};
 pub use pull::PullPolicy;
 /// The former name of [`PullPolicy`].
-#[doc(hidden)]
 pub use pull::PullPolicy as PullWhen;
 pub(crate) use routes::ROUTES;
 pub use routes::{Cors, Login, RateLimit, Rewrite, Route, is_host_name};

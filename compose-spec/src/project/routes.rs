@@ -38,7 +38,6 @@ const SECRET: &str = "the name of a secret";
 /// An entry of `x-routes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Route {
     /// A name in lower case, or a wildcard for one label.
     pub host: String,
@@ -101,7 +100,6 @@ pub struct Route {
 /// The `auth` of a route with `forward`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Login {
     /// The stack of the service; `None` means that of the route.
     pub stack: Option<String>,

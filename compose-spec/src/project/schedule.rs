@@ -17,7 +17,6 @@ const LAST_LOOK_BACK_MS: u64 = 20 * 366 * 86_400_000;
 
 /// A pattern with its time zone. Its times are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Schedule {
     /// The minute, hour, day, month and weekday.
     pub pattern: String,

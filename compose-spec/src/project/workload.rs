@@ -10,7 +10,6 @@ use super::{RuleError, Service};
 pub(crate) const WORKLOAD: &str = "x-workload";
 
 /// The kind of program that a service runs.
-#[doc(hidden)] // Only for orc's own crates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Workload {
@@ -24,7 +23,6 @@ impl Service {
     ///
     /// # Errors
     /// The value is not one of the three kinds.
-    #[doc(hidden)] // Only for orc's own crates.
     pub fn workload(&self) -> Result<Option<Workload>, RuleError> {
         let rule = Place::of(&[WORKLOAD], self.extensions.0.get(WORKLOAD));
         rule.optional("`server`, `periodic` or `once`", keyword)

@@ -30,7 +30,6 @@ pub trait Files {
 
     /// Returns the local copy of a file that `include` names by a URL, or why there is none. Returns `None` for a path, and if
     /// these files cannot download anything.
-    #[doc(hidden)]
     fn download(&self, _reference: &str) -> Option<Result<PathBuf, String>> {
         None
     }

@@ -44,7 +44,6 @@ pub struct Options {
 
 /// A step that a service has taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     Synced,
     Restarted,
@@ -57,7 +56,6 @@ pub enum Step {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Event<'a> {
     pub service: &'a str,
     pub step: Step,

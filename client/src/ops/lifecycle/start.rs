@@ -73,7 +73,6 @@ impl Target {
 
     /// After a failed [`Target::start`], keeps the services that wait for their dependencies from starting later, as Docker
     /// Compose does.
-    #[doc(hidden)]
     pub async fn cancel_start(&mut self) -> Outcome {
         let waiting = self.views().filter(|(_, service)| {
             scope::awaits_dependencies(service) && !scope::is_alive(service)

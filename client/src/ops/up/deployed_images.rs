@@ -16,7 +16,6 @@ use crate::report::Report;
 impl Client {
     /// Gives the services of a request the images that they run, unless it names other images or those are lost.
     /// [`super::Up`] neither builds nor pulls for them then, so that a command deploys no release as a side effect.
-    #[doc(hidden)]
     pub async fn keep_deployed_images(&mut self, put: &mut ApplyStack) -> Outcome {
         let view = self.stack(&put.spec.name.0).await?;
         for (name, spec) in &mut put.spec.services {
@@ -61,7 +60,6 @@ impl Client {
 
     /// Pulls the images of a rollback that no node has. Fails if one is unavailable, because its service would never start.
     /// If a node that is down may have it, that is only a warning, unless the rollback also replaces data.
-    #[doc(hidden)]
     pub async fn check_restored_images(
         &mut self,
         put: &ApplyStack,

@@ -14,7 +14,6 @@ use crate::report::Report;
 
 impl Up {
     /// Returns an event for each step of a plan that changes a container, a network or a volume.
-    #[doc(hidden)]
     pub fn planned_events(&self, put: &ApplyStack, reply: &ApplyStackReply) -> Vec<Event> {
         let plan: Value = serde_json::from_slice(&reply.plan_json).unwrap_or_default();
         let mut events = Vec::new();

@@ -36,7 +36,6 @@ enum Content {
 
 impl super::Up {
     /// Refuses a commit that parts a service from its data.
-    #[doc(hidden)] // Only for GitOps.
     pub async fn check_left_data(&mut self, put: &ApplyStack) -> Outcome {
         let Some(risk) = self.find_risks(put).await?.into_iter().next() else {
             return Ok(());
@@ -344,7 +343,6 @@ async fn ask_for_files(mut client: Client, place: &Place, is_checkout: bool) -> 
 impl Client {
     /// Reports what the engine has added to the message of a rollback: the services whose data has moved since the
     /// restored revision. `before` is the history before that request.
-    #[doc(hidden)] // Only for the CLI.
     pub async fn warn_of_moved_data(
         &mut self,
         before: &History,

@@ -12,7 +12,6 @@ use crate::ops::images::{BuiltImages, NeededImages, Platforms};
 use crate::report::Report;
 
 /// The images that an `orc run` has built. Any other build can move their names.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct RunImages(BuiltImages);
 

@@ -52,7 +52,6 @@ impl Client {
     }
 
     /// Makes sure that the proxy can have its ports, for a route that does not come from a stack.
-    #[doc(hidden)]
     pub async fn prepare_route_ports(&mut self, output: &dyn Report) -> Outcome {
         self.check_proxy_ports()
             .await?

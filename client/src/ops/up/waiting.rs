@@ -13,7 +13,6 @@ use crate::report::Report;
 impl Up {
     /// Pulls the missing images of all new containers, so that no service starts unless all can. In a cluster, the nodes
     /// that need an image are not known yet.
-    #[doc(hidden)]
     pub async fn pull_before_start(&mut self, put: &ApplyStack, output: &dyn Report) -> Outcome {
         if self.client.site.is_node() {
             return Ok(());
@@ -30,13 +29,11 @@ impl Up {
     }
 
     /// Returns the services that do not run yet, and that the engine starts as soon as their dependencies are ready.
-    #[doc(hidden)]
     pub fn waiting_services(&self, condition: &WaitCondition) -> Vec<String> {
         self.held_services(condition, |service| !is_alive(service))
     }
 
     /// Returns the services whose old containers still run, and are replaced as soon as their dependencies are ready.
-    #[doc(hidden)]
     pub fn waiting_updates(&self, condition: &WaitCondition) -> Vec<String> {
         self.held_services(condition, |service| {
             let mut tasks = service.tasks.values();
@@ -65,7 +62,6 @@ impl Up {
     }
 
     /// Keeps services from starting until the next `up` or `start`.
-    #[doc(hidden)]
     pub async fn keep_stopped(&mut self, stack: &str, services: &[String]) -> Outcome {
         let stop = RunAction::Stop(StopOptions::default());
         let version = self.client.set_run(stack, services, &stop).await?;

@@ -10,7 +10,6 @@ use crate::{
 impl State {
     /// Returns the successor of an outdated task on a lost node, and the service as it was for the outdated task. Returns
     /// `None` unless the successor's node has all the data that the old version needs.
-    #[doc(hidden)] // Only for the scheduler.
     #[must_use]
     pub fn refuge_of(&self, task: &Task) -> Option<(&Task, Service)> {
         let key = &task.service;

@@ -9,13 +9,11 @@ use crate::{ApplyStack, ClusterVersion, Service, ServiceKey, ServiceSpec};
 
 impl ClusterVersion {
     /// A request for some services does not wait for the others. Earlier clusters need a spec without `depends_on`.
-    #[doc(hidden)]
     pub const SKIPPED_DEPENDENCIES: Self = Self(0, 5);
 }
 
 impl Service {
     /// Returns the spec with only the dependencies that its tasks wait for now.
-    #[doc(hidden)]
     #[must_use]
     pub fn effective_spec(&self) -> Arc<ServiceSpec> {
         let mut spec = self.spec.clone();

@@ -11,7 +11,6 @@ const TIMED_OUT: &str = "did not finish within the stop grace period";
 
 /// What the `pre_stop` hooks did when a container was last stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PreStopReport {
     /// Describes the first hook that failed or timed out.
     problem: Option<String>,

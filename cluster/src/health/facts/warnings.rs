@@ -11,7 +11,6 @@ const SEPARATOR: &str = "; ";
 
 impl TaskStatus {
     /// Returns the value of [`TaskStatus::warning`] for these parts.
-    #[doc(hidden)] // Only for the agent.
     #[must_use]
     pub fn join_warnings(
         data: Option<&str>,

@@ -120,7 +120,6 @@ pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
 }
 
 /// Like [`progress`], with what is known about the service's stack.
-#[doc(hidden)] // Only for orc's own crates.
 pub fn progress_with(
     health: &StackHealth<'_>,
     service: &ServiceView,
@@ -296,7 +295,6 @@ pub fn convergence(
 }
 
 /// Like [`convergence`], with what is known about the stack's past.
-#[doc(hidden)] // Only for orc's own crates.
 pub fn convergence_with(
     health: &StackHealth<'_>,
     view: &StackView,

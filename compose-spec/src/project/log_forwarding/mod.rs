@@ -109,7 +109,6 @@ impl Logging {
     ///
     /// # Errors
     /// Returns the first option that is missing or invalid. [`Logging::read`] also checks the names of the options.
-    #[doc(hidden)]
     pub fn forwarding(&self) -> Result<Option<Forwarding>, LogOptionError> {
         let mut tuning = Tuning::default();
         let (protocol, address) = match self.driver_name() {
@@ -136,7 +135,6 @@ impl Logging {
     }
 
     /// Returns the options that are valid but change nothing in orc, each with the reason.
-    #[doc(hidden)]
     #[must_use]
     pub fn ineffective_options(&self) -> Vec<(&str, &'static str)> {
         let Ok(Some(forwarding)) = self.forwarding() else {

@@ -10,7 +10,6 @@ use crate::{RuleError, limits};
 /// The `cors` of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Cors {
     /// Origins as browsers send them, or `*`.
     pub origins: Vec<String>,

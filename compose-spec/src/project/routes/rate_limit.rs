@@ -12,7 +12,6 @@ const PERIOD: &str = "a duration from `1s` to `24h`";
 /// The `rate_limit` of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RateLimit {
     /// The average number of requests that a client may send per period.
     pub requests: u32,

@@ -15,7 +15,6 @@ const LOCATION: &str = "a path or a URL, such as `/new/$1` or `https://example.o
 /// An entry of a route's `rewrite`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Rewrite {
     /// A regular expression for the path of a request.
     pub pattern: String,
