@@ -35,6 +35,7 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
     };
     TaskView {
         is_node_down: false,
+        facts: None,
         task: Task {
             id: TaskId(id),
             service: ServiceKey::new(&StackName("shop".into()), "web"),

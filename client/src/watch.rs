@@ -31,7 +31,7 @@ pub struct StackWatch {
     /// The stack with these containers, while there are any.
     merged: Option<StackView>,
     name: String,
-    pub(crate) observer: Observer,
+    observer: Observer,
     pulls: Pulls,
     pull_stream: Option<Streaming<RunningPulls>>,
     /// The replicas that the view shows as services of their own, with their services and slots.
@@ -111,8 +111,12 @@ impl StackWatch {
                 show_replica(view, name, service, *slot);
             }
         }
-        if let Some(view) = self.merged.as_ref().or(self.stack.view()) {
-            self.observer.update(view, api::now());
+        if let Some(view) = self
+            .merged
+            .as_mut()
+            .or(self.stack.stacks.values_mut().next())
+        {
+            self.observer.complete(view, api::now());
         }
     }
 

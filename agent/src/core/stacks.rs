@@ -159,6 +159,7 @@ fn add(service: &mut ServiceView, task: Task, node: String) {
         node,
         current: is_current,
         waits: None,
+        facts: None,
         task,
     };
     service.tasks.insert(view.task.id, view);

@@ -98,7 +98,7 @@ impl WaitCondition {
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
     ) -> Convergence {
-        let health = watch.view().map(|view| watch.observer.health(view));
+        let health = watch.view().map(StackHealth::of);
         self.show_at(
             (watch.view(), &health.unwrap_or_default()),
             (watch.pulls(), &watch.urls),

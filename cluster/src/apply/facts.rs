@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::apply::Step;
 use crate::health::facts::Listening;
 use crate::limits::EXCUSE_MS;
-use crate::{ContainerStatus, NodeId, StackName, Task, TaskId, Timestamp};
+use crate::{ContainerStatus, Event, NodeId, StackName, Task, TaskId, Timestamp};
 
 impl Step<'_> {
     /// Records what a task's new status shows. Returns the start of a new downtime.
@@ -49,6 +49,7 @@ impl Step<'_> {
             self.state.facts.entry(id).or_default().excuse(from, excuse);
             let service = self.state.tasks[&id].service.clone();
             self.touch_related(&service);
+            self.events.insert(Event::Task(id, service));
         }
     }
 

@@ -4,9 +4,8 @@
 //! condition is a matter of policy, which depends on the [`Judge`].
 //!
 //! A status has only the last exit, so `State::apply` derives the facts from the reports: the time and cause of recent
-//! exits and unhealthy periods, and whether another service's outage excuses them. Views cannot gain fields. A waiting
-//! command therefore derives the facts from its stream of views with the same code, and other front ends learn about
-//! repeated faults from the list of problems.
+//! exits and unhealthy periods, and whether another service's outage excuses them. Views carry the facts to
+//! the front ends.
 //!
 //! Invariant: up to cluster version 0.4, facts are not replicated, and `State::apply` uses the frozen rules in
 //! `rollout::released`.

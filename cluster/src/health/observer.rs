@@ -1,4 +1,5 @@
-//! Derives the facts of a stack from a sequence of views, as the state does from reports. Views cannot carry them.
+//! Adds the facts to the views of a manager of 0.5, which sends none. It derives them from the sequence of views, as
+//! the state does from reports.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +13,43 @@ use crate::{ContainerStatus, TaskId, Timestamp};
 pub struct Observer {
     facts: BTreeMap<TaskId, Facts>,
     containers: BTreeMap<TaskId, ContainerStatus>,
+    /// Whether a view has arrived without facts.
+    is_needed: bool,
 }
 
 impl Observer {
-    /// Returns what is known about the last view.
-    #[must_use]
-    pub fn health<'a>(&'a self, stack: &'a StackView) -> StackHealth<'a> {
-        let mut health = StackHealth::of(stack);
-        health.facts = Some(&self.facts);
-        health
+    /// Records the changes since the last view, and adds the facts to this one if it lacks them.
+    pub fn complete(&mut self, stack: &mut StackView, now: Timestamp) {
+        let mut tasks = stack
+            .services
+            .values()
+            .flat_map(|service| service.tasks.values());
+        self.is_needed |= tasks.any(|view| view.facts.is_none());
+        if !self.is_needed {
+            return;
+        }
+        self.copy_to(stack);
+        if self.observe(stack, now) {
+            self.copy_to(stack);
+            self.excuse_faults(stack, now);
+            self.copy_to(stack);
+        }
     }
 
-    /// Records the changes since the last view.
-    pub fn update(&mut self, stack: &StackView, now: Timestamp) {
+    fn copy_to(&self, stack: &mut StackView) {
+        for service in stack.services.values_mut() {
+            for (id, view) in &mut service.tasks {
+                view.facts = Some(self.facts.get(id).cloned().unwrap_or_default());
+            }
+        }
+    }
+
+    /// Returns whether the facts have changed.
+    fn observe(&mut self, stack: &StackView, now: Timestamp) -> bool {
         let mut known = std::mem::take(&mut self.containers);
         let mut containers = BTreeMap::new();
         let mut changed = Vec::new();
-        let health = self.health(stack);
+        let health = StackHealth::of(stack);
         for service in stack.services.values() {
             for (id, view) in &service.tasks {
                 let mut container = known.remove(id);
@@ -49,15 +70,14 @@ impl Observer {
         }
         self.facts.retain(|id, _| containers.contains_key(id));
         self.containers = containers;
-        if !changed.is_empty() {
-            self.facts.extend(changed);
-            self.excuse_faults(stack, now);
-        }
+        let has_changed = !changed.is_empty();
+        self.facts.extend(changed);
+        has_changed
     }
 
     fn excuse_faults(&mut self, stack: &StackView, now: Timestamp) {
         let from = Timestamp(now.0.saturating_sub(EXCUSE_MS));
-        let health = self.health(stack);
+        let health = StackHealth::of(stack);
         let services = stack.services.iter().filter(|(_, service)| {
             service.replicas > 0 && !service.removing && service.spec.one_off.is_none()
         });

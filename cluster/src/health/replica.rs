@@ -22,7 +22,7 @@ pub struct Replica<'a> {
     pub(super) is_node_silent: bool,
     /// Whether a fault may yet turn out to be the effect of another node's failure.
     pub(crate) has_other_nodes: bool,
-    /// `None` for a single view, which shows nothing of the past.
+    /// See [`crate::view::TaskView::facts`].
     pub(super) facts: Option<&'a Facts>,
     /// See [`Replica::as_evidence`].
     pub(super) evidence_from: Option<Timestamp>,

@@ -1,6 +1,6 @@
 //! Finds the replicas of a service in the state or in a view, and counts those that work.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::workload::Siblings;
 use super::{Condition, Facts, Replica};
@@ -31,11 +31,10 @@ pub struct StackHealth<'a> {
     siblings: Siblings<'a>,
     /// The services whose completion others wait for.
     awaited: BTreeSet<&'a str>,
-    pub(super) facts: Option<&'a BTreeMap<TaskId, Facts>>,
 }
 
 impl<'a> StackHealth<'a> {
-    /// Reads a single view. [`super::Observer`] also knows the past.
+    /// Reads the view of a stack.
     #[must_use]
     pub fn of(stack: &'a StackView) -> Self {
         let services = stack.services.values().filter(|service| !service.removing);
@@ -46,7 +45,6 @@ impl<'a> StackHealth<'a> {
         Self {
             siblings: Siblings::Viewed(stack),
             awaited: awaited.collect(),
-            facts: None,
         }
     }
 
@@ -62,9 +60,7 @@ impl<'a> StackHealth<'a> {
             is_node_down: view.is_node_down,
             is_node_silent: false,
             has_other_nodes: false,
-            facts: self
-                .facts
-                .map(|facts| facts.get(&task.id).unwrap_or(Facts::NONE)),
+            facts: view.facts.as_ref(),
             evidence_from: None,
         }
     }

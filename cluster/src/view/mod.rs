@@ -263,6 +263,9 @@ pub struct TaskView<Spec = Arc<crate::ServiceSpec>> {
     pub current: bool,
     /// The reason why the task is waiting, if it is.
     pub waits: Option<Wait>,
+    /// The task's recent past. `None` in the view of a worker, or of a manager of 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub facts: Option<crate::health::Facts>,
 }
 
 /// The reason why a task or slot is waiting.

@@ -27,6 +27,7 @@ impl<Spec> TaskView<Spec> {
             is_node_down: self.is_node_down,
             current: self.current,
             waits: self.waits,
+            facts: self.facts,
         }
     }
 }
@@ -104,6 +105,7 @@ impl State {
                 .iter()
                 .find(|blocked| blocked.task == Some(task.id))
                 .map(|blocked| blocked.wait.clone()),
+            facts: Some(self.facts.get(&task.id).cloned().unwrap_or_default()),
         }
     }
 
