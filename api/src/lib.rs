@@ -27,7 +27,6 @@ pub mod identity;
 pub mod in_process;
 pub mod limits;
 pub mod pki;
-pub mod readers;
 pub mod refusal;
 pub mod relay;
 mod router;

@@ -68,7 +68,7 @@ fn running(id: u64) -> TaskView {
 /// Checks the line of progress of a service.
 #[track_caller]
 fn check_step(service: &ServiceView, goal: Goal, status: Status, text: &str, note: &str) {
-    let found = progress(service, goal, NOW).step("web");
+    let found = progress(&Default::default(), service, goal, NOW).step("web");
     assert_eq!(
         (found.status, found.text.as_str(), found.note.as_str()),
         (status, text, note)
@@ -143,7 +143,13 @@ fn a_service_is_stopped_when_the_agent_reports_it() {
             view.task.generation,
             view.task.status.stopped_generation,
         ) = (desired, 2, stopped_generation);
-        let found = progress(&service(1, vec![view]), Goal::Stopped, NOW).step("web");
+        let found = progress(
+            &Default::default(),
+            &service(1, vec![view]),
+            Goal::Stopped,
+            NOW,
+        )
+        .step("web");
         assert_eq!((found.status, found.text.as_str()), expect);
     };
     let (done, open) = ((Status::Done, "stopped"), (Status::Working, "stopping"));
@@ -316,14 +322,20 @@ fn an_update_fails_when_a_slot_can_never_start() {
             ..wait("waits")
         };
         service.pending = BTreeMap::from([(2, wait)]);
-        let found = progress(&service, Goal::Started, NOW).step("web");
+        let found = progress(&Default::default(), &service, Goal::Started, NOW).step("web");
         assert_eq!(found.status, expect);
     }
 
     let mut old = waiting(1);
     old.current = false;
     old.waits.as_mut().unwrap().permanent = true;
-    let found = progress(&service(1, vec![old]), Goal::Started, NOW).step("web");
+    let found = progress(
+        &Default::default(),
+        &service(1, vec![old]),
+        Goal::Started,
+        NOW,
+    )
+    .step("web");
     assert_eq!(
         (found.status, found.note.as_str()),
         (Status::Failed, "waits for `db`")

@@ -14,7 +14,6 @@ use cluster::{
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::logs::{Lines, Query};
-pub use crate::released::{note, user_name};
 use crate::report::Report;
 
 /// Characters of a container's output that explain a rollback.
@@ -168,17 +167,8 @@ pub fn restore(
     put
 }
 
-/// Returns the last line that a failed container of the stack has printed, if there is one.
-pub async fn last_words(client: &Client, view: &StackView) -> Option<String> {
-    last_words_without(client, view, &[]).await
-}
-
-/// Like [`last_words`], and also masks the lines of these secrets.
-pub async fn last_words_without(
-    client: &Client,
-    view: &StackView,
-    secrets: &[String],
-) -> Option<String> {
+/// Returns the last line that a failed container of the stack has printed, with these secrets masked.
+pub async fn last_words(client: &Client, view: &StackView, secrets: &[String]) -> Option<String> {
     let health = cluster::health::StackHealth::of(view);
     let failed = view.services.values().find_map(|service| {
         let mut current = service.tasks.values().filter(|view| view.current);

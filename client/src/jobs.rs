@@ -7,7 +7,8 @@ use api::control::{FollowRunRequest, JobsCall, ListJobsRequest};
 use api::convert::{from_json, to_json};
 use api::node::RunOutputRequest;
 use cluster::jobs::{
-    Action, Call, Cause, JobKey, Overview, RESTORE, RollbackPlan, RollbackStatus, Run, Verdict,
+    Action, Call, Cause, JobKey, Overview, RESTORE, RollbackPlan, RollbackStatus, Run, RunOptions,
+    Verdict,
 };
 use cluster::{ApplyStack, ResourceAction, ServiceKey, StackName};
 use serde::de::DeserializeOwned;
@@ -73,31 +74,15 @@ impl Client {
         read(&json)
     }
 
-    /// Starts a run, and returns its number.
-    pub async fn start_job(&mut self, key: &JobKey, cause: Cause) -> Outcome<u64> {
-        self.change_jobs(Action::Start(key.clone(), cause)).await?;
+    /// Starts a run for a user's command, and returns its number.
+    pub async fn start_job(&mut self, key: &JobKey, options: RunOptions) -> Outcome<u64> {
+        let job = key.clone();
+        self.change_jobs(Action::StartWith { job, options }).await?;
         self.started_run(key).await
     }
 
-    /// Like [`Client::start_job`] with [`Cause::Command`], but with options.
-    pub async fn start_job_with(
-        &mut self,
-        key: &JobKey,
-        options: cluster::jobs::RunOptions,
-    ) -> Outcome<u64> {
-        // Engines before 0.5 know no options.
-        if cluster::is_default(&options) {
-            return self.start_job(key, Cause::Command).await;
-        }
-        self.change_jobs(Action::StartWith {
-            job: key.clone(),
-            options,
-        })
-        .await?;
-        self.started_run(key).await
-    }
-
-    async fn started_run(&mut self, key: &JobKey) -> Outcome<u64> {
+    /// Returns the number of the last run that a user has started.
+    pub(crate) async fn started_run(&mut self, key: &JobKey) -> Outcome<u64> {
         let overview = self.jobs().await?;
         let job = overview.job(key).map(|view| &view.job);
         // A due time may have been skipped since.

@@ -66,9 +66,6 @@ pub mod pulls;
 mod recovery;
 mod references;
 mod refusal;
-mod released;
-#[cfg(test)]
-mod released_tests;
 pub mod remote;
 pub mod report;
 pub mod routes;

@@ -209,13 +209,8 @@ impl Client {
         Ok(reply.map_err(refused)?.into_inner().version)
     }
 
-    /// Creates a token that admits `uses` nodes within `ttl`. The cluster gets only the hash of its secret.
-    pub async fn add_token(&mut self, role: Role, ttl: Duration, uses: u32) -> Outcome<JoinToken> {
-        self.add_token_with(role, ttl, uses, BTreeMap::new()).await
-    }
-
-    /// Does the same for a token that gives labels to its nodes.
-    pub async fn add_token_with(
+    /// Creates a token that admits `uses` nodes within `ttl`, and gives them labels. The cluster gets only the hash of its secret.
+    pub async fn add_token(
         &mut self,
         role: Role,
         ttl: Duration,
@@ -242,14 +237,10 @@ impl Client {
                 uses,
             },
         );
-        // The plain action also works during an upgrade.
-        let action = match labels.is_empty() {
-            true => MembershipAction::AddToken { id, token: stored },
-            false => MembershipAction::AddLabelledToken {
-                id,
-                token: stored,
-                labels,
-            },
+        let action = MembershipAction::AddLabelledToken {
+            id,
+            token: stored,
+            labels,
         };
         self.set_membership(&action, doing).await?;
         Ok(token)

@@ -30,13 +30,6 @@ impl Receiver {
     }
 }
 
-/// The options of a new receiver.
-#[derive(Clone, Debug, Default)]
-pub struct ReceiverOptions {
-    /// `None` chooses the format by the URL.
-    pub format: Option<ReceiverFormat>,
-}
-
 impl Client {
     /// Returns nothing without a leader, or if that is too old to know.
     async fn findings(&mut self) -> FindingsReply {
@@ -73,17 +66,12 @@ impl Client {
         Ok(receivers.collect())
     }
 
-    /// Adds a receiver unless one has this URL, and returns its name.
-    pub async fn add_receiver(&mut self, url: &str) -> Outcome<String> {
-        self.add_receiver_with(url, ReceiverOptions::default())
-            .await
-    }
-
-    /// Does the same with options. A receiver with this URL and another format gets the new format.
-    pub async fn add_receiver_with(
+    /// Adds a receiver, and returns its name. Without a format, the URL chooses it. If a receiver has this URL already,
+    /// only its format changes.
+    pub async fn add_receiver(
         &mut self,
         url: &str,
-        options: ReceiverOptions,
+        format: Option<ReceiverFormat>,
     ) -> Outcome<String> {
         let uri = url.parse::<Uri>().ok().filter(|uri| {
             url.len() <= RECEIVER_URL_BYTES && matches!(uri.scheme_str(), Some("http" | "https"))
@@ -92,9 +80,7 @@ impl Client {
             Failure::new("cannot add the receiver: its URL is not valid")
                 .hint(format!("it must begin with `https://` or `http://`, and have at most {RECEIVER_URL_BYTES} characters"))
         })?;
-        let format = options
-            .format
-            .unwrap_or_else(|| ReceiverFormat::of(host, url));
+        let format = format.unwrap_or_else(|| ReceiverFormat::of(host, url));
         let (mut known, stored) = (self.receivers().await?, format.mark(url));
         let same = known.extract_if(.., |known| known.has_url(url)).next();
         if let Some(same) = &same {

@@ -21,7 +21,7 @@ use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::{Site, project};
 
-pub use deployed::{of_deployed, of_running, of_running_at};
+pub use deployed::of_deployed;
 pub use rollback::{avoid_rejected_image, restored_stack};
 pub use volumes::create_volumes;
 
@@ -68,21 +68,8 @@ const OF_REPLICAS: [&str; 8] = [
     "x-balance",
 ];
 
-/// For programs written against 0.2; see [`build_request_at`].
-pub fn build_request(
-    request: &LoadRequest,
-    loaded: &Loaded,
-    service: &str,
-    overrides: &RunOverrides,
-    files: &FilesWithOverrides,
-    output: &dyn Report,
-) -> Outcome<(ServiceSpec, StackRequest)> {
-    let site = Site::of_request(request);
-    build_request_at(&site, (request, loaded), service, overrides, files, output)
-}
-
 /// Returns the spec of the container, and a request with its networks and volumes, and the secrets and configs to upload.
-pub fn build_request_at(
+pub fn build_request(
     site: &Site,
     (request, loaded): (&LoadRequest, &Loaded),
     service: &str,
@@ -124,7 +111,7 @@ pub fn build_request_at(
             .environment
             .extend(own.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
     }
-    let mut stack_request = StackRequest::new_at(site, &loaded, &project, files)?;
+    let mut stack_request = StackRequest::new(site, &loaded, &project, files)?;
     stack_request.apply_compatibility(&loaded);
     // They do not belong to the stack, and may not exist yet.
     (stack_request.put.spec.volumes).retain(|key, _| !undeclared.contains(key.as_str()));

@@ -11,7 +11,6 @@ use crate::Site;
 use crate::failure::{Context, Failure, Outcome};
 use crate::files::DiskFiles;
 use crate::provider::Providers;
-pub use crate::released::{for_engine, load_runnable};
 use crate::report::{Messages, Report};
 
 /// Adds the working directory and the environment of this process to a request.

@@ -6,6 +6,7 @@ use api::control::RoutesRequest;
 use api::convert::from_json;
 use api::node::ProxyRequest;
 use cluster::convergence::{self, Goal};
+use cluster::health::StackHealth;
 use cluster::routes::{Action, Overview, ProxyStatus, RouteView, Traffic};
 use cluster::view::ServiceView;
 use cluster::{FileKind, NodeId, ResourceAction, ServiceKey, Timestamp, Version, age};
@@ -91,7 +92,13 @@ impl Client {
         let messages = crate::report::Messages::default();
         crate::ops::up::warn_of_ports(self, [&view], &messages).await?;
         let progress = |service| {
-            convergence::progress(service, Goal::Healthy, Timestamp(crate::now_ms())).step("")
+            convergence::progress(
+                &StackHealth::of(&view),
+                service,
+                Goal::Healthy,
+                Timestamp(crate::now_ms()),
+            )
+            .step("")
         };
         // A lost node is reported as such.
         let is_whole = |own: &&ServiceView| !own.tasks.values().any(|task| task.is_node_down);

@@ -28,13 +28,8 @@ pub struct StackRequest {
 }
 
 impl StackRequest {
-    /// For programs written against 0.2; see [`StackRequest::new_at`].
-    pub fn new(loaded: &Loaded, project: &Project, files: &dyn Files) -> Outcome<Self> {
-        Self::new_at(&Site::of_process(), loaded, project, files)
-    }
-
     /// Creates a request that applies the whole project.
-    pub fn new_at(
+    pub fn new(
         site: &Site,
         loaded: &Loaded,
         project: &Project,
@@ -43,7 +38,7 @@ impl StackRequest {
         let mut project = project.clone();
         crate::build::name_images(&mut project);
         site.rename_images(&mut project);
-        let mounts = Packed::take_at(site, &mut project, loaded)?;
+        let mounts = Packed::take(site, &mut project, loaded)?;
         let mut contents = Contents {
             loaded,
             files,

@@ -125,7 +125,6 @@
 mod attribute_tests;
 mod canonical;
 mod check;
-mod deprecated;
 mod diagnostic;
 mod format;
 #[cfg(test)]
@@ -144,21 +143,19 @@ mod yaml;
 pub use canonical::short_syntax::clean_path;
 pub use check::lint::is_engine_socket;
 pub use check::preflight::cpu_numbers;
-#[expect(deprecated)]
-pub use deprecated::defined;
 pub use diagnostic::render::{render, render_unwrapped};
 pub use diagnostic::source::{FileId, Sources, Span};
 pub use diagnostic::suggest::{nearest, unknown_name_hint};
 pub use diagnostic::{Code, Diagnostic, Severity};
 pub use format::json_schema::json_schema;
-pub use load::{declared_name, load, load_with};
+pub use load::{declared_name, load};
 pub use project::device_name::is_device_name;
 pub use project::graph::{Cycle, DependencyGraph};
 pub use project::signal::signal_number;
 pub use project::*;
 pub use read::discover::{NAME_HINT, default_files, is_project_name};
 pub use read::files::{Files, MemoryFiles};
-pub use request::{LoadOptions, LoadRequest, Loaded, Unset, Variable};
+pub use request::{LoadRequest, Loaded, Unset, Variable};
 pub use support::{
     Requirement, Support, Target, attributes, check_support, support, support_markdown,
 };

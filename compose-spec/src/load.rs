@@ -28,7 +28,7 @@ use crate::read::interpolate::PROJECT;
 use crate::read::loader::Loader;
 use crate::read::paths;
 use crate::read::variables;
-use crate::request::{LoadOptions, LoadRequest, Loaded};
+use crate::request::{LoadRequest, Loaded};
 use crate::support;
 use crate::yaml::node::{Map, Node, Value};
 
@@ -37,15 +37,9 @@ use crate::yaml::node::{Map, Node, Value};
 /// Reports all errors and warnings together. The project is `None` if there is an error.
 #[must_use]
 pub fn load(request: &LoadRequest, files: &dyn Files) -> Loaded {
-    load_with(request, LoadOptions::default(), files)
-}
-
-/// Like [`load`], with further options.
-#[must_use]
-pub fn load_with(request: &LoadRequest, options: LoadOptions, files: &dyn Files) -> Loaded {
     let mut loader = Loader::new(request, files);
     let mut loaded = Loaded::default();
-    run(&mut loader, options, &mut loaded);
+    run(&mut loader, &mut loaded);
     if loader.report.errors() > 0 {
         loaded.project = None;
         loaded.document = None;
@@ -137,7 +131,7 @@ fn add_include_chain(
     }
 }
 
-fn run(loader: &mut Loader<'_>, options: LoadOptions, loaded: &mut Loaded) -> Option<()> {
+fn run(loader: &mut Loader<'_>, loaded: &mut Loaded) -> Option<()> {
     let found = loader.discover()?;
     loaded.files.clone_from(&found.files);
     loaded.env_files.clone_from(&found.env_files);
@@ -199,7 +193,7 @@ fn run(loader: &mut Loader<'_>, options: LoadOptions, loaded: &mut Loaded) -> Op
     if loaded.is_normalized {
         normalize::normalize(&mut tree, &name);
     }
-    let done = build_project(loader, &mut tree, options, &declared, loaded, &scope);
+    let done = build_project(loader, &mut tree, &declared, loaded, &scope);
     loaded.places = Some(tree);
     done
 }
@@ -260,7 +254,7 @@ fn canonicalize(loader: &mut Loader<'_>, tree: &mut Node) {
 fn build_project(
     loader: &mut Loader<'_>,
     tree: &mut Node,
-    options: LoadOptions,
+
     declared: &Declared,
     loaded: &mut Loaded,
     scope: &Scope,
@@ -280,7 +274,7 @@ fn build_project(
     let disabled = select::remove_disabled(tree, &profiles);
     // A service that does not start need not be supported, and its files need not exist on this machine.
     let unrelated = select::unselected(tree, &loader.request.services, false);
-    let skipped = select::unselected(tree, &loader.request.services, options.no_deps);
+    let skipped = select::unselected(tree, &loader.request.services, loader.request.no_deps);
     loaded.skipped_dependencies = &skipped - &unrelated;
     if !loader.request.no_requirements {
         let selected = (!skipped.is_empty()).then(|| select::with_only_builds_of(tree, &skipped));
@@ -319,7 +313,7 @@ fn build_project(
     if !loader.request.all_resources {
         select::remove_unused(&mut project);
     }
-    select::remove_dependencies(&mut project, &loaded.skipped_dependencies, options);
+    select::remove_dependencies(&mut project, &loaded.skipped_dependencies);
     if !loader.request.no_requirements {
         loaded.unstartable.extend(preflight::check(&project, tree));
     }

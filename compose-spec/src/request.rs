@@ -46,21 +46,13 @@ pub struct LoadRequest {
     pub no_consistency: bool,
     /// Do not read `env_file`.
     pub no_env_resolution: bool,
-    /// Has no effect: resources that a file and an included file both define are always merged.
-    pub merge_included: bool,
+    /// `--no-deps`: remove the dependencies of the selected services, see [`Loaded::skipped_dependencies`]. They stay in
+    /// `depends_on`, which also stores the start order.
+    pub no_deps: bool,
     /// Where the project will run; determines [`Loaded::requirements`].
     pub target: Target,
     /// Do not compute [`Loaded::requirements`].
     pub no_requirements: bool,
-}
-
-/// Further options for [`crate::load_with`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LoadOptions {
-    /// `--no-deps`: remove the dependencies of the selected services, see [`Loaded::skipped_dependencies`].
-    pub no_deps: bool,
-    /// With `no_deps`: leave the removed services in `depends_on`, for a caller that stores the start order.
-    pub keeps_depends_on: bool,
 }
 
 /// The result of loading a project.
@@ -100,7 +92,7 @@ pub struct Loaded {
     pub unset: Vec<Unset>,
     /// The paths of the host that the files give as absolute ones or with `~`. They do not move with the project.
     pub fixed_paths: BTreeSet<PathBuf>,
-    /// The dependencies that [`LoadOptions::no_deps`] has removed from the project. Providers stay, and so do services
+    /// The dependencies that [`LoadRequest::no_deps`] has removed from the project. Providers stay, and so do services
     /// that a selected one refers to in another way, such as with `volumes_from`.
     pub skipped_dependencies: BTreeSet<String>,
     /// The values that secrets and configs take from `environment`, by section and key.

@@ -15,7 +15,7 @@ use client::ops::restore;
 use client::project::Stack;
 use client::report::Messages;
 use client::stack_request::StackRequest;
-use cluster::jobs::{Cause, JobKey, RESTORE, Verdict};
+use cluster::jobs::{JobKey, RESTORE, Verdict};
 use cluster::{
     Availability, MembershipAction, Retry, RevisionOrigin, ServiceKey, StackName, StopOptions,
 };
@@ -114,7 +114,7 @@ async fn change_services(
     action: &str,
     output: &Messages,
 ) -> Outcome<&'static str> {
-    let mut target = Target::find_at(&ui.site, stack, names, OneOffs::Excluded, false).await?;
+    let mut target = Target::find(&ui.site, stack, names, OneOffs::Excluded, false).await?;
     match action.trim_end_matches("-stack") {
         "start" => target
             .start(Goal::Running, None, output)
@@ -135,7 +135,7 @@ async fn run_job(client: &mut Client, name: &str) -> Outcome<String> {
     let mut keys = client.jobs().await?.jobs.into_iter().map(|view| view.key);
     let key = keys.find(|key| key.to_string() == name);
     let key = key.ok_or_else(|| Failure::new(format!("job `{name}` does not exist")))?;
-    let number = client.start_job(&key, Cause::Command).await?;
+    let number = client.start_job(&key, Default::default()).await?;
     Ok(format!("Run {number} of {name} has started."))
 }
 

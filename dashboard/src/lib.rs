@@ -150,20 +150,8 @@ impl Ui {
 }
 
 impl Dashboard {
-    /// For programs written against 0.2; see [`Dashboard::open_at`].
-    #[expect(clippy::disallowed_methods, reason = "this is a released entry point")]
-    pub async fn open(
-        dirs: Dirs,
-        port: u16,
-        is_read_only: bool,
-        output: &dyn Report,
-    ) -> Outcome<Self> {
-        let site = Client::connect(&dirs).await?.site().clone();
-        Self::open_at(site, port, is_read_only, output).await
-    }
-
     /// Starts the engine if needed, and listens on a port of 127.0.0.1; 0 chooses a free one.
-    pub async fn open_at(
+    pub async fn open(
         site: Site,
         port: u16,
         is_read_only: bool,

@@ -269,7 +269,7 @@ impl CommitReader<'_> {
             return Err(obstacle);
         }
         let name = name.map(|name| name.0.as_str());
-        let loaded = self.loader(files).load_at(&self.site, name, entry);
+        let loaded = self.loader(files).load(&self.site, name, entry);
         let (loaded, mut warnings) = loaded.map_err(|mistake| match self.source.preview {
             Some(_) => crate::preview::explain(mistake),
             None => mistake,

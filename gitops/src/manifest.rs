@@ -18,7 +18,7 @@ impl CommitReader<'_> {
                 crate::preview::manifest(preview, &self.commit.id, &self.files, self.files.root());
             return Ok(Some((manifest, Vec::new(), PreviewRules::new())));
         }
-        let read = self.in_repository(source::read_manifest_with_previews);
+        let read = self.in_repository(source::read_manifest);
         let read = read.map_err(|mistake| self.files.explain_missing_directory(mistake))?;
         if let Some((manifest, ..)) = &read {
             self.check_dropped_stacks(manifest)?;

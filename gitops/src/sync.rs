@@ -162,7 +162,7 @@ impl Follower {
                     secrets.extend(String::from_utf8(content));
                 }
             }
-            client::history::last_words_without(&client, &view, &secrets).await
+            client::history::last_words(&client, &view, &secrets).await
         };
         let (stack, step) = (
             stack.clone(),

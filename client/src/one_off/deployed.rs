@@ -13,32 +13,8 @@ use crate::report::Report;
 use crate::stack_request::StackRequest;
 use crate::{Site, project};
 
-/// For programs written against 0.2; see [`of_running_at`].
-pub fn of_running(
-    running: &ServiceSpec,
-    request: &LoadRequest,
-    service: &str,
-    overrides: &RunOverrides,
-    output: &dyn Report,
-) -> Outcome<ServiceSpec> {
-    let site = Site::of_request(request);
-    of_running_at(&site, running, request, service, overrides, output)
-}
-
 /// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.
-pub fn of_running_at(
-    site: &Site,
-    running: &ServiceSpec,
-    request: &LoadRequest,
-    service: &str,
-    overrides: &RunOverrides,
-    output: &dyn Report,
-) -> Outcome<ServiceSpec> {
-    let deployed = (running, &BTreeMap::new());
-    Ok(of_deployed(site, deployed, request, service, overrides, output)?.0)
-}
-
-/// Like [`of_running_at`], with the stack's volumes by their keys. Also returns a request with the files to upload.
+/// Also returns a request with the files to upload.
 pub fn of_deployed(
     site: &Site,
     (running, stack_volumes): (&ServiceSpec, &BTreeMap<String, VolumeName>),
@@ -66,7 +42,7 @@ pub fn of_deployed(
     project::refuse_errors(&findings)?;
     let project = project::project(&loaded)?;
     let flags = *project.services.get(service).cloned().unwrap_or_default();
-    let uploads = StackRequest::new_at(site, &loaded, project, &files)?;
+    let uploads = StackRequest::new(site, &loaded, project, &files)?;
     let mut spec = running.clone();
     for key in named {
         let name = stack_volumes.get(key).cloned();

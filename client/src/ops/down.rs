@@ -15,11 +15,9 @@ use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
 use super::wait_steps::{check_not_stuck, removal_step};
 use crate::convergence::Goal;
-use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait;
 use crate::progress::{Renderer, Status, Step, Widths, step};
-use crate::project::Stack;
 use crate::report::Report;
 use crate::watch::StackWatch;
 use crate::{Client, Site};
@@ -48,14 +46,9 @@ pub enum Images {
     Local,
 }
 
-/// For programs written against 0.2; see [`down_at`].
-pub async fn down(dirs: &Dirs, found: Stack, options: &Options, output: &dyn Report) -> Outcome {
-    down_at(&Site::of_dirs(dirs), found, options, output).await
-}
-
 /// Removes the stack, or the containers of some of its services. Then calls the providers. The containers and volumes of
 /// disabled profiles stay.
-pub async fn down_at(
+pub async fn down(
     site: &Site,
     scope: impl Into<Scope>,
     options: &Options,
@@ -106,7 +99,7 @@ pub async fn down_at(
         }
     } else {
         let mut target =
-            Target::find_at(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
+            Target::find(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
         let slots = target.slots();
         let hooks = PreStopHooks::of(target.tasks());
         if dry_run || hooks.is_empty() {

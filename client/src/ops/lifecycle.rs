@@ -15,7 +15,6 @@ use cluster::{
 
 use super::scope::{self, Scope};
 use crate::convergence::Goal;
-use crate::engine::dirs::Dirs;
 use crate::event::{Action, Object};
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait::{self, WaitCondition};
@@ -52,20 +51,9 @@ pub enum OneOffs {
 }
 
 impl Target {
-    /// For programs written against 0.2; see [`Target::find_at`].
-    pub async fn find(
-        dirs: &Dirs,
-        stack: Stack,
-        names: &[String],
-        one_offs: OneOffs,
-        dry_run: bool,
-    ) -> Outcome<Self> {
-        Self::find_at(&Site::of_dirs(dirs), stack, names, one_offs, dry_run).await
-    }
-
     /// Finds services or replicas; no name means all in the scope. With `dry_run`, operations only report what they would
     /// change.
-    pub async fn find_at(
+    pub async fn find(
         site: &Site,
         scope: impl Into<Scope>,
         names: &[String],

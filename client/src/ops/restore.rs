@@ -204,9 +204,11 @@ pub async fn start(
             );
         }
     };
+    let cause = Cause::Restore(Box::new(snapshot), node);
     client
-        .start_job(&job, Cause::Restore(Box::new(snapshot), node))
-        .await
+        .change_jobs(cluster::jobs::Action::Start(job.clone(), cause))
+        .await?;
+    client.started_run(&job).await
 }
 
 /// Waits for a limited time until a restored service is healthy, unless it was stopped before.

@@ -47,7 +47,7 @@ impl WaitCondition {
 
     /// Returns whether to keep waiting.
     pub fn convergence(&self, view: Option<&StackView>) -> Convergence {
-        self.convergence_at(view, &view.map(StackHealth::of).unwrap_or_default(), now())
+        self.convergence_at(view, now())
     }
 
     /// Returns whether all that is left to wait for is a node that is down or has no room, or a container that cannot be killed.
@@ -58,12 +58,7 @@ impl WaitCondition {
         is_stalled(&self.names, self.goal) || is_stalled(&self.removed_orphans, Goal::Stopped)
     }
 
-    fn convergence_at(
-        &self,
-        view: Option<&StackView>,
-        health: &StackHealth<'_>,
-        now: Timestamp,
-    ) -> Convergence {
+    fn convergence_at(&self, view: Option<&StackView>, now: Timestamp) -> Convergence {
         let Some(view) = view else {
             // The stack was removed, perhaps by another command.
             return if self.goal == Goal::Stopped {
@@ -83,7 +78,7 @@ impl WaitCondition {
         }) {
             return Convergence::Pending { look_again: None };
         }
-        convergence::convergence_with(health, view, &self.names, self.goal, now)
+        convergence::convergence(view, &self.names, self.goal, now)
     }
 
     /// Updates the line of each service. Returns whether to keep waiting, as of the same moment.
@@ -98,9 +93,8 @@ impl WaitCondition {
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
     ) -> Convergence {
-        let health = watch.view().map(StackHealth::of);
         self.show_at(
-            (watch.view(), &health.unwrap_or_default()),
+            watch.view(),
             (watch.pulls(), &watch.urls),
             renderer,
             done,
@@ -112,14 +106,15 @@ impl WaitCondition {
     /// on the screen.
     fn show_at(
         &self,
-        (view, health): (Option<&StackView>, &StackHealth<'_>),
+        view: Option<&StackView>,
         (pulls, urls): (&Pulls, &BTreeMap<String, String>),
         renderer: &mut dyn Renderer,
         done: &mut BTreeSet<String>,
         now: Timestamp,
     ) -> Convergence {
-        let mut convergence = self.convergence_at(view, health, now);
+        let mut convergence = self.convergence_at(view, now);
         let Some(view) = view else { return convergence };
+        let health = &StackHealth::of(view);
         renderer.reserve(self.widths(view));
         if self.goal != Goal::Stopped {
             show_networks_and_volumes(view, renderer);
@@ -134,7 +129,7 @@ impl WaitCondition {
             let Some(service) = view.services.get(name).filter(|_| !done.contains(name)) else {
                 continue;
             };
-            let mut step = convergence::progress_with(health, service, self.goal, now).step(name);
+            let mut step = convergence::progress(health, service, self.goal, now).step(name);
             if step.status == Status::Working {
                 pulls.explain(service, &mut step);
                 suggest_init(service, &mut step, &mut convergence, now);
@@ -178,8 +173,8 @@ impl WaitCondition {
         let health = view.map(StackHealth::of).unwrap_or_default();
         let steps = self.names.iter().map(|name| {
             let service = view.and_then(|view| view.services.get(name));
-            let progress = service
-                .map(|service| convergence::progress_with(&health, service, self.goal, now()));
+            let progress =
+                service.map(|service| convergence::progress(&health, service, self.goal, now()));
             (name, progress.map(|progress| progress.step(name)))
         });
         steps

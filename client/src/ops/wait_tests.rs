@@ -38,7 +38,7 @@ fn the_reason_is_shown_at_the_moment_when_only_a_blocked_replica_is_left() {
         let done = &mut BTreeSet::new();
         let pulls = Pulls::default();
         let convergence = condition.show_at(
-            (Some(&stack), &Default::default()),
+            Some(&stack),
             (&pulls, &Default::default()),
             &mut last,
             done,
@@ -72,7 +72,7 @@ fn a_waiting_service_shows_the_pull_of_its_image() {
     let (mut last, done) = (Last::default(), &mut BTreeSet::new());
     let pulls = pull("nginx", 31, 97);
     condition.show_at(
-        (Some(&stack), &Default::default()),
+        Some(&stack),
         (&pulls, &Default::default()),
         &mut last,
         done,

@@ -29,7 +29,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-pub use crate::released::{connect, current};
 pub use address::Address;
 
 use crate::Site;

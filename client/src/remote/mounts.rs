@@ -133,7 +133,7 @@ pub(crate) struct Packed {
 
 impl Packed {
     /// Replaces the mounts of a project with bundles. An engine on this host needs that only for a confined stack.
-    pub(crate) fn take_at(site: &Site, project: &mut Project, loaded: &Loaded) -> Outcome<Self> {
+    pub(crate) fn take(site: &Site, project: &mut Project, loaded: &Loaded) -> Outcome<Self> {
         let (mut packed, directory) = (Self::default(), &loaded.project_directory);
         if !site.sends_mounts(project, loaded) {
             return Ok(packed);

@@ -98,16 +98,7 @@ impl Site {
             target: self.target(),
             ..request.clone()
         };
-        self.check_runnable(compose_spec::load(&request, files), shown, output)
-    }
-
-    /// The second half of [`Site::load_runnable`], for a project that was loaded for [`Site::target`].
-    pub(crate) fn check_runnable(
-        &self,
-        loaded: Loaded,
-        shown: &[Diagnostic],
-        output: &dyn Report,
-    ) -> Outcome<(Loaded, Vec<Diagnostic>)> {
+        let loaded = compose_spec::load(&request, files);
         let mut findings = self.findings(&loaded);
         findings.retain(|finding| shown.iter().all(|known| known.message != finding.message));
         project::show(&loaded, &findings, output);

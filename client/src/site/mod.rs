@@ -4,7 +4,6 @@
 
 mod connect;
 mod findings;
-mod selected;
 mod stack_settings;
 
 use std::path::{Path, PathBuf};

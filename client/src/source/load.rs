@@ -17,25 +17,9 @@ use crate::report::{Messages, Report};
 const UNCOMMITTED_SECRETS: &str =
     "if it holds passwords, do not commit it, but see docs/guides/secrets.md#secrets-with-gitops";
 
-/// Reads the `orc.yaml` in a directory of a repository, if there is one.
-pub fn manifest(repository: &Repository<'_>, path: &str) -> Result<Option<Manifest>, String> {
-    let read = read_manifest(repository, path, &|name, _| name.to_owned(), false)?;
-    Ok(read.map(|(manifest, _)| manifest))
-}
-
-/// Like [`manifest`], with other names for discovered stacks. Also returns the actions that create its networks and volumes.
+/// Reads the `orc.yaml` in a directory of a repository, if there is one. Also returns the actions that create its
+/// networks and volumes, and the rules for previews.
 pub fn read_manifest(
-    repository: &Repository<'_>,
-    path: &str,
-    name_of: NameOf<'_>,
-    is_restricted: bool,
-) -> Result<Option<(Manifest, Vec<ResourceAction>)>, String> {
-    let read = read_manifest_with_previews(repository, path, name_of, is_restricted)?;
-    Ok(read.map(|(manifest, shared, _)| (manifest, shared)))
-}
-
-/// Like [`read_manifest`]. Also returns the rules for previews.
-pub fn read_manifest_with_previews(
     repository: &Repository<'_>,
     path: &str,
     name_of: NameOf<'_>,
@@ -81,8 +65,7 @@ fn read_checked(
     is_restricted: bool,
     sources: &mut Sources,
 ) -> Result<(Manifest, Vec<ResourceAction>, PreviewRules), Vec<Diagnostic>> {
-    let (manifest, shared, previews) =
-        repository.read_with_previews(directory, name_of, sources)?;
+    let (manifest, shared, previews) = repository.read(directory, name_of, sources)?;
     Ok((manifest, create_shared(shared, is_restricted)?, previews))
 }
 
@@ -131,22 +114,9 @@ pub struct StackLoader<'a> {
 }
 
 impl StackLoader<'_> {
-    /// Loads a stack. Without a name, it is named as Compose names it. No variable comes from this process.
-    pub fn load(&self, name: Option<&str>, entry: &StackEntry) -> Result<Loaded, String> {
-        Ok(self.load_with_warnings(name, entry)?.0)
-    }
-
-    /// Like [`StackLoader::load`]. Also returns the warnings of `orc up` about the files, with their locations.
-    pub fn load_with_warnings(
-        &self,
-        name: Option<&str>,
-        entry: &StackEntry,
-    ) -> Result<(Loaded, Vec<String>), String> {
-        self.load_at(&Site::assumed(self.target), name, entry)
-    }
-
-    /// Like [`StackLoader::load_with_warnings`], and also applies the limits of an engine.
-    pub fn load_at(
+    /// Loads a stack, and returns it with the warnings of `orc up`. Without a name, it is named as Compose names it. No
+    /// variable comes from this process.
+    pub fn load(
         &self,
         site: &Site,
         name: Option<&str>,
@@ -264,7 +234,8 @@ mod tests {
             settings,
             target: Target::Cluster,
         }
-        .load(None, entry)
+        .load(&Site::assumed(Target::Cluster), None, entry)
+        .map(|(loaded, _)| loaded)
     }
 
     #[test]

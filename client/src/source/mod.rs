@@ -17,16 +17,14 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 pub use cluster::SourceView;
-pub use load::{
-    StackLoader, located, manifest, manifest_errors, read_manifest, read_manifest_with_previews,
-};
+pub use load::{StackLoader, located, manifest_errors, read_manifest};
 pub use remote::*;
 pub use tags::is_moved;
 
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{CLUSTER_CHANGE, CLUSTER_PAUSE};
-use crate::report::{Messages, Report};
+use crate::report::Report;
 use crate::{Reply, Site};
 
 /// The part of the engine that follows sources.
@@ -136,17 +134,9 @@ impl Sources {
             .for_each(|warning| output.warning(warning));
     }
 
-    /// Returns the commit that a source with these options would apply, and the plan for each stack.
+    /// Returns the commit that a source with these options would apply, and the plan for each stack. Reports the errors
+    /// in `orc.yaml` with excerpts of that file.
     pub async fn plan(
-        &mut self,
-        name: &str,
-        settings: &SourceSettings,
-    ) -> Outcome<(Commit, Vec<StackPlan>)> {
-        self.plan_with(name, settings, &Messages::default()).await
-    }
-
-    /// Like [`Sources::plan`]. Also reports the errors in `orc.yaml` with excerpts of that file.
-    pub async fn plan_with(
         &mut self,
         name: &str,
         settings: &SourceSettings,
@@ -185,7 +175,7 @@ impl SyncWatch {
                 stale: None,
             };
             // The view has the error itself.
-            let _ = sources.plan_with(&self.name, &view.settings, report).await;
+            let _ = sources.plan(&self.name, &view.settings, report).await;
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use cluster::health::{Judge, StackHealth, Verdict, Workload};
 use cluster::view::{ServiceView, StackView, TaskView, Wait};
-use cluster::{Exit, Health, Phase, RunState, Timestamp};
+use cluster::{Health, Phase, RunState, Timestamp};
 use compose_spec::Condition;
 
 pub use explanation::{Explanation, Stage, StageState};
@@ -279,11 +279,6 @@ impl Explainer<'_> {
             stages.extend(container::stages(&replica, container, self.now));
         }
     }
-}
-
-/// Returns how a container exited: `exited with code 3`, `killed by signal 9 (out of memory)`.
-pub fn exit_text(exit: &Exit) -> String {
-    exit.to_string()
 }
 
 #[cfg(test)]

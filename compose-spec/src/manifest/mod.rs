@@ -163,37 +163,11 @@ pub fn has_compose_file(files: &dyn Files, directory: &Path) -> bool {
 }
 
 impl Repository<'_> {
-    /// Reads the manifest in a directory, and adds its text to `sources`.
-    ///
-    /// # Errors
-    /// Returns the mistakes in the file, in the order of their locations.
-    pub fn manifest(
-        &self,
-        directory: &Path,
-        sources: &mut Sources,
-    ) -> Result<Manifest, Vec<Diagnostic>> {
-        Ok(self.read(directory, &|name, _| name.to_owned(), sources)?.0)
-    }
-
-    /// Like [`Repository::manifest`], with other names for discovered stacks. Also returns the networks and volumes.
+    /// Reads the manifest in a directory, with its networks, volumes and rules for previews. Adds its text to `sources`.
     ///
     /// # Errors
     /// Returns the mistakes in the file, in the order of their locations.
     pub fn read(
-        &self,
-        directory: &Path,
-        name_of: NameOf<'_>,
-        sources: &mut Sources,
-    ) -> Result<(Manifest, Shared), Vec<Diagnostic>> {
-        let (manifest, shared, _) = self.read_with_previews(directory, name_of, sources)?;
-        Ok((manifest, shared))
-    }
-
-    /// Like [`Repository::read`]. Also returns the rules for previews.
-    ///
-    /// # Errors
-    /// Returns the mistakes in the file, in the order of their locations.
-    pub fn read_with_previews(
         &self,
         directory: &Path,
         name_of: NameOf<'_>,

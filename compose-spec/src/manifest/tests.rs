@@ -40,7 +40,7 @@ fn read_all(text: &str) -> Result<(Manifest, Shared, PreviewRules), String> {
         children: &children,
     };
     repository
-        .read_with_previews(
+        .read(
             Path::new("/r/prod"),
             &|name, _| name.to_owned(),
             &mut Sources::default(),

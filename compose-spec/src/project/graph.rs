@@ -84,17 +84,6 @@ impl DependencyGraph {
         }
     }
 
-    /// Returns the services so that each one comes before its dependencies.
-    ///
-    /// # Errors
-    /// Returns a dependency cycle, if there is one.
-    pub fn stop_order(&self) -> Result<Vec<&str>, Cycle> {
-        self.start_order().map(|mut order| {
-            order.reverse();
-            order
-        })
-    }
-
     /// Returns the direct dependencies of a service, sorted by name.
     pub fn dependencies(&self, service: &str) -> Vec<&str> {
         self.neighbours(service, petgraph::Outgoing)

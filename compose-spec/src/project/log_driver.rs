@@ -1,8 +1,8 @@
 //! Reads and checks the options of Docker's log drivers in a service's `logging`.
 
 use super::Logging;
-use super::log_forwarding::{Address, Forwarding, Protocol, conceal_credentials};
-use super::logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress};
+use super::log_forwarding::conceal_credentials;
+use super::logging::{LogOptionError, LogOptions};
 
 /// The log drivers that orc has. Grafana's plugin is usually installed under the alias `loki`.
 pub(crate) const DRIVERS: &[&str] = &[
@@ -56,8 +56,7 @@ impl Logging {
         DRIVERS.contains(&self.driver_name())
     }
 
-    /// Reads the options of the driver. For a collector that [`LogTarget`] cannot describe, such as a syslog server behind
-    /// TCP, the target is [`LogTarget::OwnLog`].
+    /// Reads the options of the driver.
     ///
     /// # Errors
     /// Returns the first option that the driver does not have, or whose value is invalid.
@@ -65,7 +64,7 @@ impl Logging {
         let driver = self.driver_name();
         if driver == "none" {
             return Ok(LogOptions {
-                target: LogTarget::Nothing,
+                is_disabled: true,
                 ..LogOptions::default()
             });
         }
@@ -85,41 +84,12 @@ impl Logging {
                 text.parse::<u32>().ok().filter(|files| *files > 0)
             })
         };
-        let forwarding = self.forwarding()?;
+        self.forwarding()?;
         Ok(LogOptions {
-            target: forwarding.map_or(LogTarget::OwnLog, |forwarding| self.target(forwarding)),
+            is_disabled: false,
             max_bytes: self.size("max-size")?.or(self.size("cache-max-size")?),
             max_files: files("max-file")?.or(files("cache-max-file")?),
-            tag: self.text("tag"),
-            labels: self.names("labels"),
-            env: self.names("env"),
         })
-    }
-
-    /// Maps forwarding settings to the targets that earlier releases of this crate had.
-    fn target(&self, forwarding: Forwarding) -> LogTarget {
-        let (address, facility) = match (forwarding.protocol, forwarding.address) {
-            (Protocol::Journal, _) => return LogTarget::Journal,
-            (Protocol::Syslog { facility, .. }, Address::UnixDatagram(path)) => {
-                (SyslogAddress::Unix(path), facility)
-            }
-            (Protocol::Syslog { facility, .. }, Address::Udp(endpoint)) => {
-                (SyslogAddress::Udp(endpoint.to_string()), facility)
-            }
-            _ => return LogTarget::OwnLog,
-        };
-        LogTarget::Syslog {
-            address,
-            format: self.text("syslog-format"),
-            facility,
-        }
-    }
-
-    fn text(&self, option: &str) -> Option<String> {
-        self.options
-            .get(option)
-            .filter(|text| !text.is_empty())
-            .cloned()
     }
 
     /// Reads a boolean in one of the spellings that Go, and therefore Docker, accepts.
@@ -235,16 +205,12 @@ mod tests {
                 (Some(1_572_864), Some(2)),
                 "{driver}"
             );
-            assert_eq!(read.labels, ["com.example.team", "tier"]);
         }
         assert_eq!(
             read("local", &[("max-size", "-1")]).unwrap().max_bytes,
             Some(u64::MAX)
         );
-        assert_eq!(
-            read("none", &[("anything", "x")]).unwrap().target,
-            LogTarget::Nothing
-        );
+        assert!(read("none", &[("anything", "x")]).unwrap().is_disabled);
     }
 
     #[test]
@@ -312,29 +278,5 @@ mod tests {
             let error = read(driver, &[(option, value)]).unwrap_err();
             assert!(error.contains(part), "{driver} {option}: {error}");
         }
-    }
-
-    #[test]
-    fn a_syslog_is_found_by_its_address_and_facility() {
-        let options = [
-            ("syslog-address", "udp://loghost"),
-            ("syslog-facility", "local7"),
-        ];
-        let expected = LogTarget::Syslog {
-            address: SyslogAddress::Udp("loghost:514".to_owned()),
-            format: None,
-            facility: 23,
-        };
-        assert_eq!(read("syslog", &options).unwrap().target, expected);
-        let default = read("syslog", &[]).unwrap().target;
-        let address = SyslogAddress::Unix("/dev/log".to_owned());
-        assert_eq!(
-            default,
-            LogTarget::Syslog {
-                address,
-                format: None,
-                facility: 3
-            }
-        );
     }
 }

@@ -5,48 +5,12 @@ use std::fmt;
 /// How the output of a container is logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Destination of the output besides the container's own log.
-    pub target: LogTarget,
+    /// Whether the output is discarded, so that the container has no log.
+    pub is_disabled: bool,
     /// Maximum size of a log file in bytes; `None` is the engine's default, `u64::MAX` means no limit.
     pub max_bytes: Option<u64>,
     /// Number of log files to keep; `None` is the engine's default.
     pub max_files: Option<u32>,
-    /// Name of the container in the host's log, with templates such as `{{.Name}}`.
-    pub tag: Option<String>,
-    /// Labels of the container that become fields in the journal.
-    pub labels: Vec<String>,
-    /// Variables of the container that become fields in the journal.
-    pub env: Vec<String>,
-}
-
-/// Destination of a container's output besides its own log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum LogTarget {
-    /// Only the container's own log: Docker's drivers `json-file` and `local`.
-    #[default]
-    OwnLog,
-    /// Nowhere: the output is discarded, and the container has no log.
-    Nothing,
-    /// The systemd journal.
-    Journal,
-    /// A syslog.
-    Syslog {
-        /// Its address.
-        address: SyslogAddress,
-        /// `rfc3164`, `rfc5424`, `rfc5424micro`, or `None` for the format of local programs.
-        format: Option<String>,
-        /// Number of the facility.
-        facility: u8,
-    },
-}
-
-/// The address of a syslog.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SyslogAddress {
-    /// Path of a socket on the host.
-    Unix(String),
-    /// Host and port.
-    Udp(String),
 }
 
 /// An option that a log driver does not have, or whose value is invalid.

@@ -53,14 +53,12 @@ pub(crate) use jobs::{BACKUP, JOBS};
 pub use jobs::{Backup, Consistency, Job, Keep, is_job_name};
 pub(crate) use load_rules::{AUTOSCALE, BALANCE};
 pub use load_rules::{Autoscale, Metric, RuleError};
-pub use logging::{LogOptionError, LogOptions, LogTarget, SyslogAddress, expand_tag};
+pub use logging::{LogOptionError, LogOptions, expand_tag};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use object::{Config, FileReference, Model, Secret};
 pub(crate) use probe::{ON_UNHEALTHY, PROBE};
 pub use probe::{OnUnhealthy, Probe};
 pub use pull::PullPolicy;
-/// The former name of [`PullPolicy`].
-pub use pull::PullPolicy as PullWhen;
 pub(crate) use routes::ROUTES;
 pub use routes::{Cors, Login, RateLimit, Rewrite, Route, is_host_name};
 pub use run::{

@@ -108,19 +108,14 @@ pub(crate) fn unselected(tree: &Node, named: &[String], no_deps: bool) -> BTreeS
 }
 
 /// Removes dependencies with their secrets and configs. As in Docker Compose, their networks and volumes stay.
-pub(crate) fn remove_dependencies(
-    project: &mut Project,
-    names: &BTreeSet<String>,
-    options: crate::LoadOptions,
-) {
+pub(crate) fn remove_dependencies(project: &mut Project, names: &BTreeSet<String>) {
     if names.is_empty() {
         return;
     }
     project.services.retain(|name, _| !names.contains(name));
     let services = project.services.values_mut();
     // A provider has no container, so its `depends_on` is never stored.
-    let trimmed =
-        services.filter(|service| !options.keeps_depends_on || service.provider.is_some());
+    let trimmed = services.filter(|service| service.provider.is_some());
     for service in trimmed {
         service.depends_on.retain(|name, _| !names.contains(name));
     }

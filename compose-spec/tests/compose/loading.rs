@@ -296,18 +296,13 @@ services:
 }
 
 #[test]
-fn no_deps_removes_the_skipped_services_from_depends_on_unless_the_caller_keeps_them() {
+fn no_deps_removes_the_dependencies_but_keeps_the_start_order() {
     let fixture = "services: {web: {image: a, depends_on: [db]}, db: {image: b}}";
     let files = compose_spec::MemoryFiles::fixture(crate::support::ROOT.as_ref(), fixture);
     let mut request = crate::support::request();
     request.services = vec!["web".to_owned()];
-    for keeps in [false, true] {
-        let mut options = compose_spec::LoadOptions::default();
-        (options.no_deps, options.keeps_depends_on) = (true, keeps);
-        let project = compose_spec::load_with(&request, options, &files)
-            .project
-            .unwrap();
-        assert!(!project.services.contains_key("db"));
-        assert_eq!(project.services["web"].depends_on.contains_key("db"), keeps);
-    }
+    request.no_deps = true;
+    let project = compose_spec::load(&request, &files).project.unwrap();
+    assert!(!project.services.contains_key("db"));
+    assert!(project.services["web"].depends_on.contains_key("db"));
 }

@@ -81,7 +81,7 @@ pub(super) fn prepare(
         (service.env_file, service.label_file, service.develop) = Default::default();
     }
     let mut request =
-        StackRequest::new_at(site, loaded, &project, files).map_err(Failure::in_one_line)?;
+        StackRequest::new(site, loaded, &project, files).map_err(Failure::in_one_line)?;
     // A commit removes the services that it lacks. The checks must know that, or they take a renamed database for a second one.
     request.put.remove_orphans = true;
     for (service, bundle) in &mounts.bundles {

@@ -170,7 +170,9 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     show_rules(client, output).await?;
     join::show_warnings(&created, output);
     let ttl = tokens::parse_duration(tokens::TOKEN_TTL).map_err(Failure::new)?;
-    let token = client.add_token(Role::Worker, ttl, 1).await?;
+    let token = client
+        .add_token(Role::Worker, ttl, 1, Default::default())
+        .await?;
     tokens::print_join(&address, &token.to_string(), ttl, 1, output);
     Ok(())
 }

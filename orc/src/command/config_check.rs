@@ -96,7 +96,7 @@ fn check_request(site: &Site, loaded: &Loaded, files: &dyn Files) -> Outcome {
         return Ok(());
     };
     client::project::refuse_empty(loaded)?;
-    StackRequest::new_at(site, loaded, project, files)?.check(site.is_node())
+    StackRequest::new(site, loaded, project, files)?.check(site.is_node())
 }
 
 fn as_table(loaded: &Loaded, found: &[&Requirement], is_accepted: bool) -> String {

@@ -3,7 +3,7 @@
 use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
-use client::ops::down::{Images, Options, down_at, remove_orphans};
+use client::ops::down::{Images, Options, down, remove_orphans};
 use client::ops::grace;
 
 /// Flags of `orc down`.
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => "still stopping in the background",
     };
     let removal = async {
-        down_at(site, scope.clone(), &options, output).await?;
+        down(site, scope.clone(), &options, output).await?;
         if args.remove_orphans && !args.services.is_empty() {
             remove_orphans(site, &scope, &options, output).await?;
         }

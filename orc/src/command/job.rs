@@ -1,7 +1,7 @@
 //! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
 
 use client::Client;
-use client::cluster::jobs::{Action, Cause, JobKey, JobView, Overview, Run, VERIFY, Verdict};
+use client::cluster::jobs::{Action, JobKey, JobView, Overview, Run, VERIFY, Verdict};
 use client::cluster::{StackName, Timestamp, age};
 use client::docker::rfc3339;
 use client::failure::{Failure, Outcome};
@@ -74,7 +74,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         }
         Command::Run { detach, job } => {
             let key = &find(&overview, &stack, job)?.key;
-            let number = client.start_job(key, Cause::Command).await?;
+            let number = client.start_job(key, Default::default()).await?;
             if *detach {
                 output.note(&format!(
                     "run {number} has started; see `orc job history {}`",

@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => lifecycle::scope(global, output).await?,
     };
     let (site, names) = (global.site()?, &args.services);
-    let mut target = Target::find_at(site, scope, names, OneOffs::Included, global.dry_run).await?;
+    let mut target = Target::find(site, scope, names, OneOffs::Included, global.dry_run).await?;
     if global.dry_run {
         return target.plan("kill", |task| task.task.is_alive(), output);
     }

@@ -84,7 +84,7 @@ pub(super) async fn find(
     output: &Output,
 ) -> Outcome<Target> {
     let scope = scope(global, output).await?;
-    Target::find_at(global.site()?, scope, names, one_offs, global.dry_run).await
+    Target::find(global.site()?, scope, names, one_offs, global.dry_run).await
 }
 
 /// Starts services and their dependencies.
@@ -123,7 +123,7 @@ pub(super) async fn until_interrupt(
 /// Stops services. Then calls the providers.
 pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> Outcome {
     let (site, scope) = (global.site()?, existing_scope(global, output).await?);
-    let mut target = Target::find_at(
+    let mut target = Target::find(
         site,
         scope,
         &args.services,

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use client::docker::rfc3339;
 use client::failure::{Context, Outcome};
-use client::monitor::{ReceiverFormat, ReceiverOptions};
+use client::monitor::ReceiverFormat;
 use serde_json::json;
 
 use crate::global::Global;
@@ -76,9 +76,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             } else {
                 url.clone()
             };
-            let mut options = ReceiverOptions::default();
-            options.format = format.as_deref().and_then(ReceiverFormat::named);
-            let name = client.add_receiver_with(url.trim(), options).await?;
+            let format = format.as_deref().and_then(ReceiverFormat::named);
+            let name = client.add_receiver(url.trim(), format).await?;
             output.line(&name);
             if *no_test {
                 return Ok(());

@@ -89,7 +89,7 @@ fn auth_service(text: &str) -> Result<(ServiceKey, String), String> {
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let Some(command) = &args.command else {
         let dashboard =
-            Dashboard::open_at(global.site()?.clone(), args.port, args.read_only, output).await?;
+            Dashboard::open(global.site()?.clone(), args.port, args.read_only, output).await?;
         output.line(dashboard.link());
         output.note(
             "Open this link in a browser, and do not share it. Press Ctrl-C to stop the dashboard.",

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     (options.images.build, options.images.quiet_build) = (BuildPolicy::Always, args.quiet);
     let (to_load, site) = (project::request(global, &args.services)?, global.site()?);
-    let (mut request, loaded) = up::load_at(site, &to_load, &options, |_| Ok(()), output).await?;
+    let (mut request, loaded) = up::load(site, &to_load, &options, |_| Ok(()), output).await?;
     let watched = Watched::start(&loaded, &options, output)?;
     if global.dry_run {
         output.line(&format!(

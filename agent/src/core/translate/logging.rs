@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use cluster::Task;
-use cluster::compose_spec::LogTarget;
 use runtime::{LogConfig, LogDriver, LogSource};
 
 /// Returns the log configuration of a container. The driver `none` stores nothing. All other drivers write the container's
@@ -22,7 +21,7 @@ pub(super) fn log(task: &Task) -> LogConfig {
     let Ok(options) = read else {
         return config;
     };
-    config.disabled = options.target == LogTarget::Nothing;
+    config.disabled = options.is_disabled;
     config.max_bytes = options.max_bytes.unwrap_or(config.max_bytes);
     config.files = options.max_files.unwrap_or(config.files);
     config.source = matches!(logging.forwarding(), Ok(Some(_))).then(|| LogSource {

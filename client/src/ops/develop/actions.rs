@@ -87,7 +87,7 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         services,
         ..context.to_load.clone()
     };
-    let (request, loaded) = up::load_at(&client.site, &to_load, &options, |_| Ok(()), &output)
+    let (request, loaded) = up::load(&client.site, &to_load, &options, |_| Ok(()), &output)
         .await
         .map_err(|failure| output.explain(failure))?;
     let mut project = loaded
@@ -172,7 +172,7 @@ pub(super) async fn restart(context: &Context<'_>, name: String) -> Outcome {
         name: context.stack.clone(),
         ..Default::default()
     };
-    let mut target = Target::find_at(
+    let mut target = Target::find(
         &context.client.site,
         stack,
         &[name],

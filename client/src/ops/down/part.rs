@@ -61,7 +61,7 @@ pub(super) async fn remove_compose_containers(
             continue;
         }
         let mut target =
-            Target::find_at(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
+            Target::find(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
         target.remove(options.stop.clone(), output).await?;
         if deletes_volumes {
             target.remove_anonymous(Vec::new()).await?;
@@ -110,7 +110,7 @@ pub async fn remove_orphans(
     }
     if options.dry_run {
         let names = Vec::from_iter(orphans.into_iter().map(|(name, _)| name.clone()));
-        let target = Target::find_at(site, scope.stack.clone(), &names, OneOffs::Excluded, true);
+        let target = Target::find(site, scope.stack.clone(), &names, OneOffs::Excluded, true);
         return target.await?.remove(options.stop.clone(), output).await;
     }
     let kept = kept.into_iter().map(|(name, _)| name.clone()).collect();

@@ -51,7 +51,7 @@ pub async fn from_docker(
 ) -> Outcome {
     let site = crate::Site::local(dirs.clone());
     let (request, loaded) =
-        up::load_at(&site, to_load, &up::Options::default(), |_| Ok(()), output).await?;
+        up::load(&site, to_load, &up::Options::default(), |_| Ok(()), output).await?;
     let source = Source::find(Daemon::connect(dirs).await?, &request.put.spec.name.0).await?;
     let mut client = site.connect().await?;
     client.restart_if_outdated(output).await?;
@@ -218,9 +218,7 @@ impl Import<'_> {
                 stop: StopOptions::default(),
                 dry_run: false,
             };
-            if let Err(second) =
-                down::down_at(&self.client.site, found, &options, self.output).await
-            {
+            if let Err(second) = down::down(&self.client.site, found, &options, self.output).await {
                 // Two copies of a database must not share a bind mount.
                 return failure
                     .causes([second.in_one_line()])

@@ -42,7 +42,7 @@ use crate::{Client, Kind, Reply, Site};
 pub use one_off::RunImages;
 pub use orphans::remove as remove_orphans;
 pub(crate) use orphans::request_without;
-pub use request::{Options, load, load_at};
+pub use request::{Options, load};
 pub(crate) use routes::wait as await_routes;
 pub use several_nodes::warn_of_ports;
 

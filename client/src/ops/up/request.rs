@@ -157,20 +157,10 @@ impl super::Up {
     }
 }
 
-/// For programs written against 0.2; see [`load_at`].
-pub async fn load(
-    to_load: &LoadRequest,
-    options: &Options,
-    check: impl FnOnce(&BTreeSet<String>) -> Outcome,
-    output: &dyn Report,
-) -> Outcome<(StackRequest, Loaded)> {
-    load_at(&Site::of_request(to_load), to_load, options, check, output).await
-}
-
 /// Loads the files and builds the request. Providers run first, because services that depend on them receive their
 /// variables. A dry run does not call them.
 /// `check` can refuse the names of the loaded services before that.
-pub async fn load_at(
+pub async fn load(
     site: &Site,
     to_load: &LoadRequest,
     options: &Options,
@@ -178,8 +168,11 @@ pub async fn load_at(
     output: &dyn Report,
 ) -> Outcome<(StackRequest, Loaded)> {
     let files = DiskFiles::new(to_load);
-    let (mut loaded, findings) =
-        site.load_keeping_order(to_load, options.no_deps, &files, output)?;
+    let to_load = LoadRequest {
+        no_deps: options.no_deps,
+        ..to_load.clone()
+    };
+    let (mut loaded, findings) = site.load_runnable(&to_load, &files, &[], output)?;
     let services = project::project(&loaded)?.services.keys();
     check(
         &services
@@ -259,7 +252,7 @@ fn build_request(
             service.pull_policy = Some(pull.clone());
         }
     }
-    let mut request = StackRequest::new_at(site, loaded, &project, &DiskFiles::default())?;
+    let mut request = StackRequest::new(site, loaded, &project, &DiskFiles::default())?;
     request.apply_compatibility(loaded);
     let services = match (options.services.is_empty(), options.no_deps) {
         (true, _) => Vec::new(),

@@ -115,19 +115,14 @@ pub enum Convergence {
 }
 
 /// Returns the progress of a service at a time.
-pub fn progress(service: &ServiceView, goal: Goal, now: Timestamp) -> Progress {
-    progress_with(&StackHealth::default(), service, goal, now)
-}
-
-/// Like [`progress`], with what is known about the service's stack.
-pub fn progress_with(
+pub fn progress(
     health: &StackHealth<'_>,
     service: &ServiceView,
     goal: Goal,
     now: Timestamp,
 ) -> Progress {
     if goal.is_start() && service.run == RunState::Started && !service.stopped_slots.is_empty() {
-        return progress_with(health, &without_stopped_slots(service), goal, now);
+        return progress(health, &without_stopped_slots(service), goal, now);
     }
     if goal.is_start() && (service.removing || service.run != RunState::Started) {
         let text = match service.removing {
@@ -291,17 +286,7 @@ pub fn convergence(
     goal: Goal,
     now: Timestamp,
 ) -> Convergence {
-    convergence_with(&StackHealth::of(view), view, names, goal, now)
-}
-
-/// Like [`convergence`], with what is known about the stack's past.
-pub fn convergence_with(
-    health: &StackHealth<'_>,
-    view: &StackView,
-    names: &BTreeSet<String>,
-    goal: Goal,
-    now: Timestamp,
-) -> Convergence {
+    let health = &StackHealth::of(view);
     let mut failed = BTreeSet::new();
     let mut waiting = BTreeSet::new();
     let mut working = false;
@@ -314,7 +299,7 @@ pub fn convergence_with(
             }
             continue;
         };
-        let progress = progress_with(health, service, goal, now);
+        let progress = progress(health, service, goal, now);
         look_again = [look_again, progress.look_again]
             .into_iter()
             .flatten()

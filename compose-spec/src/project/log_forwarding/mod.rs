@@ -1,7 +1,6 @@
 //! The settings of the log drivers that send a container's output to a collector: `syslog`, `journald`, `gelf`,
 //! `fluentd` and `loki`.
 //!
-//! Only orc's own crates use this module, so it is not covered by the compatibility promise.
 
 mod address;
 mod drivers;

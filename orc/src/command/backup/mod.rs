@@ -275,7 +275,7 @@ fn warn_of_moved_repository(overview: &Overview, view: &JobView, output: &Output
 }
 
 async fn start(client: &mut Client, key: &JobKey, options: RunOptions, output: &Output) -> Outcome {
-    let number = client.start_job_with(key, options).await?;
+    let number = client.start_job(key, options).await?;
     job::finish(client, key, number, output).await
 }
 

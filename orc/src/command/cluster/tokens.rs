@@ -79,9 +79,7 @@ pub(super) async fn run(client: &mut Client, command: &TokenCommand, output: &Ou
 
 async fn add_token(client: &mut Client, role: Role, args: &TokenArgs, output: &Output) -> Outcome {
     let labels = pairs(&args.label);
-    let token = client
-        .add_token_with(role, args.ttl, args.uses, labels)
-        .await?;
+    let token = client.add_token(role, args.ttl, args.uses, labels).await?;
     if args.quiet {
         output.line(&token.to_string());
         return Ok(());

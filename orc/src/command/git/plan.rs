@@ -61,7 +61,7 @@ pub(super) async fn show(
     sources: &mut Sources,
     output: &Output,
 ) -> Outcome<bool> {
-    let (commit, stacks) = sources.plan_with(name, settings, output).await?;
+    let (commit, stacks) = sources.plan(name, settings, output).await?;
     if stacks.is_empty() {
         output.warning("`orc.yaml` defines no stacks; list them below `stacks`, or set `discover`");
     }

@@ -23,9 +23,7 @@ use client::Client;
 use client::cluster::ServiceSpec;
 use client::exec_session;
 use client::failure::{Context, Failure, Outcome};
-use client::one_off::{
-    FilesWithOverrides, RunOverrides, build_request_at, create_volumes, variables,
-};
+use client::one_off::{FilesWithOverrides, RunOverrides, build_request, create_volumes, variables};
 use client::ops::images::{BuildPolicy, NeededImages};
 use client::ops::up::{self, RunImages};
 use client::provider::{ProviderVariables, Providers};
@@ -171,7 +169,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
-    let (mut loaded, findings) = site.load_keeping_order(&to_load, args.no_deps, &files, output)?;
+    let selection = LoadRequest {
+        no_deps: args.no_deps,
+        ..to_load.clone()
+    };
+    let (mut loaded, findings) = site.load_runnable(&selection, &files, &[], output)?;
     project::refuse_errors(&findings)?;
     site.prepare_stack(&loaded, &args.build.options(None), false)
         .await?;
@@ -182,7 +184,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .for_each(|project| provided.add_to_project(project));
     overrides.provider_variables = provided;
     apply_pull_policy(args, &mut loaded, &mut overrides);
-    let (spec, own) = build_request_at(
+    let (spec, own) = build_request(
         site,
         (&to_load, &loaded),
         &args.service,
@@ -192,7 +194,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     )?;
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
-    let mut local = StackRequest::new_at(site, &loaded, project::project(&loaded)?, &files)?;
+    let mut local = StackRequest::new(site, &loaded, project::project(&loaded)?, &files)?;
     local.apply_compatibility(&loaded);
     let in_project = LoadRequest {
         project_directory: Some(loaded.project_directory.clone()),

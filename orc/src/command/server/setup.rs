@@ -363,7 +363,10 @@ async fn join(host: &Host, args: &SetupArgs, warnings: &mut Vec<String>) -> Outc
     };
     let request = JoinRequest {
         addresses: managers.into_iter().filter_map(node::address).collect(),
-        token: manager.add_token(role, TOKEN_LIFE, 1).await?.to_string(),
+        token: manager
+            .add_token(role, TOKEN_LIFE, 1, Default::default())
+            .await?
+            .to_string(),
         node: options(host, args)?,
         recreate: Vec::new(),
     };

@@ -158,7 +158,7 @@ async fn load(
     output: &Output,
 ) -> Outcome<(StackRequest, Loaded)> {
     let to_load = project::request(global, &args.services)?;
-    let (mut request, loaded) = up::load_at(
+    let (mut request, loaded) = up::load(
         global.site()?,
         &to_load,
         options,
