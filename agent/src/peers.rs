@@ -30,7 +30,7 @@ use crate::turns::Turns;
 /// The start of the hidden name of an image that was copied by its id. Another node had it, so it may be removed by itself.
 pub(crate) const COPY: &str = "localhost/orc-copy:";
 
-/// The header of `ImageSave` with the number of bottom layers that the caller has. A node of 0.2 sends them anyway.
+/// The header of `ImageSave` with the number of bottom layers that the caller has.
 pub(crate) const KNOWN_LAYERS: &str = "orc-known-layers";
 
 /// The nodes that may provide an image.
@@ -262,28 +262,23 @@ impl Peers {
             let channel = connect(identity, vec![addresses.control], expected);
             let mut client = api::node_client(channel.clone());
             let find = async {
-                // A name refers to another image on each kind of processor. Nodes of 0.2 know only the plain one.
+                // A name refers to another image on each kind of processor.
                 let (plain, wanted) = Variant::split(reference);
                 let processor = wanted.as_deref().unwrap_or(images::ARCHITECTURE);
-                for reference in [plain.to_owned(), format!("{plain}#{processor}")] {
-                    let request = ImageListRequest {
-                        with_config: true,
-                        reference: Some(reference),
-                    };
-                    let found = client
-                        .image_list(request)
-                        .await
-                        .ok()?
-                        .into_inner()
-                        .images
-                        .pop();
-                    match found {
-                        Some(image) if is_id || is_for(&image, processor) => return Some(image),
-                        None if is_id => break,
-                        _ => {}
-                    }
-                }
-                None
+                let request = ImageListRequest {
+                    with_config: true,
+                    reference: Some(match is_id {
+                        true => plain.to_owned(),
+                        false => format!("{plain}#{processor}"),
+                    }),
+                };
+                client
+                    .image_list(request)
+                    .await
+                    .ok()?
+                    .into_inner()
+                    .images
+                    .pop()
             };
             let limit = Duration::from_millis(if is_id {
                 BUSY_PEER_ANSWER_MS
@@ -307,13 +302,6 @@ impl Peers {
         offers.sort_by_key(|offer| std::cmp::Reverse(offer.image.named_at_ms));
         stream::iter(offers).boxed()
     }
-}
-
-/// Returns whether a processor runs an image without an emulator.
-fn is_for(image: &Image, processor: &str) -> bool {
-    let config: serde_json::Value = serde_json::from_slice(&image.config_json).unwrap_or_default();
-    let needed = units::architecture(config["architecture"].as_str().unwrap_or_default());
-    units::emulator(needed, processor).is_none()
 }
 
 /// Copies an image from the node that begins to send it first, see [`crate::turns`].

@@ -57,7 +57,7 @@ pub trait Signatures: std::fmt::Debug + Send + Sync {
 /// The protocol version. Raise it when older clients or engines would misunderstand newer ones.
 pub const PROTOCOL: u32 = 1;
 
-/// The variable in a request for a registry that holds the logins of a client on another host. orc 0.1 ignores it.
+/// The variable in a request for a registry that holds the logins of a client on another host.
 pub const SENT_LOGINS: &str = "ORC_SENT_LOGINS";
 
 /// The API of a manager for clients (`proto/control.proto`).

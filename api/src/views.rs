@@ -38,7 +38,7 @@ impl WithTasks for ServiceView {
     }
 }
 
-/// The form of large views. Its first field tells it from the plain form, which is the only one that orc 0.1 knows.
+/// The form of large views. Its first field tells it from the plain form.
 #[derive(Serialize, Deserialize)]
 struct Packed<View> {
     specs: Vec<Arc<ServiceSpec>>,

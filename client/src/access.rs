@@ -13,7 +13,7 @@ use cluster::access::{
 use tonic::{Code, Response, Status};
 
 use crate::convergence::Goal;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::ops::wait::{self, WaitCondition};
 use crate::report::Report;
 use crate::watch::StackWatch;
@@ -30,7 +30,7 @@ pub struct Users {
 }
 
 impl Client {
-    /// Returns the name and the rights of this client. Fails with `Unimplemented` on a worker and on an earlier release.
+    /// Returns the name and the rights of this client. Fails with `Unimplemented` on a worker.
     pub async fn identify(&mut self) -> Result<Caller, Status> {
         let identity = self.access.identify(Empty {}).await?.into_inner();
         from_json(&identity.caller_json, "the caller")
@@ -62,8 +62,8 @@ impl Client {
         from_json(&stacks.rights_json, "the rights").map_err(|status| incompatible_reply(&status))
     }
 
-    /// The defaults are safe, because the engine checks each build and deployment. They apply if the engine is of an
-    /// earlier release, or cannot answer for a reason that the next request reports better.
+    /// The defaults are safe, because the engine checks each build and deployment. They apply if the engine cannot
+    /// answer, for a reason that the next request reports better.
     pub(crate) async fn stack_settings(&mut self, query: &StackQuery) -> Outcome<StackSettings> {
         let query_json = to_json(query);
         match self
@@ -134,11 +134,9 @@ impl Client {
     ) -> Outcome<T> {
         match reply {
             Ok(reply) => Ok(self.unpack(reply)),
+            // A worker does not have these calls.
             Err(status) if status.code() == Code::Unimplemented => {
-                let outdated =
-                    Failure::new(format!("{doing}: the engine is of an earlier release"))
-                        .hint("upgrade orc on its machine, and run `orc engine restart` there");
-                Err(self.explain_refusal(doing, outdated).await)
+                Err(self.explain_refusal(doing, refusal(doing, &status)).await)
             }
             Err(status) => Err(refusal(doing, &status)),
         }

@@ -103,7 +103,7 @@ impl Client {
         Some((node.id, checked))
     }
 
-    /// Returns the leader's judgement, unless it does not answer or is too old to know.
+    /// Returns the leader's judgement, unless it does not answer.
     pub async fn outlook(&mut self) -> Option<Outlook> {
         let reply = timeout(FINDINGS_ANSWER, self.monitor.outlook(OutlookRequest {})).await;
         serde_json::from_slice(&reply.ok()?.ok()?.into_inner().outlook_json).ok()
@@ -119,7 +119,6 @@ impl Client {
                 .await_copies(AwaitCopiesRequest { stack })
                 .await
             {
-                Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Vec::new()),
                 // The next leader goes on.
                 Err(status) if status.code() != tonic::Code::PermissionDenied => {
                     // This query finds out whether there is a leader.

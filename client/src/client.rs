@@ -16,7 +16,6 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::engine::dirs::Dirs;
-use crate::engine::identity::check_engine;
 use crate::engine::service::Service;
 use crate::engine::{identity, start};
 use crate::failure::Outcome;
@@ -86,7 +85,7 @@ impl Client {
         let Ok(engine) = self.version().await else {
             return Ok(());
         };
-        check_engine(&engine.program)
+        identity::refuse_newer(&engine.program)
     }
 
     /// Restarts the engine if it is another build. Containers keep running.
@@ -306,15 +305,11 @@ impl Client {
         resources.map_err(|status| incompatible_reply(&status))
     }
 
-    /// Returns the rules for images and tokens. An engine of 0.2 has none.
+    /// Returns the rules for images and tokens.
     pub async fn rules(&mut self) -> Outcome<cluster::view::Rules> {
         let reply = self.control.resources(control::ResourcesRequest {}).await;
-        match reply.or_refused("cannot list the rules")?.rules_json {
-            json if json.is_empty() => Ok(Default::default()),
-            json => {
-                convert::from_json(&json, "the rules").map_err(|status| incompatible_reply(&status))
-            }
-        }
+        let json = reply.or_refused("cannot list the rules")?.rules_json;
+        convert::from_json(&json, "the rules").map_err(|status| incompatible_reply(&status))
     }
 
     /// Creates or removes a network or volume; returns the version at which that is visible.

@@ -40,24 +40,6 @@ impl Client {
         Ok(reply.or_refused("cannot read the image")?.images.pop())
     }
 
-    /// Returns the name under which the engine has an image for the `platform` of a service, such as `redis:7#arm64`.
-    pub async fn name_for_platform(
-        &mut self,
-        image: &str,
-        service: &compose_spec::Service,
-    ) -> Outcome<String> {
-        self.known_name(units::variant(image, service.platform.as_deref()))
-            .await
-    }
-
-    /// Removes the processor from a name for an earlier release, which runs only the images of its own.
-    pub(crate) async fn known_name(&mut self, variant: String) -> Outcome<String> {
-        match variant.split_once('#') {
-            Some((plain, _)) if self.version().await?.processor.is_empty() => Ok(plain.to_owned()),
-            _ => Ok(variant),
-        }
-    }
-
     /// Gives an image a further name. Another image with that name loses it.
     pub async fn tag_image(&mut self, reference: &str, name: &str) -> Outcome {
         let request = ImageTagRequest {

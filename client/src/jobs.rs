@@ -27,8 +27,6 @@ impl Client {
     pub async fn jobs(&mut self) -> Outcome<Overview> {
         let doing = "cannot list the jobs";
         match self.jobs.list_jobs(ListJobsRequest {}).await {
-            // An older engine has none.
-            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Overview::default()),
             Err(status) => Err(self.explain_refusal(doing, refusal(doing, &status)).await),
             Ok(reply) => read(&reply.into_inner().data),
         }

@@ -300,18 +300,10 @@ impl Lines {
 
     /// Notes a line, and returns whether it is new. A reader that connects again can repeat lines.
     pub fn is_new(&mut self, line: &LogLine) -> bool {
-        // A node of 0.2 ignores the range.
-        let range = self
-            .sources
+        let is_new = self
+            .printed
             .get(&line.task)
-            .map(|own| own.range)
-            .unwrap_or_default();
-        let is_new = (range.since_ms.unwrap_or(0)..range.until_ms.unwrap_or(u64::MAX))
-            .contains(&line.at_ms)
-            && self
-                .printed
-                .get(&line.task)
-                .is_none_or(|(seq, _)| line.seq > *seq);
+            .is_none_or(|(seq, _)| line.seq > *seq);
         if is_new {
             self.printed
                 .insert(line.task.clone(), (line.seq, line.at_ms));

@@ -81,22 +81,13 @@ impl Client {
         Ok(reply.or_refused("cannot read the engine's log")?.text)
     }
 
-    /// Asks the engine to check its host. Returns `None` if the engine is older than 0.4.
-    pub async fn diagnose(&mut self, scope_json: Vec<u8>) -> Outcome<Option<Vec<u8>>> {
+    /// Asks the engine to check its host.
+    pub async fn diagnose(&mut self, scope_json: Vec<u8>) -> Outcome<Vec<u8>> {
         let request = api::membership::DiagnoseRequest { scope_json };
-        match self.membership.diagnose(request).await {
-            Ok(reply) => Ok(Some(reply.into_inner().checks_json)),
-            // An older engine refuses every call that it does not know to a read-only key.
-            Err(status)
-                if matches!(
-                    status.code(),
-                    tonic::Code::Unimplemented | tonic::Code::PermissionDenied
-                ) =>
-            {
-                Ok(None)
-            }
-            Err(status) => Err(refusal("cannot check the engine's host", &status)),
-        }
+        let reply = self.membership.diagnose(request).await;
+        Ok(reply
+            .or_refused("cannot check the engine's host")?
+            .checks_json)
     }
 
     /// Returns the cluster, name and role of the engine; all empty on a single machine.

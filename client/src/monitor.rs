@@ -9,9 +9,9 @@ use cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
 use tonic::transport::Uri;
 
 pub use self::format::ReceiverFormat;
-use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FINDINGS_ANSWER, RECEIVER_URL_BYTES, RECEIVERS};
+use crate::{Client, Reply};
 
 /// A receiver of notifications. Its URL is a secret.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl Receiver {
 }
 
 impl Client {
-    /// Returns nothing without a leader, or if that is too old to know.
+    /// Returns nothing without a leader.
     async fn findings(&mut self) -> FindingsReply {
         let reply =
             tokio::time::timeout(FINDINGS_ANSWER, self.monitor.findings(FindingsRequest {})).await;
@@ -120,13 +120,7 @@ impl Client {
         let doing = format!("cannot send a test message to {name}");
         let name = name.to_owned();
         let reply = self.monitor.test_receiver(TestReceiverRequest { name });
-        let problem = match reply.await {
-            Ok(reply) => reply.into_inner().problem,
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                "the leader runs an earlier release".to_owned()
-            }
-            Err(status) => return Err(crate::refusal(&doing, &status)),
-        };
+        let problem = reply.await.or_refused(&doing)?.problem;
         match problem.is_empty() {
             true => Ok(()),
             false => Err(Failure::new(format!("{doing}: {problem}"))),

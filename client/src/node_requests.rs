@@ -216,13 +216,10 @@ impl Client {
             restriction: None,
             reference,
         });
-        match self.node.check_image(request).await {
-            // An earlier release has no signatures.
-            Err(status) if status.code() != tonic::Code::Unimplemented => {
-                Err(Failure::new(status.message()))
-            }
-            _ => Ok(()),
-        }
+        let reply = self.node.check_image(request).await;
+        reply
+            .map(drop)
+            .map_err(|status| Failure::new(status.message()))
     }
 
     /// Pulls an image.

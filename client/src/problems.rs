@@ -1,17 +1,15 @@
 //! Gets the list of problems that every status view shows.
 //!
-//! If there is no leader, or the leader runs an older release, this module applies the rules of `cluster::problems` to
-//! whatever information is available.
+//! Without a leader, this module applies the rules of `cluster::problems` to whatever information is available.
 
 use api::control::ProblemsRequest;
+use api::convert::from_json;
+use cluster::ServiceKey;
 use cluster::health::StackHealth;
 use cluster::problems::{Kind, Problem, Subject, Survey};
-use cluster::{ServiceKey, Version};
-use tokio::time::timeout;
 
-use crate::Client;
 use crate::failure::Outcome;
-use crate::limits::CHECK_ANSWER;
+use crate::{Client, incompatible_reply};
 
 impl Client {
     /// Returns everything that is wrong with the machine or cluster, errors first. A worker knows only its own containers.
@@ -26,18 +24,15 @@ impl Client {
 
     async fn request_problems(&mut self, is_polling: bool) -> Outcome<Vec<Problem>> {
         let reply = self.monitor.problems(ProblemsRequest { is_polling }).await;
-        let has_leader =
-            match reply.map(|reply| serde_json::from_slice(&reply.get_ref().problems_json)) {
-                Ok(Ok(problems)) => return Ok(problems),
-                // A later release has kinds that this one does not know.
-                Ok(Err(_)) => true,
-                Err(status) => crate::Kind::of(&status) != crate::Kind::Unavailable,
-            };
-        self.survey_views(has_leader).await
+        match reply {
+            Ok(reply) => from_json(&reply.get_ref().problems_json, "the problems")
+                .map_err(|status| incompatible_reply(&status)),
+            Err(_) => self.survey_views().await,
+        }
     }
 
-    /// Applies the leader's rules to the views that are available without a leader, or from another release.
-    async fn survey_views(&mut self, has_leader: bool) -> Outcome<Vec<Problem>> {
+    /// Applies the leader's rules to the views that are available without a leader.
+    async fn survey_views(&mut self) -> Outcome<Vec<Problem>> {
         let is_worker = self.site.is_node() && self.is_worker().await;
         let is_manager = self.site.is_node() && !is_worker;
         // This takes longest, so it comes first and the other views are current.
@@ -80,12 +75,7 @@ impl Client {
                 &cluster.group,
             );
         }
-        if !is_worker
-            && (!has_leader
-                || timeout(CHECK_ANSWER, self.survey_leader_views(&mut survey))
-                    .await
-                    .is_err())
-        {
+        if !is_worker {
             let message = "no leader is responding, so the state of services may be out of date, and disks, jobs, routes and sources were not checked";
             survey.add(
                 Problem::new(
@@ -98,41 +88,5 @@ impl Client {
             );
         }
         Ok(survey.finish())
-    }
-
-    /// A request fails if the leader's release lacks the feature, which then has no problems.
-    async fn survey_leader_views(&mut self, survey: &mut Survey) {
-        let overview = self.jobs().await.unwrap_or_default();
-        for view in &overview.jobs {
-            survey.check_job(&view.key, &view.job);
-        }
-        for (stack, rollback) in overview.rollbacks.iter().flatten() {
-            survey.check_rollback(stack, rollback);
-        }
-        // These texts are about disks and images, followed by one for each failed job.
-        let mut texts = self.outlook().await.unwrap_or_default().problems;
-        let failed_jobs = overview
-            .jobs
-            .iter()
-            .filter(|view| view.job.failure().is_some())
-            .count();
-        texts.truncate(texts.len().saturating_sub(failed_jobs));
-        for text in texts {
-            survey.add(Problem::new(
-                Kind::Other,
-                Subject::Cluster,
-                api::now(),
-                text,
-            ));
-        }
-        let routes = self.routes_overview().await.unwrap_or_default();
-        let proxies = self
-            .proxy_statuses(routes.proxies.keys().copied(), Version::default())
-            .await;
-        survey.check_routes(&routes, &proxies);
-        let sources = async { self.site.sources().await?.list().await };
-        for source in sources.await.unwrap_or_default() {
-            survey.check_source(&source);
-        }
     }
 }

@@ -101,21 +101,7 @@ impl Node {
     pub fn provides(&self, need: &HostNeed) -> Option<bool> {
         let mut answers = self.description.provides.iter();
         let (_, has) = answers.find(|(asked, _)| asked == need)?;
-        let earlier = need.for_earlier_nodes();
-        Some(*has || earlier.is_some_and(|need| self.provides(&need) == Some(true)))
-    }
-}
-
-impl HostNeed {
-    /// Returns the question that a node of orc 0.2 understands in place of this one. There, any GPU means one of NVIDIA.
-    #[must_use]
-    pub fn for_earlier_nodes(&self) -> Option<Self> {
-        match self {
-            Self::Device(name) if name.starts_with("gpu=") => {
-                Some(Self::Device(format!("nvidia.com/{name}")))
-            }
-            _ => None,
-        }
+        Some(*has)
     }
 }
 

@@ -103,6 +103,8 @@ impl ClusterVersion {
     pub(crate) const REPLICA_DATA: Self = Self(0, 5);
     /// On a single machine, further containers of a service get the image of its first one.
     pub(crate) const DEPLOYED_IMAGES: Self = Self(0, 5);
+    /// The oldest release that this program works with.
+    pub const PREVIOUS: Self = Self(0, 5);
     /// The version of this program.
     pub const CURRENT: Self = Self(0, 6);
 

@@ -34,10 +34,9 @@ use std::time::Duration;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Router, middleware};
-use client::engine::dirs::Dirs;
 use client::failure::{Context, Failure, Outcome};
 use client::report::Report;
-use client::{Client, Kind, Site};
+use client::{Client, Site};
 use cluster::access::Rights;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -167,14 +166,7 @@ impl Dashboard {
         }
         let has_read_only_key = match client.identify().await {
             Ok(caller) => caller.rights == Rights::ReadOnlyKey,
-            Err(status) if Kind::of(&status) == Kind::Denied => {
-                return Err(client::refusal("cannot show the dashboard", &status));
-            }
-            // An earlier release refuses this call to such a key. It does nothing.
-            Err(_) => {
-                let refusal = client.node.forward(tokio_stream::empty()).await.err();
-                refusal.is_some_and(|status| Kind::of(&status) == Kind::Denied)
-            }
+            Err(status) => return Err(client::refusal("cannot show the dashboard", &status)),
         };
         let is_read_only = is_read_only || has_read_only_key;
         let doing = || format!("cannot listen on 127.0.0.1:{port}");

@@ -25,7 +25,7 @@ pub(crate) struct Model {
     pub(crate) client: Option<Client>,
     /// Why the connection was lost.
     pub(crate) lost: Option<String>,
-    /// The rights of the visitor; `None` if the engine is too old to have roles.
+    /// The rights of the visitor; `None` until the engine has named them.
     pub(crate) caller: Option<Caller>,
     /// Whether the engine has refused the visitor at the last attempt to connect.
     pub(crate) is_refused: bool,
@@ -110,7 +110,7 @@ impl Ui {
         let (caller, refusal) = match client.identify().await {
             Ok(caller) => (Some(caller), None),
             Err(status) if Kind::of(&status) == Kind::Denied => (None, Some(status)),
-            // The watch reports a lost connection, and works with an earlier release.
+            // The watch reports a lost connection.
             Err(_) => return Ok(()),
         };
         self.model.send_if_modified(|model| {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cluster::problems::Survey;
 use cluster::view::Outlook;
 use cluster::{NodeId, Place, Service, ServiceKey, State, Task, Timestamp, age};
 
@@ -15,8 +14,6 @@ use crate::place::{Cause, Pin, data_pins, other_node, slot_pin, without_room_els
 pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     let (round, images) = (Round::new(state, Timestamp::default()), Images::of(state));
     let mut outlook = Outlook::default();
-    outlook.problems = problem_texts(state, &images, now);
-    outlook.without_backup = Some(state.data_without_backup());
     let mut movable = Vec::new();
     let mut add_loss = |node, key: &ServiceKey, effect: &str| {
         let losses = outlook.losses.entry(round.name_of(node).to_owned());
@@ -82,6 +79,7 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
     for (key, node) in images.single_copies() {
         add_loss(node, key, "has no other copy of its image");
     }
+    outlook.without_backup = state.data_without_backup();
     outlook
 }
 
@@ -96,20 +94,6 @@ fn remaining_replicas(state: &State, tasks: &[&Task], node: NodeId) -> Option<St
             "keeps only {remaining} of {all} replicas, because {shared} have their data on that node"
         ),
     })
-}
-
-fn problem_texts(state: &State, images: &Images<'_>, now: Timestamp) -> Vec<String> {
-    let mut problems = Survey::run(now, |survey| survey.check_disks(state));
-    problems.extend(images.problems(now));
-    let failed_jobs = state
-        .jobs
-        .iter()
-        .filter_map(|(key, job)| job.problem(key, now));
-    problems
-        .iter()
-        .map(ToString::to_string)
-        .chain(failed_jobs)
-        .collect()
 }
 
 impl Cause {

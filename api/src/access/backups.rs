@@ -34,7 +34,7 @@ impl Call {
             JobsCall::ListRepository { repository } => {
                 self.check_target(repository.target.clone()).await?
             }
-            JobsCall::Dump(service, id) => _ = self.find_of_service(service, id).await?,
+
             JobsCall::Read {
                 repository,
                 snapshot,

@@ -267,7 +267,7 @@ pub(super) fn jobs_call(bytes: &Bytes, demand: Demand) -> Demanded {
         Call::List(key) => listing.stack(key.stack.0),
         Call::ListRepository { repository } => listing.repository(&repository),
         Call::AwaitRollback { stack, .. } => listing.named("rollback").stack(stack.0),
-        Call::Dump(key, _) => deploy("backup dump").stack(key.stack.0).detail(key.service),
+
         Call::Read { repository, .. } => deploy("backup extract").repository(&repository),
         Call::ListFiles { repository, .. } => deploy("backup files").repository(&repository),
         Call::RollBack { plan } => deploy("rollback with data")

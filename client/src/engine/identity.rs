@@ -5,8 +5,11 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
+use cluster::ClusterVersion;
+
 use crate::failure::{Context, Failure, Outcome};
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Number of bytes of the program to search for the build id.
 const HEADER_BYTES: usize = 4096;
 
@@ -41,14 +44,34 @@ fn random_id() -> io::Result<String> {
     Ok(api::hex::encode(&host_ops::random::bytes::<4>()?))
 }
 
-/// Fails if an engine with this version is of a later release than this program.
+/// Returns whether an engine with this version is older than the previous release.
+pub(crate) fn is_unsupported(engine: &str) -> bool {
+    ClusterVersion::parse(engine) < Some(ClusterVersion::PREVIOUS)
+}
+
+/// Fails unless an engine with this version is of this release or the previous one.
 pub(crate) fn check_engine(engine: &str) -> Outcome {
-    let own = env!("CARGO_PKG_VERSION");
-    if semver::Version::parse(engine).ok() <= semver::Version::parse(own).ok() {
+    if is_unsupported(engine) {
+        return Err(other_release(engine).hint(format!(
+            "use orc {engine}, or first upgrade the engine to orc {} as docs/guides/upgrading.md describes",
+            ClusterVersion::PREVIOUS
+        )));
+    }
+    refuse_newer(engine)
+}
+
+/// Fails if an engine with this version is of a later release than this program.
+pub(crate) fn refuse_newer(engine: &str) -> Outcome {
+    if semver::Version::parse(engine).ok() <= semver::Version::parse(VERSION).ok() {
         return Ok(());
     }
-    let message = format!("the engine runs orc {engine}, but this binary is orc {own}");
-    Err(Failure::new(message).hint(format!("nothing was changed; use orc {engine} or later")))
+    Err(other_release(engine).hint(format!("nothing was changed; use orc {engine} or later")))
+}
+
+fn other_release(engine: &str) -> Failure {
+    Failure::new(format!(
+        "the engine runs orc {engine}, but this binary is orc {VERSION}"
+    ))
 }
 
 /// Returns an id of this build: the linker's build id, or the size and time of the program.
@@ -77,13 +100,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_engine_of_a_later_release_is_refused() {
-        assert!(check_engine("0.1.0").is_ok() && check_engine(env!("CARGO_PKG_VERSION")).is_ok());
-        let refused = check_engine("0.100.0").unwrap_err().in_one_line();
-        assert!(
-            refused.starts_with("the engine runs orc 0.100.0"),
-            "{refused}"
-        );
+    fn only_engines_of_this_release_and_the_previous_one_are_used() {
+        let ClusterVersion(major, minor) = ClusterVersion::CURRENT;
+        for (engine, hint) in [
+            (VERSION.to_owned(), None),
+            (format!("{major}.{}.3", minor - 1), None),
+            (
+                format!("{major}.{}.9", minor - 2),
+                Some("first upgrade the engine"),
+            ),
+            (format!("{major}.100.0"), Some("or later")),
+        ] {
+            let refusal = check_engine(&engine).err().map(Failure::in_one_line);
+            assert_eq!(refusal.is_some(), hint.is_some(), "{engine}");
+            let refusal = refusal.unwrap_or_default();
+            assert!(refusal.contains(hint.unwrap_or_default()), "{refusal}");
+        }
     }
 
     #[test]

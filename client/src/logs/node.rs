@@ -6,7 +6,6 @@ use api::node::{LogLine, LogsRequest, SearchRequest};
 use cluster::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use super::whole::WholeLines;
 use crate::client::{self, Client};
@@ -35,12 +34,8 @@ impl Request {
                 logs: Some(self.logs.clone()),
                 ..search.clone()
             });
-            match client.node.search_logs(request).await {
-                // An engine of 0.2 can still send all lines.
-                Err(status)
-                    if status.code() == Code::Unimplemented && search.pattern.is_empty() => {}
-                reply => return reply.map(|reply| WholeLines::of_search(reply.into_inner())),
-            }
+            let reply = client.node.search_logs(request).await?;
+            return Ok(WholeLines::of_search(reply.into_inner()));
         }
         let reply = client.node.logs(client.request(self.logs.clone())).await?;
         Ok(WholeLines::of_parts(reply.into_inner()))
@@ -86,11 +81,7 @@ impl Reader {
             .request
             .send(&mut self.node().await?)
             .await
-            .map_err(|status| {
-                // Another attempt would get the same answer.
-                self.request.logs.follow &= status.code() != Code::Unimplemented;
-                client::refusal("cannot read the logs", &status)
-            })?;
+            .map_err(|status| client::refusal("cannot read the logs", &status))?;
         let failed = |status: tonic::Status| match self.place.node_name.as_str() {
             "" => client::refusal("cannot read the logs", &status),
             node => Failure::new(format!("lost the connection to node {node}")),

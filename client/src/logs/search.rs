@@ -4,7 +4,6 @@ use api::node::{LogLine, LogRange, SearchRequest, StackRequest};
 use cluster::view::StackView;
 use cluster::{History, Task, Timestamp};
 use futures_util::future::join_all;
-use tonic::Code;
 
 use super::node::Place;
 use super::{Lines, Query, Source, revisions, short_name};
@@ -102,8 +101,7 @@ impl Lines {
         while let Some(line) = stream.message().await.map_err(failed)?
             && line.seq <= *wanted.end()
         {
-            // A node of 0.2 ignores the range.
-            lines.extend(wanted.contains(&line.seq).then_some(line));
+            lines.push(line);
         }
         if lines.is_empty() {
             Err(missing())
@@ -216,8 +214,6 @@ pub(crate) async fn remove_kept(client: &mut Client, stack: &str, output: &dyn R
     Ok(())
 }
 
-/// An engine of 0.2 lacks the calls, and keeps no logs.
 fn failure<T>(doing: &str, reply: &Result<T, tonic::Status>) -> Option<Failure> {
-    let status = reply.as_ref().err()?;
-    (status.code() != Code::Unimplemented).then(|| refusal(doing, status))
+    reply.as_ref().err().map(|status| refusal(doing, status))
 }

@@ -114,7 +114,6 @@ pub(crate) mod tests {
 
     pub(crate) fn cluster(nodes: Vec<NodeView>) -> ClusterView {
         ClusterView {
-            shortages: Vec::new(),
             is_encrypted: false,
             id: "7c1f".into(),
             authority: String::new(),

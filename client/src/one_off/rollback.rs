@@ -31,7 +31,7 @@ pub async fn restored_stack(
         return Ok(None);
     };
     let name = local.compose.image.as_deref().unwrap_or_default();
-    let name = client.name_for_platform(name, &local.compose).await?;
+    let name = units::variant(name, local.compose.platform.as_deref());
     let image = Managers::of(client).await?.newest(&name).await?;
     let image = image.as_ref().map(|(_, image)| image.id.as_str());
     // On a node, the name of a pulled image may lead to a copy that is older than the history.

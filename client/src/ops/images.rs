@@ -101,7 +101,7 @@ impl NeededImages<'_> {
             let private = client.site.private_image_name(&image);
             let may_pull = service.image.is_some() && private.is_none();
             let image = private.unwrap_or(image);
-            let wanted = client.name_for_platform(&image, service).await?;
+            let wanted = units::variant(&image, service.platform.as_deref());
             let is_forced = self.policy(service) == Some("build");
             if !is_forced && !client.images(Some(wanted.clone())).await?.is_empty() {
                 kept.push((name, image, &**build));
@@ -178,7 +178,7 @@ impl NeededImages<'_> {
         });
         let (mut images, mut private) = (BTreeSet::new(), Vec::new());
         for (image, service) in pulled.filter_map(|own| Some((own.image.as_ref()?, own))) {
-            images.insert(client.name_for_platform(image, service).await?);
+            images.insert(units::variant(image, service.platform.as_deref()));
         }
         for image in images {
             if remote.logins(&image).await.is_some()

@@ -158,9 +158,7 @@ impl Explanation {
             for stage in self.stages.iter_mut().filter(|_| !ways.is_empty()) {
                 stage.text = stage
                     .text
-                    .replace("; run `orc why` for recovery options", "")
-                    // A leader of 0.3 words it this way.
-                    .replace("; `orc why` shows how to go on", "");
+                    .replace("; run `orc why` for recovery options", "");
             }
             let stages = ways
                 .iter()

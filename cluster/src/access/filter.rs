@@ -201,10 +201,8 @@ impl View for Rules {
 }
 
 impl View for ClusterView {
-    fn narrow(&mut self, caller: &Caller, visible: &Visible) {
+    fn narrow(&mut self, _: &Caller, visible: &Visible) {
         self.tokens.clear();
-        self.shortages
-            .retain(|text| caller.is_about_own_service(text));
         for view in &mut self.nodes {
             view.waiting.clear();
             view.volumes
@@ -228,8 +226,6 @@ impl View for LoadView {
 
 impl View for Outlook {
     fn narrow(&mut self, caller: &Caller, visible: &Visible) {
-        self.problems
-            .retain(|text| caller.is_about_own_service(text));
         for effects in self.losses.values_mut() {
             effects.retain(|text| caller.is_about_own_service(text));
         }
@@ -238,12 +234,10 @@ impl View for Outlook {
             .values_mut()
             .flatten()
             .for_each(|text| caller.scrub(text));
-        if let Some(by_node) = &mut self.without_backup {
-            by_node
-                .values_mut()
-                .for_each(|places| places.retain(|place| visible.volumes.contains(place)));
-            by_node.retain(|_, places| !places.is_empty());
+        for places in self.without_backup.values_mut() {
+            places.retain(|place| visible.volumes.contains(place));
         }
+        self.without_backup.retain(|_, places| !places.is_empty());
     }
 }
 
@@ -312,9 +306,7 @@ impl View for jobs::Overview {
             .retain(|view| caller.sees(&view.key.service.stack));
         self.targets
             .retain(|name, _| visible.targets.contains(name));
-        if let Some(rollbacks) = &mut self.rollbacks {
-            rollbacks.retain(|stack, _| caller.sees(stack));
-        }
+        self.rollbacks.retain(|stack, _| caller.sees(stack));
     }
 }
 

@@ -64,8 +64,7 @@ pub struct Order {
     pub step: Step,
 }
 
-/// The result of an [`Order`]: its verdict, a text, and the warnings of a backup. Leaders before 0.5 expect only the first
-/// two, but their orders never lead to warnings.
+/// The result of an [`Order`]: its verdict, a text, and the warnings of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderResult(
     pub Verdict,
@@ -194,8 +193,6 @@ pub enum Call {
     List(ServiceKey),
     /// Loads the images of a site into an empty machine. The answer is the key and the file of its state at that time.
     FetchSite(Repository, Option<Timestamp>),
-    /// Reads the dump in a service's backup.
-    Dump(ServiceKey, String),
     /// Like `FetchSite`, for a site that only tests the backups.
     FetchDrill {
         target: Repository,

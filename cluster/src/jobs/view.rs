@@ -23,8 +23,8 @@ pub struct Overview {
     /// What is left of the restore that has created this site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<super::Recovery>,
-    /// The last rollback with data of each stack, or `None` if the cluster version is too old to record them.
-    pub rollbacks: Option<BTreeMap<StackName, super::RollbackStatus>>,
+    /// The last rollback with data of each stack.
+    pub rollbacks: BTreeMap<StackName, super::RollbackStatus>,
 }
 
 /// A job with its record.
@@ -46,7 +46,7 @@ pub struct JobView {
     /// The volumes and paths that a backup covers, as listings name them.
     #[serde(default)]
     pub saves: Vec<String>,
-    /// The repository of a backup job; `None` from a leader of 0.3.
+    /// The repository of a backup job.
     #[serde(default)]
     pub repository: Option<super::RepositoryName>,
     /// Where the last backup is, if the job now writes somewhere else.
@@ -85,13 +85,6 @@ impl Job {
                 && saved_at <= Some(run.began_at)
                 && self.update.is_none()
         })
-    }
-
-    /// Describes the [`Job::failure`], with the command that shows more.
-    #[must_use]
-    pub fn problem(&self, key: &JobKey, now: Timestamp) -> Option<String> {
-        let problems = crate::problems::Survey::run(now, |survey| survey.check_job(key, self));
-        problems.first().map(ToString::to_string)
     }
 }
 
@@ -219,8 +212,7 @@ impl State {
             .iter()
             .map(|(stack, rollback)| (stack.clone(), rollback.status.clone()));
         Overview {
-            rollbacks: (self.cluster_version >= crate::ClusterVersion::DATA_ROLLBACK)
-                .then(|| rollbacks.collect()),
+            rollbacks: rollbacks.collect(),
             jobs: self.jobs.iter().map(view).collect(),
             targets: targets
                 .map(|(name, own)| (name.clone(), own.location.clone()))

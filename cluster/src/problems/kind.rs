@@ -56,7 +56,8 @@ pub enum Kind {
     CommitWarning,
     PreviewSkipped,
     ReceiverFailing,
-    /// A problem that the leader of an earlier release reported as plain text.
+    /// A problem that only a later release knows.
+    #[serde(other)]
     Other,
 }
 

@@ -145,14 +145,6 @@ impl GroupView {
         }
     }
 
-    /// Returns the problems of the group for users, each with its remedy.
-    #[must_use]
-    pub fn problem_texts(&self) -> Vec<String> {
-        let problems =
-            crate::problems::Survey::run(self.leader_since, |survey| survey.check_managers(self));
-        problems.iter().map(ToString::to_string).collect()
-    }
-
     /// Checks that the group can accept changes.
     ///
     /// # Errors

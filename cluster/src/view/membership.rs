@@ -31,17 +31,13 @@ pub struct ClusterView {
     /// See [`crate::Cluster::is_encrypted`].
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_encrypted: bool,
-    /// The services that have fewer replicas than they should: `shop/web runs 1 of 3 replicas`.
-    /// Only clients of release 0.3 show these; later ones use [`crate::problems`].
-    #[serde(default)]
-    pub shortages: Vec<String>,
 }
 
 /// [`crate::Certificates`] without the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificatesView {
-    /// Milliseconds for which a new certificate is valid; `None` if the manager is too old to say.
-    pub life_ms: Option<u64>,
+    /// Milliseconds for which a new certificate is valid.
+    pub life_ms: u64,
     /// The generation of new certificates.
     pub generation: Generation,
     /// Certificates of lower generations come from a replaced authority.
@@ -139,36 +135,6 @@ impl State {
         self.cluster.is_none() || self.nodes.contains_key(&node)
     }
 
-    /// Describes a service that lacks replicas. Those that have completed, or that a user has stopped, are not missing.
-    fn shortage(&self, key: &crate::ServiceKey, service: &crate::Service) -> Option<String> {
-        if service.run != crate::RunState::Started
-            || service.removing
-            || service.spec.one_off.is_some()
-        {
-            return None;
-        }
-        let works =
-            |task: &Task| task.has_completed() || task.is_running() && self.is_up(task.node);
-        let wanted = service.started_slots().count();
-        let found = service
-            .started_slots()
-            .filter(|slot| self.tasks_in_slot(key, *slot).any(works))
-            .count();
-        if key.is_proxy() {
-            // A lost node needs no proxy.
-            let lost = self.tasks_of(key).filter(|task| !self.is_up(task.node));
-            return (found == 0 || found + lost.count() < wanted).then(|| {
-                format!("the proxy runs on {found} of {wanted} nodes; `orc route ls` says why")
-            });
-        }
-        (found < wanted).then(|| {
-            format!(
-                "{key} runs {found} of {wanted} replicas; `orc -p {} why` says why",
-                key.stack
-            )
-        })
-    }
-
     /// Returns the cluster for users, or `None` on a single machine.
     #[must_use]
     pub fn cluster_view(&self, waits: &Waits) -> Option<ClusterView> {
@@ -208,12 +174,8 @@ impl State {
             group: GroupView::default(),
             version: self.cluster_version,
             is_encrypted: cluster.is_encrypted,
-            shortages: self
-                .services()
-                .filter_map(|(key, service)| self.shortage(&key, service))
-                .collect(),
             certificates: CertificatesView {
-                life_ms: Some(certificates.life_ms),
+                life_ms: certificates.life_ms,
                 generation: cluster.managers.generation(),
                 authority_since: certificates.authority_since(),
                 is_rotating: certificates.is_rotating,

@@ -7,18 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::ClusterView;
 use crate::ServiceKey;
 
-/// The problems with disks and images, the cost of losing each node, and the ways on after such a loss.
+/// The cost of losing each node, and the ways on after such a loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outlook {
-    /// Some of the problems as text, for clients of release 0.3. Failed jobs come last.
-    pub problems: Vec<String>,
     /// The effects of each node's loss, by its name: `` `shop/db` waits for its volume``. A node without any is left out.
     pub losses: BTreeMap<String, Vec<String>>,
     /// The choices for each service whose data is on a lost node, with their commands.
     pub ways: BTreeMap<ServiceKey, Vec<String>>,
-    /// The volumes and directories without a successful backup, by node name. `None` if the leader is too old to say.
-    pub without_backup: Option<BTreeMap<String, Vec<String>>>,
+    /// The volumes and directories without a successful backup, by node name.
+    pub without_backup: BTreeMap<String, Vec<String>>,
 }
 
 impl Outlook {
@@ -26,7 +24,7 @@ impl Outlook {
     #[must_use]
     pub fn backup_gap(&self, node: &str) -> Option<String> {
         const SHOWN: usize = 10;
-        let places = self.without_backup.as_ref()?.get(node)?;
+        let places = self.without_backup.get(node)?;
         let (shown, others) = places.split_at(places.len().min(SHOWN));
         let more = match others.len() {
             0 => String::new(),

@@ -184,10 +184,6 @@ impl Jobs {
                 });
                 to_json(&changed.await?)
             }
-            Call::Dump(service, id) => {
-                let restic = self.restic(self.repository(&service, None).await?.1);
-                return fetch::read_file(&restic, &id, backup::DUMP, &parts).await;
-            }
         };
         for part in json.chunks(api::limits::CHUNK_BYTES) {
             // The caller may have disconnected.

@@ -163,7 +163,7 @@ impl Jobs {
     }
 }
 
-/// The protocol with the nodes, which includes those of release 0.3, carries each result as text.
+/// The protocol with the nodes carries each result as text.
 fn decode_result(step: &Step, OrderResult(verdict, text, warnings): OrderResult) -> Outcome {
     if verdict != Verdict::Succeeded {
         return Err(RunError {

@@ -106,12 +106,7 @@ impl View<'_> {
 
     /// Says what a single machine would lose with its disk.
     fn data_risk(&self, node: &Node) -> Markup {
-        let Some(outlook) = self
-            .model
-            .outlook
-            .as_ref()
-            .filter(|outlook| outlook.without_backup.is_some())
-        else {
+        let Some(outlook) = &self.model.outlook else {
             return Markup::default();
         };
         let text = match outlook.backup_gap(node.name()) {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use client::api::membership::{CreateRequest, NodeOptions};
 use client::cluster::problems::Subject;
 use client::cluster::view::ClusterView;
-use client::cluster::{ClusterVersion, Role, Timestamp};
+use client::cluster::{Role, Timestamp};
 use serde_json::{Value, json};
 
 use super::join::{self, NodeFlags};
@@ -214,7 +214,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
         Some(_) => client.outlook().await,
         None => None,
     };
-    let outlook = outlook.filter(|_| cluster.version >= ClusterVersion::LOST_NODES);
+
     let losses = outlook
         .as_ref()
         .map(|outlook| outlook.costs(&cluster))
@@ -226,7 +226,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             .iter()
             .map(|view| node::row(view, &cluster.group))
             .collect();
-        // An engine before 0.5 does not know the setting.
+        // A worker does not know the setting.
         let node_timeout_ms = Some(client.describe().await?.node_timeout_ms).filter(|ms| *ms > 0);
         let object = json!({
             "NodeTimeoutSeconds": node_timeout_ms.map(|ms| ms / 1_000),
@@ -234,7 +234,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             "ProblemDetails": Vec::from_iter(problems.iter().map(super::status::problem_json)),
             "Epoch": cluster.group.epoch, "Leader": cluster.group.names(cluster.group.reachable_leader()),
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
-            "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms.map(|ms| ms / 1_000),
+            "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms / 1_000,
             "RootRotationInProgress": cluster.certificates.is_rotating, "Encrypted": cluster.is_encrypted,
             "Losses": losses,
         });

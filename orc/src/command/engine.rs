@@ -113,10 +113,7 @@ async fn record(choice: Option<&str>, global: &Global, output: &Output) -> Outco
     }
     for (name, mut client) in nodes.clients() {
         let reply = client.node.recorded(client.request(Done {})).await;
-        let choice = match reply {
-            Err(status) if status.code() == tonic::Code::Unimplemented => "needs an upgrade",
-            reply => ["off", "on"][usize::from(reply.or_refused(DOING)?.is_on)],
-        };
+        let choice = ["off", "on"][usize::from(reply.or_refused(DOING)?.is_on)];
         output.line(format!("{name}  {choice}").trim_start());
     }
     output.missing(&nodes.failures(DOING))

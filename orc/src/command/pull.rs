@@ -56,7 +56,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             && !(args.ignore_buildable && service.build.is_some())
             && let Some(always) = refreshes(policy, image)
         {
-            let image = client.name_for_platform(image, service).await?;
+            let image = units::variant(image, service.platform.as_deref());
             *images.entry(image).or_insert(false) |= always;
         }
         // The image of a hook cannot be built, unless it is the service's own.

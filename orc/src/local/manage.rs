@@ -50,7 +50,7 @@ pub(crate) fn manage_engine(command: &Command, global: &Global, output: &Output)
             Ok(())
         }
         Command::Restart => {
-            run_async(refuse_newer_engine(&dirs()?))?;
+            run_async(check_release(&dirs()?))?;
             engine::shutdown::restart(&dirs()?)?;
             output.note(concat!(
                 "engine restarted with orc ",
@@ -96,7 +96,7 @@ fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
                     .hint("use `127.0.0.1:9323` for this machine only, or `0.0.0.0:9323`"),
             );
         }
-        run_async(refuse_newer_engine(dirs))?;
+        run_async(check_release(dirs))?;
         if client::engine::metrics::set(dirs, parsed)? {
             engine::shutdown::restart(dirs)?;
         }
@@ -111,7 +111,7 @@ fn metrics(address: Option<&str>, dirs: &Dirs, output: &Output) -> Outcome {
 
 fn install(dirs: &Dirs, output: &Output) -> Outcome {
     privileges::check()?;
-    run_async(refuse_newer_engine(dirs))?;
+    run_async(check_release(dirs))?;
     let file = install::install(dirs)?;
     output.note(&format!(
         "installed the engine as a {} service: `{}`",
@@ -157,7 +157,7 @@ fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
     }
 }
 
-async fn refuse_newer_engine(dirs: &Dirs) -> Outcome {
+async fn check_release(dirs: &Dirs) -> Outcome {
     match Site::local(dirs.clone()).running().await? {
         Some(mut client) => client.refuse_newer_engine().await,
         None => Ok(()),

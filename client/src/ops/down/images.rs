@@ -59,7 +59,6 @@ pub(super) async fn remove(
     output: &dyn Report,
 ) {
     for name in names {
-        let name = client.known_name(name.clone()).await.unwrap_or(name);
         if (client.images(Some(name.clone())).await).is_ok_and(|found| found.is_empty()) {
             continue;
         }

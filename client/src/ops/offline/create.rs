@@ -144,7 +144,7 @@ async fn get_images(
             .image
             .clone()
             .unwrap_or_else(|| crate::build::image_name(stack, name));
-        let image = client.name_for_platform(&image, service).await?;
+        let image = units::variant(&image, service.platform.as_deref());
         let policy = service.pull_policy.as_deref();
         if service.build.is_none() && policy != Some("never") {
             *pulls.entry(image.clone()).or_default() |= policy == Some("always");

@@ -132,7 +132,7 @@ impl Client {
             ..Default::default()
         };
         let source = self.resolve_image(request).await?;
-        let source = self.name_for_platform(&source, &spec.compose).await?;
+        let source = units::variant(&source, spec.compose.platform.as_deref());
         transfer::pull(&Nodes::local(self), &[source], false, output).await?;
         Ok(self.image_details(id).await?.is_some())
     }

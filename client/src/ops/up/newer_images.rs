@@ -50,7 +50,7 @@ pub(super) async fn outdated_services(
             newer.extend(used.iter().any(is_old).then_some(name));
             continue;
         }
-        let Some(image) = name_of(client, spec).await? else {
+        let Some(image) = name_of(spec) else {
             continue;
         };
         if old.is_some_and(|old| old.contains('@')) && old == spec.image_id.as_ref() {
@@ -156,14 +156,9 @@ async fn has_outdated_mount(client: &Client, task: &cluster::Task) -> Option<boo
 }
 
 /// Returns the name of a service's image, for its platform.
-pub(super) async fn name_of(client: &mut Client, spec: &ServiceSpec) -> Outcome<Option<String>> {
-    match &spec.compose.image {
-        Some(image) => client
-            .name_for_platform(image, &spec.compose)
-            .await
-            .map(Some),
-        None => Ok(None),
-    }
+pub(super) fn name_of(spec: &ServiceSpec) -> Option<String> {
+    let image = spec.compose.image.as_deref()?;
+    Some(units::variant(image, spec.compose.platform.as_deref()))
 }
 
 /// Returns the ids of the images that a service's containers were created from.

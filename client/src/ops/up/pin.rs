@@ -120,7 +120,7 @@ async fn open_choices<'a>(
         {
             Arc::make_mut(spec).image_id = Some(id.to_owned());
         } else {
-            let tag = client.name_for_platform(&tag, &spec.compose).await?;
+            let tag = units::variant(&tag, spec.compose.platform.as_deref());
             specs.push((name, tag, spec));
         }
     }

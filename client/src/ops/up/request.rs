@@ -130,7 +130,7 @@ impl super::Up {
         for (name, spec) in all.filter(|(name, _)| services.contains(*name)) {
             let new = &spec.compose;
             if let Some(image) = new.image.clone().filter(|_| spec.image_id.is_none())
-                && let image = self.client.name_for_platform(&image, new).await?
+                && let image = units::variant(&image, new.platform.as_deref())
                 && self.client.images(Some(image.clone())).await?.is_empty()
             {
                 if new.pull_policy.as_deref() == Some("never") {

@@ -35,7 +35,7 @@ pub(super) async fn pin_present(
             false => size > 0,
         };
         if let Some(tag) = pin::tag_of(spec).filter(|tag| is_unpinned && needs_id(tag)) {
-            let tag = client.name_for_platform(&tag, &spec.compose).await?;
+            let tag = units::variant(&tag, spec.compose.platform.as_deref());
             services_by_tag.entry(tag).or_default().push(name.clone());
         }
     }

@@ -14,7 +14,7 @@ use cluster::{
 use super::Up;
 use crate::Reply;
 use crate::compose_containers::{self, ComposeContainer};
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::ops::volume;
 use crate::report::Report;
 use crate::watch::StackWatch;
@@ -66,18 +66,7 @@ impl Up {
         }
         self.promise_copies(put);
         let doing = format!("cannot apply stack `{}`", put.spec.name);
-        let plan = self.send(put, true).await.or_refused(&doing)?.plan;
-        // Engines before 0.4 ignore these containers, and would run their services twice.
-        let is_ignored = |found: &&ComposeContainer<'_>| {
-            !found.view.tasks.is_empty() && !plan.contains(&format!("container {}", found.name()))
-        };
-        if let Some(container) = containers.iter().find(is_ignored) {
-            let name = container.name();
-            let reason = format!("replacing container `{name}` needs orc 0.4 on all nodes");
-            return Err(Failure::new(reason)
-                .while_doing(&doing)
-                .hint("Docker Compose created that container; upgrade, or run `orc down` first"));
-        }
+        self.send(put, true).await.or_refused(&doing)?;
         let services = containers.iter().map(|found| found.service().to_owned());
         self.pull_missing(put, &services.collect(), output).await?;
         let names = Vec::from_iter(containers.iter().map(ComposeContainer::name));

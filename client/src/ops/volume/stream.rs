@@ -15,9 +15,6 @@ const QUEUE: usize = 4;
 
 fn failure(side: &str, status: &tonic::Status) -> Failure {
     match status.code() {
-        Code::Unimplemented => {
-            Failure::new(format!("the {side} node runs an older version of orc"))
-        }
         _ if std::error::Error::source(status).is_some() => lost(side),
         Code::Internal => Failure::new(status.message()),
         _ => refusal(&format!("the {side} node has failed"), status),

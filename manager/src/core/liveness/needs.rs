@@ -12,9 +12,7 @@ pub(super) struct Needs(BTreeMap<ServiceKey, BTreeSet<HostNeed>>);
 
 impl Needs {
     pub(super) fn question(&self) -> Notice {
-        let needs = || self.0.values().flatten();
-        let earlier = needs().filter_map(HostNeed::for_earlier_nodes);
-        Notice::Needs(needs().cloned().chain(earlier).collect())
+        Notice::Needs(self.0.values().flatten().cloned().collect())
     }
 }
 

@@ -82,7 +82,7 @@ pub(super) async fn warn_of_unknown_targets(
     }
 }
 
-/// Returns the rights of all stacks. An earlier release has none, and admins who revoke their own role cannot ask.
+/// Returns the rights of all stacks. Admins who revoke their own role cannot ask.
 pub(super) async fn of(client: &mut Client) -> Stacks {
     client.stack_rights().await.unwrap_or_default()
 }

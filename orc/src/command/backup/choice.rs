@@ -33,8 +33,7 @@ pub(crate) struct Choice {
 pub(super) struct Backups {
     /// The name that selects them in commands.
     pub(super) name: String,
-    /// `None` if the leader runs orc 0.3.
-    pub(super) repository: Option<RepositoryName>,
+    pub(super) repository: RepositoryName,
     pub(super) service: ServiceKey,
     pub(super) all: Vec<Snapshot>,
 }
@@ -65,10 +64,14 @@ impl Backups {
 
     pub(super) async fn of_job(client: &mut Client, view: &JobView) -> Outcome<Self> {
         let service = view.key.service.clone();
+        let repository = view
+            .repository
+            .clone()
+            .ok_or_else(|| Failure::new(format!("`{service}` has no backups")))?;
         Ok(Self {
             all: client::ops::restore::list(client, &service).await?,
             name: service.service.clone(),
-            repository: view.repository.clone(),
+            repository,
             service,
         })
     }
@@ -85,7 +88,7 @@ impl Backups {
         Ok(Self {
             all: client.call(&call, &doing).await?,
             name: repository.to_string(),
-            repository: Some(repository),
+            repository,
             service,
         })
     }
@@ -138,13 +141,6 @@ impl Backups {
                 Err(Failure::new(format!("no target has a backup of `{shown}`")).hint(hint))
             }
         }
-    }
-
-    pub(super) fn repository(&self) -> Outcome<RepositoryName> {
-        self.repository.clone().ok_or_else(|| {
-            Failure::new("this command needs an engine of orc 0.4")
-                .hint("upgrade the managers, or run `orc engine restart`")
-        })
     }
 
     /// Returns why a backup is missing from the list.

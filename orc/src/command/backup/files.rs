@@ -86,7 +86,7 @@ async fn open(
 pub(super) async fn list(args: &FilesArgs, global: &Global, output: &Output) -> Outcome {
     let (mut client, backups, snapshot) = open(&args.service, &args.choice, global, output).await?;
     let call = Call::ListFiles {
-        repository: backups.repository()?,
+        repository: backups.repository.clone(),
         snapshot,
         path: args.path.clone(),
     };
@@ -142,7 +142,7 @@ pub(super) async fn extract(args: &ExtractArgs, global: &Global, output: &Output
         }
     }
     let call = Call::Read {
-        repository: backups.repository()?,
+        repository: backups.repository.clone(),
         snapshot,
         path: Some(args.path.clone()),
     };
@@ -185,13 +185,10 @@ pub(super) async fn dump(args: &DumpArgs, global: &Global, output: &Output) -> O
         let message = format!("backup {} has files, and no dump", snapshot.short_id());
         return Err(Failure::new(message).hint("use `orc backup restore` or `orc backup extract`"));
     }
-    let call = match backups.repository {
-        Some(repository) => Call::Read {
-            repository,
-            snapshot,
-            path: None,
-        },
-        None => Call::Dump(backups.service, snapshot.id),
+    let call = Call::Read {
+        repository: backups.repository,
+        snapshot,
+        path: None,
     };
     client
         .stream_call(&call, "cannot read the dump", |part| output.bytes(&part))

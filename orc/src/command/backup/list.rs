@@ -111,7 +111,7 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
     let mut rows = Vec::new();
     for mut backups in lists {
         backups.all.sort_by_key(|backup| backup.at);
-        let target = backups.repository.as_ref().map(|name| name.target.clone());
+        let target = &backups.repository.target;
         for backup in backups.all.iter().rev() {
             let volumes = backup
                 .data_ids()
@@ -119,14 +119,18 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
             rows.push(json!({
                 "Service": backups.service.service, "ID": backup.id, "At": rfc3339(backup.at), "Bytes": backup.bytes,
                 "Revision": backup.revision, "BeforeUpdate": backup.is_before_update, "Dump": backup.is_dump(),
-                "Stack": backups.service.stack, "Target": target, "Name": backups.repository.as_ref().map(ToString::to_string),
+                "Stack": backups.service.stack, "Target": target, "Name": backups.repository.to_string(),
                 "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
                 "Failing": backup.has(Mark::Failing), "Shrunk": backup.has(Mark::Shrunk),
                 "Damaged": backup.has(Mark::Damaged),
             }));
             let time = jiff::Timestamp::from_second((backup.at.0 / 1_000).cast_signed());
             table.row([
-                target.clone().filter(|_| args.all).unwrap_or_default(),
+                if args.all {
+                    target.clone()
+                } else {
+                    String::new()
+                },
                 backups.name.clone(),
                 backup.short_id().to_owned(),
                 time.unwrap_or_default().to_string(),

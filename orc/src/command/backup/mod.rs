@@ -215,7 +215,7 @@ async fn remove(
     let short_ids = Vec::from_iter(chosen.iter().map(|backup| backup.short_id())).join(", ");
     global.confirm_on_terminal(&format!("Delete backup {short_ids} of `{}`?", backups.name))?;
     let call = Call::Remove {
-        repository: backups.repository()?,
+        repository: backups.repository.clone(),
         ids: chosen.iter().map(|backup| backup.id.clone()).collect(),
     };
     let doing = format!("cannot delete the backups of `{}`", backups.name);

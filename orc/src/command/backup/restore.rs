@@ -6,17 +6,12 @@ use std::path::PathBuf;
 use client::Client;
 use client::cluster::compose_spec::Backup;
 use client::cluster::jobs::{
-    Action, BACKUP, JobKey, JobView, Mark, RESTORE, RepositoryName, RollbackPlan, Snapshot, Verdict,
+    BACKUP, JobKey, JobView, Mark, RESTORE, RepositoryName, RollbackPlan, Snapshot,
 };
 use client::cluster::view::{ClusterView, StackView};
-use client::cluster::{
-    ApplyStack, History, NodeState, ResourceAction, Revision, RunAction, ServiceKey, StackName,
-};
-use client::convergence::Goal;
+use client::cluster::{ApplyStack, History, NodeState, Revision, ServiceKey, StackName};
 use client::failure::{Failure, Outcome};
-use client::ops::restore::{self, await_health, await_idle, running_services};
-use client::ops::wait::{self, WaitCondition};
-use client::watch::StackWatch;
+use client::ops::restore::{self, await_health, await_idle};
 
 use super::choice::{Backups, Choice};
 use super::select;
@@ -63,8 +58,8 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         None => Backups::named(&mut client, &args.service, target, global, output).await?,
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
-    if backups.repository != view.repository {
-        snapshot.set_repository(backups.repository.as_ref());
+    if view.repository.as_ref() != Some(&backups.repository) {
+        snapshot.set_repository(Some(&backups.repository));
     }
     let stacks = client.list(None).await?;
     let stack_view = stacks.iter().find(|view| view.name == stack);
@@ -255,7 +250,7 @@ impl RevisionData {
                 )
             })?;
             if job.is_none() {
-                backup.set_repository(backups.repository.as_ref());
+                backup.set_repository(Some(&backups.repository));
             }
             found.push((key, backup));
         }
@@ -287,85 +282,17 @@ impl RevisionData {
         put: &ApplyStack,
         output: &Output,
     ) -> Outcome<Vec<String>> {
-        if client.jobs().await?.rollbacks.is_some() {
-            // Otherwise the stack would be down for the rest of these backups.
-            for (key, _) in &self.0 {
-                await_idle(client, &JobKey::new(key, BACKUP)).await?;
-            }
-            let backups = self
-                .0
-                .into_iter()
-                .map(|(key, snapshot)| (key.service, snapshot));
-            let plan = RollbackPlan::new(revision, put.clone(), backups.collect());
-            return Ok(Vec::from_iter(
-                client.roll_back_with_data(plan, output).await?,
-            ));
+        // Otherwise the stack would be down for the rest of these backups.
+        for (key, _) in &self.0 {
+            await_idle(client, &JobKey::new(key, BACKUP)).await?;
         }
-        output.warning("do not interrupt this command: until all nodes run orc 0.4, that would leave the stack stopped");
-        let mut watch = StackWatch::open(client, &put.spec.name.0).await?;
-        let stopped = self
-            .restore_from_here(client, &mut watch, put, output)
-            .await?;
-        client.apply(put, false).await?;
-        Ok(stopped)
-    }
-
-    /// Takes the steps that a leader of cluster version 0.3 cannot take itself.
-    async fn restore_from_here(
-        self,
-        client: &mut Client,
-        watch: &mut StackWatch,
-        put: &ApplyStack,
-        output: &Output,
-    ) -> Outcome<Vec<String>> {
-        let (stack, names) = (&put.spec.name, running_services(watch.view()));
-        let keys = names.iter().map(|name| ServiceKey::new(stack, name));
-        let stop = ResourceAction::Jobs(Box::new(Action::Stop(keys.collect())));
-        watch
-            .wait_for_version(client.set_resource(&stop, "cannot stop the stack").await?)
-            .await?;
-        let stopped = WaitCondition::new(names.clone(), Goal::Stopped);
-        wait::until_converged(watch, &stopped, output, "cannot stop all services").await?;
-        let mut has_changed = false;
-        for (key, snapshot) in self.0 {
-            // The old version must create the database that gets the dump.
-            if snapshot.is_dump()
-                && put
-                    .spec
-                    .services
-                    .get(&key.service)
-                    .is_some_and(|spec| spec.backup().is_some())
-            {
-                client
-                    .apply(
-                        &ApplyStack {
-                            no_start: true,
-                            ..put.clone()
-                        },
-                        false,
-                    )
-                    .await?;
-                has_changed = true;
-            }
-            if let Err(failure) = service(client, &key, snapshot, None, output).await {
-                let (overview, job) = (client.jobs().await?, JobKey::new(&key, RESTORE));
-                let last = overview.job(&job).and_then(|own| own.job.history.last());
-                if has_changed
-                    || last.is_some_and(|run| {
-                        run.has_switched && run.verdict() != Some(Verdict::Succeeded)
-                    })
-                {
-                    return Err(failure.hint(
-                        "the stack stays stopped; run the command again, and name the revision",
-                    ));
-                }
-                if !names.is_empty() {
-                    client.set_run(&stack.0, &names, &RunAction::Start).await?;
-                }
-                return Err(failure);
-            }
-            has_changed = true;
-        }
-        Ok(names)
+        let backups = self
+            .0
+            .into_iter()
+            .map(|(key, snapshot)| (key.service, snapshot));
+        let plan = RollbackPlan::new(revision, put.clone(), backups.collect());
+        Ok(Vec::from_iter(
+            client.roll_back_with_data(plan, output).await?,
+        ))
     }
 }

@@ -107,7 +107,7 @@ async fn pull(
                 continue;
             }
             let tag = match stack.as_ref().and_then(|stack| stack.services.get(service)) {
-                Some(own) => client.name_for_platform(tag, &own.spec.compose).await?,
+                Some(own) => units::variant(tag, own.spec.compose.platform.as_deref()),
                 None => tag.clone(),
             };
             images.push((name, service, tag, id));

@@ -206,18 +206,6 @@ fn tasks_go_to_the_nodes_that_have_what_they_need() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_provides_any_gpu_through_nvidia() {
-    let mut bench = cluster_with(2, json!({"image": "x", "gpus": [{"count": -1}]}));
-    for (number, has_card) in [(1, false), (2, true)] {
-        let answers = [("gpu=all", false), ("nvidia.com/gpu=all", has_card)];
-        let answers = answers.map(|(name, has)| (HostNeed::Device(name.to_owned()), has));
-        bench.node(number, |node| node.provides = answers.to_vec());
-    }
-    bench.converge();
-    assert_eq!(places(&bench), ["web-1 on b"]);
-}
-
-#[test]
 fn a_full_network_gets_another_subnet() {
     let mut bench = cluster_with(2, json!({"image": "x", "scale": 300}));
     bench.converge();
