@@ -16,7 +16,7 @@ impl StackRequest {
             Some("1" | "t" | "true" | "y" | "yes" | "on")
         ) {
             for spec in self.put.spec.services.values_mut() {
-                Arc::make_mut(spec).use_underscore_names();
+                Arc::make_mut(spec).marks.has_underscore_names = true;
             }
         }
     }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::ServiceSpec;
 use crate::attributes::user_namespace::OPTIONAL;
-use crate::jobs::MARK;
+use crate::packed;
 
 /// Attributes whose values are never shown, because they may contain variables of the Compose file.
 const HIDDEN: [&str; 15] = [
@@ -34,12 +34,6 @@ const HIDDEN: [&str; 15] = [
 const NAMED: [&str; 3] = ["annotations", "environment", "labels"];
 /// Attributes that do not affect what runs.
 const IGNORED: [&str; 3] = ["env_file", "profiles", "pull_policy"];
-/// Extensions that the engine adds.
-const MARKS: [&str; 3] = [
-    MARK,
-    ServiceSpec::UNDERSCORE_NAMES,
-    ServiceSpec::KEPT_FROM_HOST,
-];
 /// Number of services that a summary names.
 const SUMMARY_SERVICES: usize = 2;
 /// Number of hexadecimal digits of an image's id that are shown.
@@ -61,7 +55,7 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
     let new = concealed.as_ref().unwrap_or(new);
     let (before, after) = (attributes(old), attributes(new));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-    let is_of_guest = old.host_mark().or(new.host_mark()).is_some();
+    let is_of_guest = old.marks.confinement.or(new.marks.confinement).is_some();
     let mut found = Vec::new();
     for name in names {
         let (old, new) = (before.get(name), after.get(name));
@@ -69,11 +63,11 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         let is_added_namespace = is_of_guest
             && name == "userns_mode"
             && old.into_iter().chain(new).all(|mode| mode == OPTIONAL);
-        if old == new || MARKS.contains(&name.as_str()) || is_added_namespace {
+        if old == new || is_added_namespace {
             continue;
         }
         let mut texts = Vec::new();
-        if name == crate::routes::SECRETS {
+        if name == packed::marks::ROUTE_SECRETS {
             // It comes and goes with `x-routes`.
             found.extend(old.and(new).map(|_| Difference {
                 attribute: "x-routes".to_owned(),
@@ -144,7 +138,7 @@ pub(crate) fn summary(
     parts.extend(removed.map(|name| format!("{name} removed")));
     let mut pairs = old.values().zip(new.values());
     match parts.len() {
-        0 if pairs.any(|(old, new)| old.host_mark() != new.host_mark()) => {
+        0 if pairs.any(|(old, new)| old.marks.confinement != new.marks.confinement) => {
             "restrictions for new containers".to_owned()
         }
         0 => "networks or volumes".to_owned(),
@@ -155,7 +149,9 @@ pub(crate) fn summary(
 
 fn attributes(spec: &ServiceSpec) -> Map<String, Value> {
     // A service always serializes to an object.
-    let Ok(Value::Object(mut attributes)) = serde_json::to_value(&spec.compose) else {
+    let Ok(Value::Object(mut attributes)) =
+        serde_json::to_value(packed::marks::compared_attributes(spec))
+    else {
         return Map::new();
     };
     attributes.retain(|name, _| !IGNORED.contains(&name.as_str()));

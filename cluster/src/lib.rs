@@ -98,6 +98,7 @@ mod needs;
 mod network_spec;
 mod node;
 mod options;
+mod packed;
 pub mod pinned;
 mod pools;
 mod probe;
@@ -173,8 +174,8 @@ pub use source::*;
 pub use specs::SpecId;
 pub use stack::OneOff;
 pub use stack::{
-    Addresses, Attachment, FileMount, Former, NetworkSpec, RunState, Service, ServiceSpec, Slot,
-    Stack, StackSpec, VolumeSpec,
+    Addresses, Attachment, FileMount, Former, HostAccess, Marks, NetworkSpec, RunState, Service,
+    ServiceSpec, Slot, Stack, StackSpec, VolumeSpec,
 };
 pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};

@@ -26,6 +26,7 @@ pub struct StackSpec {
 /// The spec of a service. `compose` holds the resolved Compose attributes; the other fields add what Compose leaves
 /// open.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ServiceSpec {
     /// The resolved Compose attributes.
     pub compose: compose_spec::Service,
@@ -55,6 +56,54 @@ pub struct ServiceSpec {
     /// The external secrets and configs among `files`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<Box<crate::ExternalFiles>>,
+    /// What orc has added. It does not affect `hash`.
+    #[serde(skip)]
+    pub marks: Marks,
+}
+
+/// The facts about a service that orc adds to those of its Compose file.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Marks {
+    /// Set if the containers are confined.
+    pub confinement: Option<HostAccess>,
+    /// Whether `x-jobs` and `x-backup` count. They do not in a spec that was stored before orc knew them.
+    pub has_jobs: bool,
+    /// The name of the job, in the container of one of its runs.
+    pub run_of_job: Option<String>,
+    /// The `x-backup` of a preview, which can restore backups but makes none.
+    pub restore_rule: Option<serde_json::Value>,
+    /// The digests of the routes' secrets, or the keys of external ones, by name. `x-routes` counts only if this is set.
+    pub route_secrets: Option<BTreeMap<String, String>>,
+    /// Whether a preview has deployed the service. This outlives the preview in the stack's history.
+    pub is_preview: bool,
+    /// Whether new containers are named `STACK_SERVICE_SLOT`, for `--compatibility`.
+    pub has_underscore_names: bool,
+}
+
+/// Whether confined containers may connect to their node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostAccess {
+    Granted,
+    Denied,
+}
+
+impl HostAccess {
+    pub(crate) fn new(is_granted: bool) -> Self {
+        match is_granted {
+            true => Self::Granted,
+            false => Self::Denied,
+        }
+    }
+}
+
+impl Marks {
+    /// Returns the marks of a container that runs a service's image for another purpose.
+    pub(crate) fn only_confinement(&self) -> Self {
+        Self {
+            confinement: self.confinement,
+            ..Self::default()
+        }
+    }
 }
 
 /// The attributes that only one-offs have.

@@ -109,7 +109,7 @@ pub(crate) fn allow_restores(original: &Project, stack: &mut StackSpec) {
             .get(name)
             .and_then(|service| service.extensions.0.get("x-backup"))
         {
-            Arc::make_mut(spec).set_restore_rule(rule.clone());
+            Arc::make_mut(spec).marks.restore_rule = Some(rule.clone());
         }
     }
 }

@@ -8,31 +8,19 @@ use std::sync::Arc;
 
 use super::StackRights;
 use crate::attributes::user_namespace::{OPTIONAL, is_requested};
-use crate::{ApplyStack, Permit, ServiceKey, ServiceSpec, StackName, State, Task};
+use crate::{ApplyStack, HostAccess, Permit, ServiceKey, ServiceSpec, StackName, State, Task};
 
 impl ServiceSpec {
-    /// The extension of a confined spec. Its value says whether the containers must not connect to their node.
-    pub(crate) const KEPT_FROM_HOST: &str = "x-no-host-access";
-
-    /// Returns the value of [`Self::KEPT_FROM_HOST`].
-    pub(crate) fn host_mark(&self) -> Option<bool> {
-        self.compose
-            .extensions
-            .0
-            .get(Self::KEPT_FROM_HOST)?
-            .as_bool()
-    }
-
     /// Returns whether this is the spec of a confined container.
     #[must_use]
     pub fn is_confined(&self) -> bool {
-        self.host_mark().is_some()
+        self.marks.confinement.is_some()
     }
 
     /// Returns whether the service's containers must not connect to their node.
     #[must_use]
     pub fn is_kept_from_host(&self) -> bool {
-        self.host_mark() == Some(true)
+        self.marks.confinement == Some(HostAccess::Denied)
     }
 
     /// Asks for a user namespace. The hash stays the same, so no container is replaced.
@@ -42,27 +30,17 @@ impl ServiceSpec {
         }
     }
 
-    pub(crate) fn set_host_mark(&mut self, is_kept_from_host: bool) {
-        let extensions = &mut self.compose.extensions.0;
-        extensions.insert(Self::KEPT_FROM_HOST.to_owned(), is_kept_from_host.into());
-    }
-
-    pub(crate) fn confine(&mut self, has_host_access: bool) {
+    pub(crate) fn confine(&mut self, host_access: HostAccess) {
         self.request_user_namespace();
-        self.set_host_mark(!has_host_access);
-    }
-
-    pub(crate) fn mark_as_preview(&mut self) {
-        let extensions = &mut self.compose.extensions.0;
-        extensions.insert(Self::PREVIEW.to_owned(), true.into());
+        self.marks.confinement = Some(host_access);
     }
 
     /// Removes what the engine has added to confine a spec.
     pub fn remove_confinement(spec: &mut Arc<Self>) {
         if spec.is_confined() {
-            let compose = &mut Arc::make_mut(spec).compose;
-            compose.extensions.0.remove(Self::KEPT_FROM_HOST);
-            compose.userns_mode.take_if(|mode| mode == OPTIONAL);
+            let spec = Arc::make_mut(spec);
+            spec.marks.confinement = None;
+            spec.compose.userns_mode.take_if(|mode| mode == OPTIONAL);
         }
     }
 
@@ -79,20 +57,21 @@ impl ServiceSpec {
 }
 
 impl StackRights {
-    /// Returns the value that [`ServiceSpec::host_mark`] has in the new containers of the stack.
-    fn host_mark(&self) -> Option<bool> {
-        self.is_confined().then(|| !self.has(&Permit::host()))
+    /// Returns the confinement of the stack's new containers.
+    fn confinement(&self) -> Option<HostAccess> {
+        self.is_confined()
+            .then(|| HostAccess::new(self.has(&Permit::host())))
     }
 }
 
 impl State {
     /// Gives the spec of a new task the confinement of its stack.
     pub(crate) fn confine_task(&self, stack: &StackName, spec: &mut Arc<ServiceSpec>) {
-        if let Some(is_kept_from_host) = self.rights_of(&stack.original()).host_mark() {
+        if let Some(confinement) = self.rights_of(&stack.original()).confinement() {
             let spec = Arc::make_mut(spec);
-            spec.confine(!is_kept_from_host);
+            spec.confine(confinement);
             if self.is_preview(stack) {
-                spec.mark_as_preview();
+                spec.marks.is_preview = true;
             }
         }
     }
@@ -105,7 +84,7 @@ impl State {
         request: &mut ApplyStack,
     ) {
         let stack = &request.spec.name;
-        let wanted = rights.host_mark();
+        let wanted = rights.confinement();
         for (name, spec) in &request.spec.services {
             let key = ServiceKey::new(stack, name);
             let Some(service) = self.service(&key).filter(|old| old.spec.hash == spec.hash) else {
@@ -114,7 +93,7 @@ impl State {
             let is_outdated = |task: &Task| {
                 service.is_current(task)
                     && task.spec.is_confined()
-                    && task.spec.host_mark() != wanted
+                    && task.spec.marks.confinement != wanted
             };
             if request.selects(name) && self.tasks_of(&key).any(is_outdated) {
                 request.force_recreate.insert(name.clone());
@@ -126,14 +105,17 @@ impl State {
     /// Describes how the replacement of a task would be less confined, or differently.
     #[must_use]
     pub fn confinement_change(&self, task: &Task) -> Option<&'static str> {
-        let wanted = self.rights_of(&task.service.stack.original()).host_mark();
+        let wanted = self.rights_of(&task.service.stack.original()).confinement();
         match (
-            task.spec.host_mark().filter(|_| self.has_stack_rights())?,
+            task.spec
+                .marks
+                .confinement
+                .filter(|_| self.has_stack_rights())?,
             wanted,
         ) {
             (_, None) => Some("confinement lifted"),
-            (true, Some(false)) => Some("access to the host granted"),
-            (false, Some(true)) => Some("access to the host revoked"),
+            (HostAccess::Denied, Some(HostAccess::Granted)) => Some("access to the host granted"),
+            (HostAccess::Granted, Some(HostAccess::Denied)) => Some("access to the host revoked"),
             _ => None,
         }
     }

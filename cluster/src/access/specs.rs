@@ -78,9 +78,9 @@ impl State {
         if !self.has_stack_rights() {
             let has_host_access = user.has(&Permit::host());
             for spec in request.spec.services.values_mut() {
-                Arc::make_mut(spec).confine(has_host_access);
+                Arc::make_mut(spec).confine(crate::HostAccess::new(has_host_access));
             }
-            self.recreate_if_host_mark_changes(request);
+            self.recreate_if_host_access_changes(request);
         }
         // An admin may make the stack privileged before the request arrives in the log.
         let version = self.stacks.get(&stack).map(|stack| stack.version);
@@ -143,7 +143,7 @@ impl State {
             false => user.has(&Permit::host()),
         };
         for spec in alone.services.values_mut() {
-            Arc::make_mut(spec).confine(has_host_access);
+            Arc::make_mut(spec).confine(crate::HostAccess::new(has_host_access));
         }
         Ok((alone, Admitted { unverified, change }))
     }
@@ -228,7 +228,10 @@ impl State {
             unverified
                 .images
                 .extend(images.into_iter().map(str::to_owned));
-            if known.iter().all(|old| old.compose != service.compose) {
+            if known
+                .iter()
+                .all(|old| (&old.compose, &old.marks) != (&service.compose, &service.marks))
+            {
                 unverified.services.insert(name.clone());
             }
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::apply::Step;
-use crate::jobs::{JobKey, MARK, Run, Verdict, Work};
-use crate::{OneOff, Refusal, Service, ServiceKey, ServiceSpec, TaskId};
+use crate::jobs::{JobKey, Run, Verdict, Work};
+use crate::{Marks, OneOff, Refusal, Service, ServiceKey, ServiceSpec, TaskId};
 
 impl Step<'_> {
     pub(super) fn create_run_container(
@@ -74,6 +74,11 @@ pub(super) fn has_other_code(old: &Service, new: &Service) -> bool {
 /// Returns the container of a run. It is not a replica, so it has no ports, names or health checks.
 fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -> ServiceSpec {
     let mut spec = ServiceSpec::clone(service);
+    spec.marks = Marks {
+        has_jobs: true,
+        run_of_job: Some(key.name.clone()),
+        ..service.marks.only_confinement()
+    };
     spec.leave_replicas();
     let own = &mut spec.compose;
     own.command = Some(command)
@@ -90,9 +95,7 @@ fn spec_of_run(key: &JobKey, service: &Arc<ServiceSpec>, command: Vec<String>) -
     own.depends_on
         .values_mut()
         .for_each(|dependency| dependency.restart = false);
-    let extensions = &mut own.extensions.0;
-    extensions.retain(|name, _| name == ServiceSpec::KEPT_FROM_HOST);
-    extensions.insert(MARK.to_owned(), key.name.as_str().into());
+    own.extensions.0.clear();
     // Proxies such as Traefik would send requests to a container with the labels of the service.
     own.labels.clear();
     for attachment in spec.networks.values_mut() {

@@ -75,18 +75,18 @@ impl State {
             Guest::source(self, source).filter(|_| self.cluster_version >= ClusterVersion::ROLES);
         if let Some(guest) = guest {
             for spec in request.spec.services.values_mut().map(Arc::make_mut) {
-                spec.set_host_mark(!guest.has(&Permit::host()));
+                spec.marks.confinement = Some(crate::HostAccess::new(guest.has(&Permit::host())));
                 if guest.preview().is_some() {
-                    spec.mark_as_preview();
+                    spec.marks.is_preview = true;
                 }
             }
-            self.recreate_if_host_mark_changes(request);
+            self.recreate_if_host_access_changes(request);
         }
         Ok(())
     }
 
     /// Does what [`State::recreate_if_confinement_changed`] does, while specs carry the confinement.
-    pub(crate) fn recreate_if_host_mark_changes(&self, request: &mut ApplyStack) {
+    pub(crate) fn recreate_if_host_access_changes(&self, request: &mut ApplyStack) {
         for (name, spec) in &request.spec.services {
             let Some(old) = self.service(&ServiceKey::new(&request.spec.name, name)) else {
                 continue;

@@ -36,9 +36,9 @@ impl Step<'_> {
                 .values()
                 .chain(last.map(|(_, spec, _)| spec)),
         );
-        let mut marks = BTreeSet::from_iter(tasks.map(|task| task.spec.host_mark()));
+        let mut marks = BTreeSet::from_iter(tasks.map(|task| task.spec.marks.confinement));
         if marks.is_empty() || specs.iter().any(|spec| spec.is_confined()) {
-            marks.extend(specs.iter().map(|spec| spec.host_mark()));
+            marks.extend(specs.iter().map(|spec| spec.marks.confinement));
         }
         let is_restricted = state
             .owner_of(stack)
@@ -51,10 +51,11 @@ impl Step<'_> {
             marks.iter().any(Option::is_some) || runs_user_image || has_image_names(&rights);
         if has_user_code && let Ok(kept) = state.handover(stack, &BTreeSet::new()) {
             rights = kept;
-            let has_host = marks.contains(&None) || marks.contains(&Some(false));
+            let has_host =
+                marks.contains(&None) || marks.contains(&Some(crate::HostAccess::Granted));
             rights.kept.retain(|permit| *permit != Permit::host());
             rights.keep(has_host.then(Permit::host));
-            if is_restricted || state.known_specs(stack).any(ServiceSpec::is_preview) {
+            if is_restricted || state.known_specs(stack).any(|spec| spec.marks.is_preview) {
                 rights.confinement = Confinement::OfSource;
             }
         }

@@ -11,7 +11,7 @@ use crate::options::EndpointOptions;
 use crate::{
     Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
 };
-use crate::{lan, limits, routes};
+use crate::{lan, limits};
 
 /// The permission bits of secrets and configs without `mode`.
 const DEFAULT_FILE_MODE: u32 = 0o444;
@@ -27,6 +27,7 @@ pub(super) fn service_spec(
     files: &FileDigests,
 ) -> Result<ServiceSpec, String> {
     let mut service = service.clone();
+    crate::packed::marks::remove_from(&mut service);
     service
         .depends_on
         .retain(|other, _| !names.has_provider(other));
@@ -60,8 +61,7 @@ pub(super) fn service_spec(
         }
     }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
-    add_route_secrets(&mut service, files)?;
-    mark_jobs(&mut service)?;
+    let marks = marks(&service, files)?;
     let files = file_mounts(&service, files)?;
     let hash = container_hash(names, name, &joined, &volumes, &files)?;
     let mut spec = ServiceSpec {
@@ -77,6 +77,7 @@ pub(super) fn service_spec(
         external: None,
         image_id: None,
         relative_paths,
+        marks,
         compose: service,
     };
     bind_ports(names, &mut spec)?;
@@ -92,40 +93,33 @@ pub(super) fn service_spec(
     Ok(spec)
 }
 
-/// Checks the routes of a service, and notes the contents of their secrets. These are not part of the container, or of its hash.
-fn add_route_secrets(
-    service: &mut compose_spec::Service,
+/// Checks the routes of a service, and returns the digests of their secrets if it has any routes.
+fn route_secrets(
+    service: &compose_spec::Service,
     files: &FileDigests,
-) -> Result<(), String> {
-    service.extensions.0.remove(routes::SECRETS);
-    service
-        .extensions
-        .0
-        .remove(crate::ServiceSpec::KEPT_FROM_HOST);
-    let all = service.routes().map_err(|error| error.to_string())?;
-    let mut secrets = serde_json::Map::new();
-    for name in all.iter().flat_map(compose_spec::Route::secrets) {
+) -> Result<Option<BTreeMap<String, String>>, String> {
+    let routes = service.routes().map_err(|error| error.to_string())?;
+    let mut secrets = BTreeMap::new();
+    for name in routes.iter().flat_map(compose_spec::Route::secrets) {
         let digest = files
             .secrets
             .get(name)
             .ok_or_else(|| format!("the content of secret `{name}` is missing"))?;
-        secrets.insert(name.clone(), digest.as_str().into());
+        secrets.insert(name.clone(), digest.clone());
     }
-    if !all.is_empty() {
-        (service.extensions.0).insert(routes::SECRETS.to_owned(), secrets.into());
-    }
-    Ok(())
+    Ok((!routes.is_empty()).then_some(secrets))
 }
 
-/// Checks the jobs and the backup of a service, and marks it if it has any.
-fn mark_jobs(service: &mut compose_spec::Service) -> Result<(), String> {
+/// Checks the routes, the jobs and the backup of a service, and returns its marks.
+fn marks(service: &compose_spec::Service, files: &FileDigests) -> Result<crate::Marks, String> {
+    let route_secrets = route_secrets(service, files)?;
     let jobs = service.jobs().map_err(|error| error.to_string())?;
     let backup = service.backup().map_err(|error| error.to_string())?;
-    match jobs.is_empty() && backup.is_none() {
-        true => service.extensions.0.remove(crate::jobs::MARK),
-        false => (service.extensions.0).insert(crate::jobs::MARK.to_owned(), true.into()),
-    };
-    Ok(())
+    Ok(crate::Marks {
+        route_secrets,
+        has_jobs: !jobs.is_empty() || backup.is_some(),
+        ..crate::Marks::default()
+    })
 }
 
 /// Returns the named volumes that a service mounts, by their key in the file.

@@ -198,21 +198,16 @@ impl State {
 /// Returns a spec for one replica in a network, without anything else that leads out of its container.
 fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> ServiceSpec {
     let mut spec = real.clone();
+    spec.marks = real.marks.only_confinement();
     let own = &mut spec.compose;
     let is_inside =
         |mode: &String| mode == "none" || mode == "shareable" || mode.starts_with("service:");
     for mode in [&mut own.network_mode, &mut own.pid, &mut own.ipc] {
         mode.take_if(|mode| !is_inside(mode));
     }
-    own.extensions.0.retain(|key, _| {
-        [
-            "x-probe",
-            "x-on-unhealthy",
-            "x-workload",
-            ServiceSpec::KEPT_FROM_HOST,
-        ]
-        .contains(&key.as_str())
-    });
+    own.extensions
+        .0
+        .retain(|key, _| ["x-probe", "x-on-unhealthy", "x-workload"].contains(&key.as_str()));
     own.volumes_from
         .retain(|owner| !owner.starts_with("container:"));
     (own.ports, own.networks, own.external_links, own.devices) = Default::default();

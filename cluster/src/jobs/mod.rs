@@ -41,9 +41,6 @@ pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
 use crate::{ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
 
-/// The extension of a spec whose `x-jobs` and `x-backup` count. They meant nothing to earlier releases. In the container of
-/// a run, it holds the name of the job.
-pub(crate) const MARK: &str = "x-has-jobs";
 /// The job of `x-backup` that saves the data.
 pub const BACKUP: &str = "backup";
 /// The job that brings it back.
@@ -255,7 +252,7 @@ impl ServiceSpec {
     /// Returns whether the spec declares jobs or a backup.
     #[must_use]
     pub fn has_jobs(&self) -> bool {
-        self.one_off.is_none() && self.compose.extensions.0.contains_key(MARK)
+        self.one_off.is_none() && self.marks.has_jobs
     }
 
     /// Returns the rule for backups. A worker must not get the keys of a target by bringing a stack.
@@ -265,25 +262,13 @@ impl ServiceSpec {
         counts.then(|| self.compose.backup().ok()?)?
     }
 
-    /// The extension that has the `x-backup` of a preview, which can restore backups but makes none.
-    const RESTORE_RULE: &str = "x-orc-restore";
-
-    /// Lets the service of a preview restore backups, with the value of the `x-backup` that it has lost.
-    pub fn set_restore_rule(&mut self, rule: serde_json::Value) {
-        self.compose
-            .extensions
-            .0
-            .insert(Self::RESTORE_RULE.to_owned(), rule);
-    }
-
     /// Returns the rule that a restore follows.
     pub(crate) fn restore_rule(&self) -> Option<Backup> {
         let Some(rule) = self
-            .compose
-            .extensions
-            .0
-            .get(Self::RESTORE_RULE)
-            .filter(|_| self.is_preview() && self.one_off.is_none())
+            .marks
+            .restore_rule
+            .as_ref()
+            .filter(|_| self.marks.is_preview && self.one_off.is_none())
         else {
             return self.backup();
         };
@@ -299,7 +284,7 @@ impl ServiceSpec {
     #[must_use]
     pub fn job_of_run(&self, stack: &StackName) -> Option<JobKey> {
         let service = ServiceKey::new(stack, &self.one_off.as_ref()?.service);
-        let name = self.compose.extensions.0.get(MARK)?.as_str()?;
+        let name = self.marks.run_of_job.as_deref()?;
         Some(JobKey::new(&service, name))
     }
 

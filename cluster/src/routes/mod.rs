@@ -24,9 +24,6 @@ pub use self::proxy::{HEALTH_PORT, HTTP_PORT, HTTPS_PORT, SOCKET};
 pub use self::view::{Overview, ProxyStatus, RouteView, TargetView, Traffic};
 use crate::{ServiceSpec, Timestamp, Version};
 
-/// The extension of a spec with the digests of its routes' secrets, or the keys of external ones. Routes count only if it
-/// exists, because `x-routes` meant nothing to earlier releases.
-pub(crate) const SECRETS: &str = "x-route-secrets";
 /// The default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
@@ -283,15 +280,11 @@ pub fn parse_users(text: &str) -> Result<BTreeMap<String, String>, String> {
 }
 
 impl ServiceSpec {
-    fn route_secrets(&self) -> Option<&serde_json::Map<String, Value>> {
-        self.compose.extensions.0.get(SECRETS)?.as_object()
-    }
-
     /// Returns whether the spec asks for routes.
     #[must_use]
     pub fn has_routes(&self) -> bool {
         // A worker must not get the requests for a name, or a certificate, by bringing a stack.
-        self.route_secrets().is_some() && self.one_off.is_none() && self.brought_by().is_none()
+        self.marks.route_secrets.is_some() && self.one_off.is_none() && self.brought_by().is_none()
     }
 
     /// Returns whether a route has a key or a protocol that needs [`crate::ClusterVersion::ROUTE_OPTIONS`]. Earlier
@@ -323,7 +316,12 @@ impl ServiceSpec {
     /// Returns the routes, with digests or the keys of external secrets in place of the names of secrets.
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
-        let Some(secrets) = self.route_secrets().filter(|_| self.has_routes()) else {
+        let Some(secrets) = self
+            .marks
+            .route_secrets
+            .as_ref()
+            .filter(|_| self.has_routes())
+        else {
             return Vec::new();
         };
         // A spec with an invalid route is refused.
@@ -332,18 +330,14 @@ impl ServiceSpec {
             .iter_mut()
             .flat_map(|route| route.users.iter_mut().chain(&mut route.certificate));
         for name in names {
-            *name = secrets
-                .get(name)
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .to_owned();
+            *name = secrets.get(name).cloned().unwrap_or_default();
         }
         routes
     }
 
     /// Returns the digests of the routes' secrets, and the keys of external ones.
     pub(crate) fn route_files(&self) -> impl Iterator<Item = &str> {
-        let secrets = self.route_secrets().into_iter().flatten();
-        secrets.filter_map(|(_, file)| file.as_str())
+        let secrets = self.marks.route_secrets.iter().flatten();
+        secrets.map(|(_, file)| file.as_str())
     }
 }

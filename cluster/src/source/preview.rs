@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::permit::Kind;
 use super::{Permit, Source, SourceAction};
-use crate::{ServiceSpec, StackName, State, Timestamp, limits};
+use crate::{StackName, State, Timestamp, limits};
 
 /// The variable that has a preview's label.
 pub const PREVIEW_VARIABLE: &str = "ORC_PREVIEW";
@@ -229,17 +229,6 @@ impl Source {
     #[must_use]
     pub fn is_ending(&self) -> bool {
         (self.preview.as_ref()).is_some_and(|preview| preview.end.is_some())
-    }
-}
-
-impl ServiceSpec {
-    /// The extension that marks the services of previews. It outlives the preview in the stack's history.
-    pub(crate) const PREVIEW: &str = "x-orc-preview";
-
-    /// Returns whether a preview has deployed the service.
-    #[must_use]
-    pub fn is_preview(&self) -> bool {
-        self.compose.extensions.0.contains_key(Self::PREVIEW)
     }
 }
 

@@ -253,7 +253,7 @@ impl State {
             data_check: self.checks_data(key).then(|| service.data_check.clone()),
             routed_grace_ms: periods.max().filter(|_| !routed.is_empty()),
             routed,
-            is_preview: service.spec.is_preview() || self.is_preview(&key.stack),
+            is_preview: service.spec.marks.is_preview || self.is_preview(&key.stack),
         }
     }
 }
@@ -317,7 +317,7 @@ impl ServiceSpec {
     /// named after their service (`shop-web-run-1f0c`).
     #[must_use]
     pub fn container_name(&self, service: &ServiceKey, slot: u32) -> String {
-        if self.compose.container_name.is_some() || !self.has_underscore_names() {
+        if self.compose.container_name.is_some() || !self.marks.has_underscore_names {
             return self.standard_name(service, slot);
         }
         let one_off = service.service.rsplit_once("-run-");
@@ -335,22 +335,6 @@ impl ServiceSpec {
             None if self.one_off.is_some() => format!("{}-{}", service.stack, service.service),
             None => format!("{}-{}-{slot}", service.stack, service.service),
         }
-    }
-
-    /// The extension that marks a service whose containers are named as in Compose V1.
-    pub(crate) const UNDERSCORE_NAMES: &str = "x-underscore-names";
-
-    /// Names new containers `STACK_SERVICE_SLOT`, for `--compatibility`. The hash stays the same, so existing containers
-    /// are neither replaced nor renamed.
-    pub fn use_underscore_names(&mut self) {
-        let extensions = &mut self.compose.extensions.0;
-        extensions.insert(Self::UNDERSCORE_NAMES.to_owned(), true.into());
-    }
-
-    /// Returns whether [`ServiceSpec::use_underscore_names`] was called.
-    #[must_use]
-    pub fn has_underscore_names(&self) -> bool {
-        (self.compose.extensions.0).contains_key(Self::UNDERSCORE_NAMES)
     }
 }
 

@@ -101,8 +101,8 @@ pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
     for (stack, history) in state.histories.iter() {
         // On a laptop, old images are a cache for the next build or branch.
         let retires = state.cluster.is_some() || state.owner_of(stack).is_some();
-        let is_old_preview =
-            history.removed_at.is_some() && history.specs.values().all(|spec| spec.is_preview());
+        let is_old_preview = history.removed_at.is_some()
+            && history.specs.values().all(|spec| spec.marks.is_preview);
         let (kept, mut seen) = (kept_revisions(history), BTreeSet::new());
         for revision in &history.revisions {
             let reason = match (kept.contains(&revision.number), history.removed_at) {

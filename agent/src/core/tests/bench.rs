@@ -479,6 +479,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
         one_off: None,
         external: None,
         image_id: None,
+        marks: Default::default(),
         relative_paths: false,
         bundles: Vec::new(),
     }

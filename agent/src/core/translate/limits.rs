@@ -75,14 +75,14 @@ pub(super) fn resources_of_task(task: &Task) -> Result<Resources, String> {
             .cpu_shares
             .map(|shares| shares.min(DEFAULT_CPU_SHARES));
     }
-    if task.spec.is_preview() || task.service.stack.is_copy() {
+    if task.spec.marks.is_preview || task.service.stack.is_copy() {
         resources.oom_score_adj = resources.oom_score_adj.max(Some(EXPENDABLE_OOM_SCORE_ADJ));
     }
     Ok(resources)
 }
 
 pub(super) fn cgroup_parent(task: &Task) -> Option<String> {
-    match (task.spec.is_confined(), task.spec.is_preview()) {
+    match (task.spec.is_confined(), task.spec.marks.is_preview) {
         (false, _) => task.spec.compose.cgroup_parent.clone(),
         (true, false) => Some(runtime::CONFINED_GROUP.to_owned()),
         (true, true) => Some(runtime::PREVIEW_GROUP.to_owned()),

@@ -152,7 +152,7 @@ fn routes_are_no_part_of_a_container_and_count_only_from_their_release_on() {
     );
     // This is the spec that an earlier release makes of the same file.
     let web = std::sync::Arc::make_mut(other.spec.services.get_mut("web").unwrap());
-    web.compose.extensions.0.remove(crate::routes::SECRETS);
+    web.marks.route_secrets = None;
     let mut state = State::new();
     up(&mut state, other).unwrap();
     assert_eq!(state.routing, Default::default());
@@ -219,14 +219,11 @@ fn a_host_has_one_certificate_in_all_stacks() {
         let route = json!({"host": "a.test", "path": format!("/{name}"), "certificate": "site"});
         let mut request = one_service(name, routed(json!(["a.test"])));
         let web = std::sync::Arc::make_mut(request.spec.services.get_mut("web").unwrap());
-        let extensions = [
-            ("x-routes", json!([route])),
-            (crate::routes::SECRETS, json!({"site": digest})),
-        ];
         web.compose
             .extensions
             .0
-            .extend(extensions.map(|(key, value)| (key.to_owned(), value)));
+            .insert("x-routes".to_owned(), json!([route]));
+        web.marks.route_secrets = Some([("site".to_owned(), digest.to_owned())].into());
         request
     };
     up(&mut state, stack("shop", "1")).unwrap();

@@ -1,0 +1,7 @@
+//! Converts typed fields from and to the packed forms in which release 0.5 stores and sends them.
+//!
+//! Only this module knows those forms. All other code uses the fields.
+//!
+//! Invariant: writing a value that was read gives the same bytes, because managers compare checksums of their rows.
+
+pub(crate) mod marks;
