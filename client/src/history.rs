@@ -8,7 +8,8 @@ use api::convert;
 use cluster::diff::{Difference, differences, image_difference};
 use cluster::view::StackView;
 use cluster::{
-    ApplyStack, History, Revision, RevisionNote, RevisionOrigin, ServiceSpec, VolumeName,
+    ApplyStack, History, PinnedImage, Revision, RevisionNote, RevisionOrigin, ServiceSpec,
+    VolumeName,
 };
 
 use crate::client::{Client, incompatible_reply, refusal};
@@ -72,13 +73,13 @@ pub(crate) fn restored_by(history: &History, service: &str) -> Option<u64> {
 }
 
 /// The services of a stack with their specs, and with the ids of their images if they are known.
-pub type Services = BTreeMap<String, (Arc<ServiceSpec>, Option<String>)>;
+pub type Services = BTreeMap<String, (Arc<ServiceSpec>, Option<PinnedImage>)>;
 
 /// Returns the services of a revision.
 pub fn services_of(history: &History, revision: &Revision) -> Services {
     let services = history.services(revision);
-    let owned = |(name, spec, image): (&String, &Arc<ServiceSpec>, Option<&str>)| {
-        (name.clone(), (spec.clone(), image.map(str::to_owned)))
+    let owned = |(name, spec, image): (&String, &Arc<ServiceSpec>, Option<&PinnedImage>)| {
+        (name.clone(), (spec.clone(), image.cloned()))
     };
     services.map(owned).collect()
 }

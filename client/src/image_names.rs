@@ -137,7 +137,7 @@ impl Client {
         for (ids, name) in
             specs.filter_map(|spec| spec.image_id.as_ref().zip(spec.compose.image.as_ref()))
         {
-            names.extend(cluster::pinned::images(ids).map(|id| (id.to_owned(), name.clone())));
+            names.extend(ids.ids().map(|id| (id.to_owned(), name.clone())));
         }
         names
     }

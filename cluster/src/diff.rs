@@ -8,9 +8,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::ServiceSpec;
 use crate::attributes::user_namespace::OPTIONAL;
 use crate::packed;
+use crate::{PinnedImage, ServiceSpec};
 
 /// Attributes whose values are never shown, because they may contain variables of the Compose file.
 const HIDDEN: [&str; 15] = [
@@ -99,9 +99,9 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
 
 /// Returns the difference between two images with the same name.
 #[must_use]
-pub fn image_difference(name: &str, old: &str, new: &str) -> Difference {
-    let short = |ids: &str| {
-        let digits = crate::pinned::images(ids).filter_map(|id| id.rsplit(':').next());
+pub fn image_difference(name: &str, old: &PinnedImage, new: &PinnedImage) -> Difference {
+    let short = |image: &PinnedImage| {
+        let digits = image.ids().filter_map(|id| id.rsplit(':').next());
         Vec::from_iter(digits.map(|digits| String::from_iter(digits.chars().take(ID_DIGITS))))
             .join("+")
     };

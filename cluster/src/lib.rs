@@ -159,6 +159,7 @@ pub use node::{
     overlap,
 };
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
+pub use pinned::PinnedImage;
 pub use pools::PoolFlags;
 pub use readers::Conceal;
 pub use rollout::blame::{Pause, PauseCause};

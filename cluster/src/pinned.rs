@@ -1,10 +1,92 @@
-//! Reads and writes [`crate::ServiceSpec::image_id`]. It names one image, or one for each kind of processor:
-//! `amd64=sha256:…,arm64=sha256:…`.
+//! The exact image that a service runs, whatever its tag points to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{ClusterVersion, ServiceKey, ServiceSpec, State};
+
+/// One image, or one for each CPU architecture. Each is named by its id, or by a registry's `NAME@DIGEST`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct PinnedImage(pub(crate) Vec<Variant>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Variant {
+    /// `None` if all nodes use this image.
+    pub(crate) architecture: Option<String>,
+    pub(crate) id: String,
+}
+
+impl PinnedImage {
+    /// Pins one image for each of these architectures.
+    #[must_use]
+    pub fn per_architecture(ids: BTreeMap<&str, String>) -> Self {
+        let variant = |(architecture, id): (&str, String)| Variant {
+            architecture: Some(architecture.to_owned()),
+            id,
+        };
+        Self(ids.into_iter().map(variant).collect())
+    }
+
+    /// Returns all images.
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|variant| variant.id.as_str())
+    }
+
+    /// Returns the image that all nodes use.
+    #[must_use]
+    pub fn single(&self) -> Option<&str> {
+        match self.0.as_slice() {
+            [
+                Variant {
+                    architecture: None,
+                    id,
+                },
+            ] => Some(id),
+            _ => None,
+        }
+    }
+
+    /// Returns the architectures that have an image of their own.
+    pub fn architectures(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .filter_map(|variant| variant.architecture.as_deref())
+    }
+
+    /// Returns whether each architecture has an image of its own.
+    #[must_use]
+    pub fn is_per_architecture(&self) -> bool {
+        self.architectures().next().is_some()
+    }
+
+    /// Returns whether this is a registry's digest, which each node resolves for itself.
+    #[must_use]
+    pub fn is_digest(&self) -> bool {
+        self.ids().any(|id| id.contains('@'))
+    }
+
+    /// Returns the image for an architecture, or else the first.
+    #[must_use]
+    pub fn for_architecture(&self, architecture: &str) -> &str {
+        let is_wanted = |variant: &&Variant| variant.architecture.as_deref() == Some(architecture);
+        let found = self.0.iter().find(is_wanted).or(self.0.first());
+        found.map_or("", |variant| &variant.id)
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the pinned images, or else the name of the image.
+    pub fn main_images(&self) -> impl Iterator<Item = &str> {
+        let name = match self.image_id {
+            Some(_) => None,
+            None => self.compose.image.as_deref(),
+        };
+        self.image_id.iter().flat_map(PinnedImage::ids).chain(name)
+    }
+}
 
 impl State {
     /// Stores the image of a service's first container in its spec. Returns whether the spec has changed.
@@ -41,7 +123,7 @@ impl State {
         if let Some(stack) = self.stacks.get_mut(&key.stack)
             && let Some(service) = stack.services.get_mut(&key.service)
         {
-            Arc::make_mut(&mut service.spec).image_id = id;
+            Arc::make_mut(&mut service.spec).image_id = id.map(PinnedImage::from);
         }
     }
 
@@ -52,7 +134,11 @@ impl State {
         for (key, service) in self.services() {
             let spec = &service.spec;
             let image = spec.compose.image.as_deref();
-            if let Some(id) = spec.image_id.as_ref().and_then(|id| loaded.get(id)) {
+            if let Some(id) = spec
+                .image_id
+                .as_ref()
+                .and_then(|id| loaded.get(id.single()?))
+            {
                 renamed.push((key, Some(id.clone())));
             } else if spec.image_id.is_some() && image.is_some_and(units::is_built_in_image) {
                 // A rollback has stored this id, but a node creates the built-in image only when asked for its name.
@@ -71,8 +157,12 @@ impl State {
             let history = self.histories.get_mut(&stack).into_iter();
             for revision in history.flat_map(|history| &mut history.revisions) {
                 for service in revision.services.values_mut() {
-                    if let Some(id) = service.image.as_ref().and_then(|id| loaded.get(id)) {
-                        service.image = Some(id.clone());
+                    if let Some(id) = service
+                        .image
+                        .as_ref()
+                        .and_then(|id| loaded.get(id.single()?))
+                    {
+                        service.image = Some(id.as_str().into());
                     }
                 }
             }
@@ -94,52 +184,4 @@ fn follows_tag(spec: &ServiceSpec) -> bool {
 #[must_use]
 pub fn can_move(name: &str) -> bool {
     !name.contains('@') && !units::is_built_in_image(name) && !crate::has_source_tag(name)
-}
-
-/// Returns the text for these ids of processors.
-#[must_use]
-pub fn join(ids: &BTreeMap<&str, String>) -> String {
-    Vec::from_iter(
-        ids.iter()
-            .map(|(processor, id)| format!("{processor}={id}")),
-    )
-    .join(",")
-}
-
-/// Returns whether the text has an image for each of several processors.
-#[must_use]
-pub fn has_several(text: &str) -> bool {
-    processors(text).next().is_some()
-}
-
-/// Returns these processors.
-pub fn processors(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',')
-        .filter_map(|part| Some(part.split_once('=')?.0))
-}
-
-/// Returns all images.
-pub fn images(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').filter_map(|part| part.rsplit('=').next())
-}
-
-/// Returns the image for a processor, or else the first.
-#[must_use]
-pub fn for_processor<'a>(text: &'a str, processor: &str) -> &'a str {
-    let position = processors(text).position(|own| own == processor);
-    images(text).nth(position.unwrap_or(0)).unwrap_or(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_processor_finds_its_image() {
-        let both = join(&[("amd64", "sha256:a".into()), ("arm64", "sha256:b".into())].into());
-        assert!(has_several(&both) && !has_several("app@sha256:a"));
-        assert_eq!(for_processor(&both, "arm64"), "sha256:b");
-        assert_eq!(for_processor(&both, "s390x"), "sha256:a");
-        assert_eq!(for_processor("app@sha256:c", "arm64"), "app@sha256:c");
-    }
 }

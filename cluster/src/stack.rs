@@ -46,10 +46,9 @@ pub struct ServiceSpec {
     /// stack.
     #[serde(default)]
     pub one_off: Option<OneOff>,
-    /// The id of the exact image to use, whatever `compose.image` refers to now. A rollback sets it. It does not affect
-    /// `hash`. See [`crate::pinned`] for several processors.
+    /// The exact image to use, whatever `compose.image` refers to now. It does not affect `hash`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image_id: Option<String>,
+    pub image_id: Option<crate::PinnedImage>,
     /// Whether the service mounts paths that the file gives relative to its own directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relative_paths: bool,

@@ -240,10 +240,7 @@ impl State {
         };
         self.services_of_revision(stack).any(|(_, service)| {
             let spec = &service.spec;
-            let mut ids = spec
-                .image_id
-                .iter()
-                .flat_map(|ids| crate::pinned::images(ids));
+            let mut ids = spec.image_id.iter().flat_map(crate::PinnedImage::ids);
             spec.is_built_from_commit() && ids.any(is_lost)
         })
     }

@@ -189,8 +189,8 @@ impl crate::ServiceSpec {
             || options.any(|option| option.parse::<compose_spec::SecurityOption>().is_err());
         let has_several = self
             .image_id
-            .as_deref()
-            .is_some_and(crate::pinned::has_several);
+            .as_ref()
+            .is_some_and(crate::PinnedImage::is_per_architecture);
         let names_dump_mounts = self
             .backup()
             .is_some_and(|rule| !rule.dump_covers.is_empty());

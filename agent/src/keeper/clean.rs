@@ -106,11 +106,9 @@ impl Shared {
         let services = stacks.iter().flat_map(|stack| stack.services.values());
         for view in services.flat_map(|service| service.tasks.values()) {
             let (spec, container) = (&view.task.spec, view.task.container());
-            let named = spec.image_id.as_ref().or(spec.compose.image.as_ref());
-            let named = named
-                .into_iter()
-                .flat_map(|text| cluster::pinned::images(text));
-            let used = named.chain(container.map(|own| own.image.as_str()));
+            let used = spec
+                .main_images()
+                .chain(container.map(|own| own.image.as_str()));
             used.filter_map(|image| images.id_of(image))
                 .for_each(|id| _ = entries.remove(&id));
         }

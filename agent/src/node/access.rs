@@ -59,7 +59,17 @@ fn uses(task: &Task, image: &str) -> bool {
         .volumes
         .iter()
         .filter(|mount| mount.kind == cluster::compose_spec::MountKind::Image);
-    let own = [&compose.image, &task.spec.image_id];
-    let all = steps.chain(mounts.map(|mount| &mount.source)).chain(own);
-    all.flatten().any(|name| name == image)
+    let names = steps
+        .chain(mounts.map(|mount| &mount.source))
+        .chain([&compose.image]);
+    let ids = task
+        .spec
+        .image_id
+        .iter()
+        .flat_map(cluster::PinnedImage::ids);
+    names
+        .flatten()
+        .map(String::as_str)
+        .chain(ids)
+        .any(|name| name == image)
 }

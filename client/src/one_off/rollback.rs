@@ -64,7 +64,7 @@ pub async fn avoid_rejected_image(
 ) -> Outcome {
     let history = client.history(&stack.0).await?.unwrap_or_default();
     // For a service that was rolled back itself, `restored_stack` has decided.
-    let (Some(id), None) = (spec.image_id.as_deref(), restored_by(&history, service)) else {
+    let (Some(id), None) = (spec.image_id.as_ref(), restored_by(&history, service)) else {
         return Ok(());
     };
     let mut deployed = (history.newest().into_iter()).flat_map(|newest| history.services(newest));
@@ -75,7 +75,7 @@ pub async fn avoid_rejected_image(
         recent
             .any(|revision| {
                 let old = revision.services.get(name);
-                old.is_some_and(|old| old.image.as_deref() == Some(id))
+                old.is_some_and(|old| old.image.as_ref() == Some(id))
             })
             .then_some((name, other, restored, rollback))
     });
@@ -125,8 +125,8 @@ fn classify(
                 .as_ref()
                 .map_or(&spec.hash, |external| &external.hash)
     };
-    let has_image = |ids: Option<&str>| {
-        let mut ids = ids.into_iter().flat_map(pinned::images);
+    let has_image = |ids: Option<&cluster::PinnedImage>| {
+        let mut ids = ids.into_iter().flat_map(cluster::PinnedImage::ids);
         ids.any(|id| Some(id) == image)
     };
     let can_move = local.compose.image.as_deref().is_some_and(pinned::can_move);

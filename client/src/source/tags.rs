@@ -4,8 +4,8 @@ use api::node::ImageResolveRequest;
 
 use crate::{Client, limits, project};
 
-/// Returns whether a tag points to another image than `id`, on this node or in a registry that answers quickly.
-pub async fn is_moved(mut client: Client, tag: &str, id: &str) -> bool {
+/// Returns whether a tag points to another image than the deployed one, on this node or in a registry that answers quickly.
+pub async fn is_moved(mut client: Client, tag: &str, deployed: &cluster::PinnedImage) -> bool {
     let found = client
         .images(Some(tag.to_owned()))
         .await
@@ -13,8 +13,13 @@ pub async fn is_moved(mut client: Client, tag: &str, id: &str) -> bool {
     let Some(local) = found.first().filter(|_| !tag.contains('@')) else {
         return false;
     };
-    if local.id != id || local.digests.is_empty() {
-        return local.id != id;
+    let is_local =
+        |id: &str| id == local.id || local.digests.iter().any(|digest| id.ends_with(digest));
+    if !deployed.ids().any(is_local) {
+        return true;
+    }
+    if local.digests.is_empty() {
+        return false;
     }
 
     let request = ImageResolveRequest {

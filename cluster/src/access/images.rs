@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Action, Caller, Role, StackChange, User};
 use crate::apply::conflict_with_hint;
 use crate::source::permit::{ANY_TAG, Kind};
-use crate::{Permit, Refusal, ServiceSpec, StackName, StackSpec, State, Timestamp, pinned};
+use crate::{Permit, Refusal, ServiceSpec, StackName, StackSpec, State, Timestamp};
 
 /// A client's question about a stack that it is about to build or deploy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -252,7 +252,7 @@ impl State {
             return false;
         };
         let known = self.known_image_ids(stack);
-        pinned::images(ids).all(|id| known.contains(id))
+        ids.ids().all(|id| known.contains(id))
     }
 
     /// Refuses the image of another stack, unless the stack is confined and all who can build the image can deploy it.

@@ -7,7 +7,7 @@ use crate::apply::conflict_with_hint;
 use crate::source::permit::Kind;
 use crate::{
     FileKind, NetworkName, Permit, Refusal, ServiceKey, ServiceSpec, StackName, State, Volume,
-    VolumeName, pinned,
+    VolumeName,
 };
 
 impl ServiceSpec {
@@ -68,17 +68,17 @@ impl State {
         let history = self.histories.get(stack).into_iter();
         let revisions = history.flat_map(|history| &history.revisions);
         let services = revisions.flat_map(|revision| revision.services.values());
-        let recorded = services.filter_map(|service| service.image.as_deref());
+        let recorded = services.filter_map(|service| service.image.as_ref());
         let pinned = self
             .known_specs(stack)
-            .filter_map(|spec| spec.image_id.as_deref());
+            .filter_map(|spec| spec.image_id.as_ref());
         let tasks = self
             .tasks
             .values()
             .filter(|task| task.service.stack == *stack);
         let running = tasks.filter_map(|task| Some(task.container()?.image.as_str()));
-        let all = recorded.chain(pinned).chain(running);
-        all.flat_map(pinned::images).collect()
+        let pinned = recorded.chain(pinned).flat_map(crate::PinnedImage::ids);
+        pinned.chain(running).collect()
     }
 
     /// Returns the stack whose name, followed by a separator, starts the name of an object. If no such stack is known,

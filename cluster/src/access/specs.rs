@@ -9,7 +9,7 @@ use crate::routes::claim_of;
 use crate::trust::repository;
 use crate::{
     ApplyStack, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec,
-    State, pinned,
+    State,
 };
 
 /// The reason why a user cannot have an attribute.
@@ -213,7 +213,7 @@ impl State {
             unverified.digests.extend(digests.map(str::to_owned));
             let mut images = Vec::from_iter(service.images());
             let main_image = service.compose.image.clone().unwrap_or_default();
-            let ids = service.image_id.iter().flat_map(|ids| pinned::images(ids));
+            let ids = service.image_id.iter().flat_map(crate::PinnedImage::ids);
             for id in ids.filter(|id| !known_ids.contains(id)) {
                 if !id.contains('@') {
                     unverified

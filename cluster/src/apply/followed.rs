@@ -190,7 +190,7 @@ impl Step<'_> {
                 .service(&ServiceKey::new(&request.spec.name, name));
             let has_same_tag = old.is_some_and(|old| old.spec.compose.image == spec.compose.image);
             if let Some(id) = stack.images.get(name).filter(|_| has_same_tag) {
-                Arc::make_mut(spec).image_id = Some(id.clone());
+                Arc::make_mut(spec).image_id = Some(id.as_str().into());
                 request.force_recreate.insert(name.clone());
                 request.newer_images.insert(name.clone());
             }

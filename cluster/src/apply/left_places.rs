@@ -151,7 +151,11 @@ impl State {
 
     /// Gives an adapted spec a hash that keeps the current containers if it describes them.
     fn rehash(&self, key: &ServiceKey, current: &ServiceSpec, adapted: &mut ServiceSpec) {
-        let image = adapted.image_id.clone().unwrap_or_default();
+        let image = adapted
+            .image_id
+            .clone()
+            .map(String::from)
+            .unwrap_or_default();
         let mut containers = self.tasks_of(key).filter_map(|task| task.container());
         let has_same_image = adapted.image_id == current.image_id
             || containers.all(|container| container.image == image);

@@ -163,7 +163,7 @@ impl Step<'_> {
             let mut store = state.stores.remove(&node).unwrap_or_default();
             store.is_full = false;
             store.images.retain(|image, presence| {
-                named.contains(image)
+                named.contains(&image.as_str().into())
                     && matches!(
                         presence,
                         Presence::Present {

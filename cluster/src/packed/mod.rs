@@ -4,4 +4,5 @@
 //!
 //! Invariant: writing a value that was read gives the same bytes, because managers compare checksums of their rows.
 
+mod image;
 pub(crate) mod marks;

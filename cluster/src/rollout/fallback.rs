@@ -71,22 +71,23 @@ impl History {
 
     /// Returns whether a requested spec is the one that has led to a revision. External secrets count by name.
     pub(crate) fn is_spec_of(&self, revision: &Revision, requested: &StackSpec) -> bool {
-        let is_requested = |(name, old, image): (&String, &Arc<ServiceSpec>, Option<&str>)| {
-            let mut old = ServiceSpec::clone(old);
-            if let Some(external) = old.external.take() {
-                old.hash = external.hash;
-                for (index, key) in external.keys {
-                    if let Some(file) = old.files.get_mut(index) {
-                        file.digest = key;
+        let is_requested =
+            |(name, old, image): (&String, &Arc<ServiceSpec>, Option<&crate::PinnedImage>)| {
+                let mut old = ServiceSpec::clone(old);
+                if let Some(external) = old.external.take() {
+                    old.hash = external.hash;
+                    for (index, key) in external.keys {
+                        if let Some(file) = old.files.get_mut(index) {
+                            file.digest = key;
+                        }
                     }
                 }
-            }
-            requested.services.get(name).is_some_and(|new| {
-                let images = image.zip(new.image_id.as_deref());
-                images.is_none_or(|(old, new)| old == new)
-                    && super::history::is_same_spec(&Arc::new(old), new)
-            })
-        };
+                requested.services.get(name).is_some_and(|new| {
+                    let images = image.zip(new.image_id.as_ref());
+                    images.is_none_or(|(old, new)| old == new)
+                        && super::history::is_same_spec(&Arc::new(old), new)
+                })
+            };
         revision.services.len() == requested.services.len()
             && self.services(revision).all(is_requested)
             && (revision.networks.iter()).all(|(key, old)| requested.networks.get(key) == Some(old))

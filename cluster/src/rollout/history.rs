@@ -61,7 +61,7 @@ pub struct RevisionService {
     /// The key of its spec in [`History::specs`].
     pub spec: u64,
     /// The id of the image that its containers were created from, once that is known.
-    pub image: Option<String>,
+    pub image: Option<crate::PinnedImage>,
 }
 
 /// The circumstances of a revision, which its author provides.
@@ -178,11 +178,17 @@ impl History {
     pub fn services<'a>(
         &'a self,
         revision: &'a Revision,
-    ) -> impl Iterator<Item = (&'a String, &'a Arc<ServiceSpec>, Option<&'a str>)> {
+    ) -> impl Iterator<
+        Item = (
+            &'a String,
+            &'a Arc<ServiceSpec>,
+            Option<&'a crate::PinnedImage>,
+        ),
+    > {
         let services = revision.services.iter();
         services.filter_map(|(name, service)| {
             let spec = self.specs.get(&service.spec)?;
-            Some((name, spec, service.image.as_deref()))
+            Some((name, spec, service.image.as_ref()))
         })
     }
 
@@ -212,14 +218,14 @@ impl History {
         let running = self.newest().filter(|_| self.removed_at.is_none());
         for (name, spec, image) in self.services(revision) {
             let now = running.and_then(|running| running.services.get(name));
-            let now = now.and_then(|now| Some((self.specs.get(&now.spec)?, now.image.as_deref()?)));
+            let now = now.and_then(|now| Some((self.specs.get(&now.spec)?, now.image.as_ref()?)));
             if now.is_some_and(|(now, id)| {
                 now.hash == spec.hash && image.is_some_and(|image| image != id)
             }) {
                 other_images.insert(name.clone());
             }
             let spec = ServiceSpec {
-                image_id: image.map(str::to_owned),
+                image_id: image.cloned(),
                 ..(**spec).clone()
             };
             services.insert(name.clone(), Arc::new(spec));

@@ -110,7 +110,7 @@ pub struct FollowedView {
     /// The number of replicas that are ready or have completed, and the number of all.
     pub replicas: (usize, usize),
     /// The name and the id of the image of each service that is not built.
-    pub images: BTreeMap<String, (String, String)>,
+    pub images: BTreeMap<String, (String, crate::PinnedImage)>,
     /// See [`super::Definition::depends_on`].
     pub depends_on: BTreeSet<StackName>,
     /// See [`Followed::is_owned`].

@@ -105,7 +105,7 @@ pub(crate) async fn create(call: Call) -> Answer {
         call.api.config.node,
         &call,
     )?;
-    (spec.compose.image, spec.image_id) = (Some(reference), Some(image.id));
+    (spec.compose.image, spec.image_id) = (Some(reference), Some(image.id.into()));
     let key = ServiceKey::new(
         &StackName::standalone(),
         &format!("{name}.{}", &random[..8]),

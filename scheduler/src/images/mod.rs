@@ -157,11 +157,10 @@ impl<'a> Images<'a> {
             let old = history.pending_fallback()?.services.get(name)?;
             let new = history.newest()?.services.get(name);
             let is_replaced = new.is_none_or(|new| !new.is_same_as(old));
-            old.image.as_deref().filter(|_| is_replaced)
+            old.image.as_ref().filter(|_| is_replaced)
         };
         wanted.reason == Use::Runs
-            || fallback()
-                .is_some_and(|ids| cluster::pinned::images(ids).any(|id| id == wanted.image))
+            || fallback().is_some_and(|ids| ids.ids().any(|id| id == wanted.image))
     }
 
     /// Returns the problems of the images that services run.
@@ -196,7 +195,11 @@ impl<'a> Images<'a> {
             let spec = wanted.spec;
             wanted.reason == Use::Runs
                 && wanted.is_id()
-                && spec.image_id.as_deref() == Some(wanted.image)
+                && spec
+                    .image_id
+                    .as_ref()
+                    .and_then(cluster::PinnedImage::single)
+                    == Some(wanted.image)
                 && spec.compose.platform.is_none()
                 && !spec.is_built_from_commit()
         };
@@ -296,7 +299,8 @@ fn raise(needs: &mut BTreeMap<String, Need>, image: &str, need: Need) {
 fn id_among_processors<'a>(state: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
     let id = spec
         .image_id
-        .as_deref()
+        .as_ref()?
+        .single()
         .filter(|id| id.starts_with("sha256:") && spec.standalone().is_none())?;
     let mut processors = state
         .nodes

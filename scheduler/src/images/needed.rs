@@ -117,7 +117,7 @@ pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
                 all.extend(
                     image
                         .into_iter()
-                        .flat_map(cluster::pinned::images)
+                        .flat_map(cluster::PinnedImage::ids)
                         .map(|image| Wanted {
                             key: ServiceKey::new(stack, service),
                             spec,
@@ -143,10 +143,7 @@ fn kept_revisions(history: &History) -> BTreeSet<u64> {
 /// Returns the images that a task of a service asks for.
 fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let compose = &spec.compose;
-    let own = spec.image_id.as_ref().or(compose.image.as_ref());
     let others = spec.images().skip(compose.image.iter().len());
     let others = others.filter(|image| !is_built_in_image(image));
-    own.into_iter()
-        .flat_map(|own| cluster::pinned::images(own))
-        .chain(others)
+    spec.main_images().chain(others)
 }

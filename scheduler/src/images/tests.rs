@@ -56,7 +56,7 @@ fn release(bench: &mut Bench, number: u64, deploy: &Value) {
     let mut put: ApplyStack =
         one(json!({"image": "x", "labels": {"v": number.to_string()}, "deploy": deploy}));
     let web = put.spec.services.get_mut("web").unwrap();
-    std::sync::Arc::make_mut(web).image_id = Some(id(number));
+    std::sync::Arc::make_mut(web).image_id = Some(id(number).into());
     bench.up(put).unwrap();
     settle(bench);
 }
@@ -156,7 +156,7 @@ fn an_image_for_several_processors_runs_on_each_of_them() {
         store.images.extend([1, 2].map(|own| (id(own), present())))
     });
     let mut put: ApplyStack = one(json!({"image": "x", "deploy": {"replicas": 3}}));
-    let ids = cluster::pinned::join(&[("amd64", id(1)), ("arm64", id(2))].into());
+    let ids = cluster::PinnedImage::per_architecture([("amd64", id(1)), ("arm64", id(2))].into());
     std::sync::Arc::make_mut(put.spec.services.get_mut("web").unwrap()).image_id = Some(ids);
     bench.up(put).unwrap();
     settle(&mut bench);

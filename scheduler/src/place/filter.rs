@@ -199,7 +199,7 @@ fn platforms(state: &cluster::State, spec: &ServiceSpec) -> Vec<Platform> {
         let several = spec
             .image_id
             .iter()
-            .flat_map(|ids| cluster::pinned::processors(ids));
+            .flat_map(cluster::PinnedImage::architectures);
         return several
             .chain(crate::images::processor_of(state, spec))
             .map(platform)

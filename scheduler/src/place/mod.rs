@@ -170,12 +170,12 @@ fn standbys<'a>(
     first: NodeId,
 ) -> impl Iterator<Item = NodeId> {
     let image = match predecessor {
-        Predecessor::Stops(task) if !state.is_up(task.node) => task.spec.image_id.as_deref(),
+        Predecessor::Stops(task) if !state.is_up(task.node) => task.spec.image_id.as_ref(),
         _ => None,
     };
     image
         .into_iter()
-        .flat_map(cluster::pinned::images)
+        .flat_map(cluster::PinnedImage::ids)
         .flat_map(move |image| {
             let nodes = [first].into_iter().chain(state.stores.keys().copied());
             nodes.filter(move |node| state.has_image(*node, image))

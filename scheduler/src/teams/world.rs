@@ -249,6 +249,7 @@ impl World {
                     .spec
                     .image_id
                     .clone()
+                    .map(String::from)
                     .or(self.images.get(&name).cloned());
                 container.image = image.clone().unwrap_or(format!("sha256:public-{name}"));
                 started.push((task.clone(), image));

@@ -140,8 +140,12 @@ impl LocalTask {
 
     fn failed(&mut self, step: Step, mut failure: Failure, now: Timestamp) {
         if let Some(task) = self.task.as_ref().filter(|_| matches!(step, Step::Pull)) {
-            let id = task.spec.image_id.as_ref().filter(|id| !id.contains('@'));
-            let id = id.map(|ids| cluster::pinned::for_processor(ids, images::ARCHITECTURE));
+            let id = task
+                .spec
+                .image_id
+                .as_ref()
+                .filter(|image| !image.is_digest());
+            let id = id.map(|image| image.for_architecture(images::ARCHITECTURE));
             if failure.kind == FailureKind::Gone
                 && id.is_some_and(|id| failure.message.contains(id))
             {

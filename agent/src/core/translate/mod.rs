@@ -64,9 +64,9 @@ pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), Stri
     let compose = &task.spec.compose;
     let variant = |name: &str| units::variant(name, compose.platform.as_deref());
     if let Some(pinned) = &task.spec.image_id {
-        let id = cluster::pinned::for_processor(pinned, images::ARCHITECTURE);
+        let id = pinned.for_architecture(images::ARCHITECTURE);
         // A registry knows its own digests, but not the ids of images.
-        return Ok(match id.contains('@') {
+        return Ok(match pinned.is_digest() {
             true => (variant(id), images::PullPolicy::Missing),
             false => (id.to_owned(), images::PullPolicy::Never),
         });

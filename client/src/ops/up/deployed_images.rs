@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::node::ImageResolveRequest;
 use cluster::view::StackView;
-use cluster::{ApplyStack, ServiceSpec};
+use cluster::{ApplyStack, PinnedImage, ServiceSpec};
 
 use super::pin;
 use crate::Client;
@@ -49,11 +49,11 @@ impl Client {
         view: Option<&StackView>,
         name: &str,
         spec: &ServiceSpec,
-    ) -> Outcome<Option<String>> {
+    ) -> Outcome<Option<PinnedImage>> {
         // Only the stored id counts, because containers may have images for different CPU architectures.
         let id = pin::tag_of(spec).and(pin::current_image(view, name, spec, true));
         match id {
-            Some(id) if pin::exists(self, view, name, id).await? => Ok(Some(id.to_owned())),
+            Some(id) if pin::exists(self, view, name, &id).await? => Ok(Some(id)),
             _ => Ok(None),
         }
     }
@@ -124,7 +124,7 @@ impl Client {
         &mut self,
         spec: &ServiceSpec,
         tag: &str,
-        id: &str,
+        pinned: &PinnedImage,
         output: &dyn Report,
     ) -> Outcome<bool> {
         let request = ImageResolveRequest {
@@ -134,7 +134,12 @@ impl Client {
         let source = self.resolve_image(request).await?;
         let source = units::variant(&source, spec.compose.platform.as_deref());
         transfer::pull(&Nodes::local(self), &[source], false, output).await?;
-        Ok(self.image_details(id).await?.is_some())
+        for id in pinned.ids() {
+            if self.image_details(id).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cluster::view::StackView;
-use cluster::{ApplyStack, ServiceSpec, pinned};
+use cluster::{ApplyStack, PinnedImage, ServiceSpec};
 use compose_spec::MountKind;
 
 use crate::Client;
@@ -28,32 +28,32 @@ pub(super) async fn outdated_services(
     };
     let former = history.as_ref().and_then(|history| history.newest());
     for name in super::selected_services(put) {
-        let mut used = used(before, &name);
-        used.extend(former.and_then(|revision| revision.services.get(&name)?.image.as_deref()));
+        let mut used = BTreeSet::from_iter(used(before, &name).into_iter().map(PinnedImage::from));
+        used.extend(former.and_then(|revision| revision.services.get(&name)?.image.clone()));
         let old = before.and_then(|view| view.services.get(&name)?.spec.image_id.as_ref());
         // Tasks whose image is lost have no containers.
         if used.is_empty() {
-            used.extend(old.map(String::as_str));
+            used.extend(old.cloned());
         }
         let Some(spec) = put.spec.services.get(&name).filter(|_| !used.is_empty()) else {
             continue;
         };
         // The history may name the same digest of a registry.
-        used.retain(|own| !own.contains('@') || spec.image_id.as_deref() != Some(own));
-        let used = Vec::from_iter(used.into_iter().flat_map(pinned::images));
+        used.retain(|image| !image.is_digest() || spec.image_id.as_ref() != Some(image));
+        let used = Vec::from_iter(used.iter().flat_map(PinnedImage::ids));
         if waits_for_other_image(before, &name, spec) {
             newer.insert(name);
             continue;
         }
-        if let Some(now) = spec.image_id.as_ref().filter(|ids| !ids.contains('@')) {
-            let is_old = |id: &&str| pinned::images(now).all(|own| own != *id);
+        if let Some(now) = spec.image_id.as_ref().filter(|image| !image.is_digest()) {
+            let is_old = |id: &&str| now.ids().all(|own| own != *id);
             newer.extend(used.iter().any(is_old).then_some(name));
             continue;
         }
         let Some(image) = name_of(spec) else {
             continue;
         };
-        if old.is_some_and(|old| old.contains('@')) && old == spec.image_id.as_ref() {
+        if old.is_some_and(PinnedImage::is_digest) && old == spec.image_id.as_ref() {
             // The nodes run the images of different processors behind one digest.
             continue;
         }

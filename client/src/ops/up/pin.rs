@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::node::Image;
 use cluster::view::StackView;
-use cluster::{ApplyStack, ServiceSpec, pinned};
+use cluster::{ApplyStack, PinnedImage, ServiceSpec};
 use compose_spec::PullPolicy;
 
 use super::{MovedTags, newer_images};
@@ -65,7 +65,7 @@ pub(super) async fn pin(
         let is_fresh = built.contains_key(&tag) || pulls.get(&tag) == Some(&true);
         if !managers.are_complete
             && !is_fresh
-            && let Some((found, running)) = image.as_ref().zip(running)
+            && let Some((found, running)) = image.as_ref().zip(running.as_ref())
             && found.named_at_ms < first_deployed(client, before, name, running).await?
             && exists(client, before, name, running).await?
         {
@@ -75,10 +75,12 @@ pub(super) async fn pin(
             Some(image) if is_mixed && spec.compose.platform.is_none() => {
                 Some(for_processors(client, &managers, (spec, &tag), image, &processors).await?)
             }
-            image => image.map(|image| image.id),
+            image => image.map(|image| image.id.into()),
         };
         // The only node that knew the name may be lost. Others have the image by its id.
-        if let Some(running) = running.filter(|_| id.is_none() && pulls.get(&tag) != Some(&true))
+        if let Some(running) = running
+            .as_ref()
+            .filter(|_| id.is_none() && pulls.get(&tag) != Some(&true))
             && exists(client, before, name, running).await?
         {
             id = Some(running.to_owned());
@@ -90,7 +92,7 @@ pub(super) async fn pin(
             return Err(failure);
         }
         // A refused image must not enter the spec, or a lost replica could not be replaced.
-        if tags != MovedTags::Preview && id.as_deref() != running && checked.insert(tag.clone()) {
+        if tags != MovedTags::Preview && id != running && checked.insert(tag.clone()) {
             holder.check_signature(tag).await?;
         }
         Arc::make_mut(spec).image_id = id;
@@ -116,9 +118,9 @@ async fn open_choices<'a>(
         // No registry can provide an id, so a lost image is resolved again.
         if tags == MovedTags::Ignore
             && let Some(id) = current_image(before, name, spec, is_mixed)
-            && exists(client, before, name, id).await?
+            && exists(client, before, name, &id).await?
         {
-            Arc::make_mut(spec).image_id = Some(id.to_owned());
+            Arc::make_mut(spec).image_id = Some(id);
         } else {
             let tag = units::variant(&tag, spec.compose.platform.as_deref());
             specs.push((name, tag, spec));
@@ -146,7 +148,7 @@ pub(super) async fn exists(
     client: &mut Client,
     before: Option<&StackView>,
     name: &str,
-    id: &str,
+    image: &PinnedImage,
 ) -> Outcome<bool> {
     let services = before
         .into_iter()
@@ -156,7 +158,10 @@ pub(super) async fn exists(
         .filter(|view| !view.is_node_down)
         .filter_map(|view| view.task.container());
     let used = BTreeSet::from_iter(containers.map(|container| container.image.as_str()));
-    for id in pinned::images(id).filter(|id| !used.contains(id) && !id.contains('@')) {
+    for id in image
+        .ids()
+        .filter(|id| !used.contains(id) && !id.contains('@'))
+    {
         if find(client, id).await?.is_none() && find_on_any_node(client, id).await?.is_none() {
             return Ok(false);
         }
@@ -188,12 +193,12 @@ pub(super) fn with_replaced_image(
 }
 
 /// Returns the image that a service runs, unless its new spec names another one.
-pub(super) fn current_image<'a>(
-    before: Option<&'a StackView>,
+pub(super) fn current_image(
+    before: Option<&StackView>,
     name: &str,
     new: &ServiceSpec,
     is_mixed: bool,
-) -> Option<&'a str> {
+) -> Option<PinnedImage> {
     let service = before?.services.get(name)?;
     let old = &service.spec;
     // A spec from a single machine or an earlier release has no id.
@@ -205,7 +210,10 @@ pub(super) fn current_image<'a>(
     let only = used.pop_first().filter(|_| used.is_empty() && !is_mixed);
     let is_same =
         old.compose.image == new.compose.image && old.compose.platform == new.compose.platform;
-    old.image_id.as_deref().or(only).filter(|_| is_same)
+    old.image_id
+        .clone()
+        .or(only.map(PinnedImage::from))
+        .filter(|_| is_same)
 }
 
 /// Returns the name of a service's image, unless each node creates that image itself.
@@ -246,13 +254,13 @@ async fn first_deployed(
     client: &mut Client,
     before: Option<&StackView>,
     name: &str,
-    id: &str,
+    image: &PinnedImage,
 ) -> Outcome<u64> {
     let Some(view) = before else { return Ok(0) };
     let history = client.history(&view.name.0).await?.unwrap_or_default();
     let first = history.revisions.iter().find(|revision| {
         let service = revision.services.get(name);
-        service.is_some_and(|service| service.image.as_deref() == Some(id))
+        service.is_some_and(|service| service.image.as_ref() == Some(image))
     });
     Ok(first.map_or(0, |revision| revision.at.0))
 }
@@ -278,9 +286,9 @@ async fn for_processors(
     (spec, tag): (&ServiceSpec, &str),
     image: Image,
     processors: &BTreeSet<&String>,
-) -> Outcome<String> {
+) -> Outcome<PinnedImage> {
     if let Some(digest) = image.digests.first() {
-        return Ok(format!("{}@{digest}", tag.split('@').next().unwrap_or(tag)));
+        return Ok(format!("{}@{digest}", tag.split('@').next().unwrap_or(tag)).into());
     }
     let built = spec.compose.build.iter().flat_map(|build| &build.platforms);
     let (built, mut ids) = (
@@ -302,8 +310,8 @@ async fn for_processors(
         ids.extend(variant.map(|own| (processor.as_str(), own.id)));
     }
     Ok(if ids.len() > 1 {
-        pinned::join(&ids)
+        PinnedImage::per_architecture(ids)
     } else {
-        image.id
+        image.id.into()
     })
 }

@@ -69,7 +69,7 @@ pub(super) async fn pin_present(
     for (tag, names) in services_by_tag {
         for name in names {
             if let Some(spec) = put.spec.services.get_mut(&name) {
-                Arc::make_mut(spec).image_id = ids.get(&tag).cloned();
+                Arc::make_mut(spec).image_id = ids.get(&tag).map(|id| id.as_str().into());
             }
         }
     }
@@ -117,9 +117,9 @@ pub(super) async fn keep_deployed(
             && spec.image_id.is_none()
             && keeps_present_image(spec)
             && let Some(id) = pin::current_image(before, name, spec, false)
-            && pin::exists(client, before, name, id).await?
+            && pin::exists(client, before, name, &id).await?
         {
-            Arc::make_mut(spec).image_id = Some(id.to_owned());
+            Arc::make_mut(spec).image_id = Some(id);
         }
     }
     Ok(())
@@ -135,7 +135,7 @@ pub(super) fn keep_unchanged(before: Option<&StackView>, put: &mut ApplyStack) {
         };
         let used = newer_images::used(before, name);
         let is_same = spec.image_id.as_ref().is_none_or(|id| {
-            old.spec.image_id.is_none() && used.iter().all(|running| running == id)
+            old.spec.image_id.is_none() && used.iter().all(|running| id.single() == Some(running))
         });
         if is_same {
             Arc::make_mut(spec).image_id.clone_from(&old.spec.image_id);

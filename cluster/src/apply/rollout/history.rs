@@ -328,8 +328,8 @@ fn running_images(state: &State, name: &StackName) -> BTreeMap<(String, String),
         let image = newest.and_then(|newest| newest.services.get(service)?.image.as_ref());
         state.cluster_version >= crate::ClusterVersion::PLATFORMS
             && image.is_some_and(|image| {
-                image.contains('@')
-                    || crate::pinned::has_several(image)
+                image.is_digest()
+                    || image.is_per_architecture()
                     || state.supervises() && state.cluster.is_some()
             })
     };
@@ -358,7 +358,7 @@ fn record_images(history: &mut History, images: BTreeMap<(String, String), Strin
             .get(&service.spec)
             .map(|spec| spec.hash.clone());
         if let Some(image) = hash.and_then(|hash| images.get(&(name.clone(), hash))) {
-            service.image = Some(image.clone());
+            service.image = Some(image.as_str().into());
         }
     }
 }

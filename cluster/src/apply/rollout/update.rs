@@ -70,7 +70,7 @@ impl Step<'_> {
                 .filter(|task| task.is_wanted() && task.spec.hash == spec.hash);
             let images = tasks.filter_map(|task| Some((task.created_at, &task.container()?.image)));
             let oldest = images.filter(|(_, image)| !image.is_empty()).min();
-            Arc::make_mut(spec).image_id = oldest.map(|(_, image)| image.clone());
+            Arc::make_mut(spec).image_id = oldest.map(|(_, image)| image.as_str().into());
         }
     }
 

@@ -161,7 +161,7 @@ impl Step<'_> {
         };
         let has_image = |task: &Task| {
             task.container()
-                .is_some_and(|own| crate::pinned::images(image).any(|id| id == own.image))
+                .is_some_and(|own| image.ids().any(|id| id == own.image))
         };
         let tasks = || {
             let all = self.state.tasks_of(key);

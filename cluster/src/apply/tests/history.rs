@@ -176,14 +176,20 @@ fn a_rollback_restores_the_exact_image() {
     report_image(&mut state, "sha256:new");
     let put = restore(&state, 1);
     assert_eq!(
-        put.spec.services["web"].image_id.as_deref(),
+        put.spec.services["web"]
+            .image_id
+            .as_ref()
+            .and_then(crate::PinnedImage::single),
         Some("sha256:old")
     );
     assert!(put.force_recreate.contains("web"), "its hash is the same");
     up(&mut state, put).unwrap();
     assert_eq!(changes(&state), ["created", "web: image", "same as r1"]);
     let spec = &state.service(&key("web")).unwrap().spec;
-    assert_eq!(spec.image_id.as_deref(), Some("sha256:old"));
+    assert_eq!(
+        spec.image_id.as_ref().and_then(crate::PinnedImage::single),
+        Some("sha256:old")
+    );
     // The next `up` uses the tag again, which is not a change of the spec.
     up(&mut state, web("x")).unwrap();
     assert_eq!(newest(&state).number, 3);
@@ -222,7 +228,15 @@ fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
         };
         apply(&mut state, create).unwrap();
         let added = state.tasks.values().find(|task| task.slot == 2).unwrap();
-        assert_eq!(added.spec.image_id.as_deref(), expect, "{image} {version}");
+        assert_eq!(
+            added
+                .spec
+                .image_id
+                .as_ref()
+                .and_then(crate::PinnedImage::single),
+            expect,
+            "{image} {version}"
+        );
     }
 }
 
@@ -242,7 +256,11 @@ fn a_restore_names_the_services_whose_image_is_unknown_and_follows_changed_ids()
         let loaded = loaded.map(|id| (old.to_owned(), id.to_owned()));
         state.adopt_restored_images(&loaded.into_iter().collect());
         let spec = &state.service(&key("web")).unwrap().spec;
-        assert_eq!(spec.image_id.as_deref(), expect, "{version}");
+        assert_eq!(
+            spec.image_id.as_ref().and_then(crate::PinnedImage::single),
+            expect,
+            "{version}"
+        );
         let recovery = state.restored_site.recovery.unwrap();
         assert_eq!(recovery.unpinned.contains(&key("web")), is_named);
     }

@@ -35,7 +35,7 @@ impl Runner<'_> {
 /// In a cluster, a task reports its image as missing while the node downloads it for the leader.
 fn is_getting_image(state: &State, task: &Task) -> bool {
     let ids = task.spec.image_id.iter();
-    let mut images = ids.flat_map(|ids| cluster::pinned::images(ids));
+    let mut images = ids.flat_map(cluster::PinnedImage::ids);
     let is_fetching = state.cluster.is_some()
         && images.any(|image| state.presence(task.node, image) == Some(&Presence::Absent));
     task.is_wanted()

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::cluster::{
-    FollowedView, Retry, StackName, SyncState, has_source_tag, pinned, short_commit,
-};
+use client::cluster::{FollowedView, Retry, StackName, SyncState, has_source_tag, short_commit};
 use client::failure::{Failure, Outcome};
 use client::nodes::Nodes;
 use client::source::{SourceView, Sources, SyncWatch};
@@ -131,11 +129,14 @@ async fn pull(
             continue;
         };
         // A mixed cluster runs the digest of the registry.
-        let new = match (old.split_once('@'), image.digests.first()) {
+        let new = match (
+            old.single().and_then(|old| old.split_once('@')),
+            image.digests.first(),
+        ) {
             (Some((tag, _)), Some(digest)) => format!("{tag}@{digest}"),
             _ => image.id,
         };
-        if pinned::images(old).all(|id| id != new) {
+        if old.ids().all(|id| id != new) {
             moved
                 .entry(name.clone())
                 .or_default()
