@@ -114,7 +114,13 @@ impl Client {
             for view in service.tasks.values() {
                 let is_unchanged = had_started(condition.before.as_ref(), name, view);
                 // The command that caused this one has printed it.
-                let known = view.task.status.data_warning().filter(|_| is_unchanged);
+                let known = view
+                    .task
+                    .status
+                    .warnings
+                    .data
+                    .as_deref()
+                    .filter(|_| is_unchanged);
                 for text in view
                     .task
                     .warnings()
@@ -138,7 +144,7 @@ impl Target {
     pub(crate) fn warn_of_lost_data(&self, before: Option<&StackView>, output: &dyn Report) {
         for (name, service) in self.views() {
             for view in service.tasks.values() {
-                if let Some(text) = view.task.status.data_warning()
+                if let Some(text) = view.task.status.warnings.data.as_deref()
                     && !had_started(before, name, view)
                 {
                     output.warning(&format!("{}: {text}", view.container_name));

@@ -124,7 +124,7 @@ fn detail_of(view: &TaskView) -> String {
         return String::new();
     };
     let restarts = match container.restarts {
-        0 => view.task.warnings().next().cloned().unwrap_or_default(),
+        0 => view.task.warnings().next().unwrap_or_default(),
         1 => "restarted once".to_owned(),
         count => format!("restarted {count} times"),
     };

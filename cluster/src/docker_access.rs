@@ -135,7 +135,7 @@ impl TaskView {
 
     /// Replaces the texts of errors and checks. They can quote anything that a container or its settings contain.
     pub fn hide_texts(&mut self) {
-        self.task.status.warning = None;
+        self.task.status.warnings = Default::default();
         let reason = self.waits.iter_mut().map(|wait| &mut wait.reason);
         for text in self.task.status.texts_mut().chain(reason) {
             HIDDEN_TEXT.clone_into(text);

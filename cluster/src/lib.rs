@@ -144,7 +144,6 @@ pub use docker_access::{
 pub use event::Event;
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
-pub use health::facts::pre_stop::PreStopReport;
 pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
 pub use import::Import;
@@ -159,6 +158,7 @@ pub use node::{
     overlap,
 };
 pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
+pub use packed::problem::{MISSING_VOLUME_ADVICE, without_volume_advice};
 pub use pinned::PinnedImage;
 pub use pools::PoolFlags;
 pub use readers::Conceal;
@@ -186,8 +186,8 @@ pub use store::{
 };
 pub use stored_file::{ExternalFiles, FileKind, StoredFile};
 pub use task::{
-    CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase, Problem,
-    SentSignal, StopOptions, Task, TaskStatus,
+    CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase,
+    PreStopReport, Problem, SentSignal, StopOptions, Task, TaskStatus, Warnings,
 };
 pub use template::{TEMPLATE_LABEL, Templates, has_template};
 pub use time::{Timestamp, age};

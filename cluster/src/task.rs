@@ -4,12 +4,15 @@
 //! `status` from the agent.
 
 mod container;
+mod pre_stop;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::container::{CheckResult, ContainerState, ContainerStatus, Exit, Health, SentSignal};
+pub(crate) use self::pre_stop::HookProblem;
+pub use self::pre_stop::PreStopReport;
 use crate::{Endpoint, NodeId, ServiceKey, ServiceSpec, TaskId, Timestamp, Version};
 
 /// The assignment of a slot to a node. The agent restarts a container in place when it exits. The manager creates a
@@ -152,9 +155,9 @@ pub struct TaskStatus {
     /// The anonymous volumes of the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<crate::VolumeName>,
-    /// Holds [`TaskStatus::data_warning`], [`TaskStatus::log_warning`] and a [`crate::PreStopReport`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
+    /// What users must know, although the task makes progress.
+    #[serde(rename = "warning", default, skip_serializing_if = "crate::is_default")]
+    pub warnings: Warnings,
     /// The ports that the image exposes, such as `80/tcp`. Proxies on other nodes need them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exposed: Vec<String>,
@@ -164,6 +167,18 @@ pub struct TaskStatus {
     /// Set if orc serves Docker's API to the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub docker_api: Option<crate::ApiUse>,
+}
+
+/// An agent's warnings about a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Option<String>", into = "Option<String>")]
+pub struct Warnings {
+    /// Says that the container has started without its data, or that a commit has replaced files that it wrote.
+    pub data: Option<String>,
+    /// Why the container's output does not reach its log collector.
+    pub log: Option<String>,
+    /// What the `pre_stop` hooks have done since the container last started.
+    pub pre_stop: Option<PreStopReport>,
 }
 
 /// A problem that prevents a task's progress.
@@ -183,10 +198,10 @@ impl Task {
     }
 
     /// Returns what users must know about the task's data and its log.
-    pub fn warnings(&self) -> impl Iterator<Item = &String> {
-        let of_agent = self.status.warning.iter();
-        let of_agent = of_agent.filter(|_| self.status.pre_stop_text().is_none());
-        self.warning.iter().chain(of_agent)
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let Warnings { data, log, .. } = &self.status.warnings;
+        let log = log.iter().map(|reason| format!("log forwarding: {reason}"));
+        self.warning.iter().chain(data).cloned().chain(log)
     }
 
     /// Returns whether the container has a living process, of any generation: running, paused or stopping.

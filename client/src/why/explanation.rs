@@ -146,7 +146,7 @@ impl Explanation {
             .iter_mut()
             .find(|stage| stage.state != StageState::Ok);
         if let Some(blocker) = blocker.filter(|_| !ways.is_empty())
-            && let Some(text) = cluster::health::without_volume_advice(&blocker.text)
+            && let Some(text) = cluster::without_volume_advice(&blocker.text)
         {
             blocker.text = text;
             let stages = ways

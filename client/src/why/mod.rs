@@ -137,14 +137,14 @@ impl Explainer<'_> {
                 .warning
                 .as_deref()
                 .into_iter()
-                .chain(status.data_warning());
+                .chain(status.warnings.data.as_deref());
             stages.extend(of_data.map(|text| stage("data", StageState::Ok, text)));
             let refusal = access::refusal(self.service, task);
             let level = access::text(self.service).filter(|_| refusal.is_none());
             stages.extend(level.map(|text| stage("docker", StageState::Ok, text)));
             self.add_task(task, &mut stages);
             stages.extend(refusal.map(|text| stage("docker", StageState::Failed, text)));
-            let of_logs = status.log_warning();
+            let of_logs = status.warnings.log.as_deref();
             stages.extend(of_logs.map(|text| stage("logs", StageState::Waiting, text)));
             Explanation {
                 name: replica_name(self.name, task.task.slot),

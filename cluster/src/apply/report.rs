@@ -249,7 +249,7 @@ impl Step<'_> {
 impl TaskStatus {
     /// Drops the fields that managers before [`crate::ClusterVersion::DATA`] do not read.
     pub(crate) fn drop_tracking(&mut self) {
-        (self.volumes, self.warning, self.exposed, self.docker_api) = Default::default();
+        (self.volumes, self.warnings, self.exposed, self.docker_api) = Default::default();
     }
 
     /// Removes the PID and the results of health checks, which only the leader keeps, and returns them.
@@ -271,10 +271,11 @@ impl TaskStatus {
             .docker_api
             .iter_mut()
             .flat_map(|used| &mut used.refused);
-        refused
-            .chain(&mut self.warning)
-            .chain(&mut self.exposed)
-            .for_each(cut);
+        refused.chain(&mut self.exposed).for_each(cut);
+        // The limit applies to all warnings together.
+        let mut warnings = Option::<String>::from(std::mem::take(&mut self.warnings));
+        warnings.iter_mut().for_each(cut);
+        self.warnings = warnings.into();
         if let Some(problem) = &mut self.problem {
             cut(&mut problem.message);
         }

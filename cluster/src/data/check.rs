@@ -44,17 +44,7 @@ pub struct Directory {
     pub disk: String,
 }
 
-/// Follows the place in a task's problem. A task's status is released and cannot gain a field, so the state
-/// recognizes this text, and it must stay the same in later releases.
-const LOSS: &str = "`, which was mounted on `";
-
 impl Place {
-    /// Describes what has happened to the data in this place.
-    #[must_use]
-    pub fn describe_loss(&self, target: &str, what: &str) -> String {
-        format!("`{self}{LOSS}{target}`, {what}")
-    }
-
     /// Returns the command that lets services start without the data in this place.
     #[must_use]
     pub fn forget_command(&self) -> String {
@@ -81,14 +71,6 @@ impl ServiceKey {
 }
 
 impl Task {
-    /// Returns the place whose data the task waits for.
-    #[must_use]
-    pub fn lost_place(&self) -> Option<Place> {
-        let message = &self.status.problem.as_ref()?.message;
-        let (place, _) = message.strip_prefix('`')?.split_once(LOSS)?;
-        Some(Place::parse(place))
-    }
-
     /// Returns the key in [`DataCheck::shared`] for the host path of a mount, if the managers keep its directory.
     #[must_use]
     pub fn directory_key(&self, mount: &Mount, path: &str) -> Option<String> {

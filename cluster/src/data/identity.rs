@@ -15,9 +15,6 @@ pub(crate) const ANY_ID: &str = "*";
 /// The longest id that the state accepts from a node.
 pub(crate) const ID_BYTES: usize = 64;
 
-/// The end of a task's problem if its node lacks a volume. `orc why` replaces it with the options.
-pub const MISSING_VOLUME_ADVICE: &str = "; mount its disk, or see `orc why` for other options";
-
 /// What the state expects of a volume on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpectedVolume {

@@ -24,7 +24,6 @@ pub use compose_spec::Workload;
 pub use self::condition::Condition;
 pub use self::exit::Cause;
 pub use self::facts::Facts;
-pub use self::facts::missing_volume::without_volume_advice;
 pub use self::observer::Observer;
 pub use self::outage::{Outage, OutageKind, Outages};
 pub use self::replica::Replica;

@@ -6,3 +6,5 @@
 
 mod image;
 pub(crate) mod marks;
+pub(crate) mod problem;
+mod warnings;

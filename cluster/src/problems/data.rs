@@ -103,7 +103,7 @@ impl Survey {
             let new_tasks = state
                 .tasks_of(&key)
                 .filter(|task| task.created_at >= first.at);
-            let texts = new_tasks.filter_map(|task| task.status.data_warning());
+            let texts = new_tasks.filter_map(|task| task.status.warnings.data.as_deref());
             warnings.extend(texts.map(|text| format!("`{name}`: {text}")));
         }
         if !warnings.is_empty() {

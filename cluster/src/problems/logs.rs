@@ -61,7 +61,7 @@ impl Survey {
     pub(super) fn check_logs(&mut self, state: &State) {
         let mut faults = BTreeMap::<&ServiceKey, (Timestamp, String)>::new();
         for task in state.tasks.values() {
-            if let Some(reason) = task.status.log_warning()
+            if let Some(reason) = task.status.warnings.log.as_deref()
                 && state.is_up(task.node)
             {
                 faults.insert(&task.service, (task.status.at, reason.to_owned()));

@@ -36,7 +36,13 @@ impl ContainerExit {
             number,
             code: exit.code,
             restarts,
-            pre_stop: view.task.pre_stop_report().unwrap_or_default(),
+            pre_stop: view
+                .task
+                .status
+                .warnings
+                .pre_stop
+                .clone()
+                .unwrap_or_default(),
         })
     }
 

@@ -53,7 +53,7 @@ impl LocalTask {
         let is_new_request = self.starts.record.generation < generation
             && !matches!(self.container, Container::Absent | Container::Created);
         let earlier = self.report.warning.as_deref();
-        let earlier = earlier.or(self.report.sent.data_warning());
+        let earlier = earlier.or(self.report.sent.warnings.data.as_deref());
         if let Outcome::Warning(warning) = outcome {
             self.report.warning = Some(warning);
         } else if is_new_request && earlier.is_some_and(|text| text.ends_with(STARTED_WITHOUT)) {

@@ -114,9 +114,9 @@ pub(crate) struct Report {
     pub(crate) phase: Phase,
     /// Why a network, volume or other container that the task needs is not ready.
     pub(crate) blocked: Option<Problem>,
-    /// See `TaskStatus::warning`.
+    /// See [`cluster::Warnings::data`].
     pub(crate) warning: Option<String>,
-    /// See `TaskStatus::log_warning`.
+    /// See [`cluster::Warnings::log`].
     pub(crate) log_warning: Option<String>,
     /// The last signal that was sent to the main process.
     pub(crate) signal: Option<SentSignal>,

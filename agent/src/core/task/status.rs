@@ -39,13 +39,6 @@ impl LocalTask {
             ..problem
         });
         let sent = &self.report.sent;
-        let mut pre_stop = self.hooks.pre_stop.to_text();
-        if let Some(text) = &mut pre_stop {
-            task.spec.mask(text, &self.preparation.secrets);
-        }
-        let data_warning = self.report.warning.as_deref().or(sent.data_warning());
-        let data_warning = data_warning.filter(|text| !text.is_empty());
-        let log_warning = self.report.log_warning.as_deref();
         let mut status = TaskStatus {
             phase: self.report.phase.max(sent.phase),
             at: sent.at,
@@ -60,7 +53,7 @@ impl LocalTask {
             },
             is_pulling: self.is_pulling(),
             volumes: self.kept_volumes(),
-            warning: TaskStatus::join_warnings(data_warning, log_warning, pre_stop.as_deref()),
+            warnings: self.warnings(task),
             exposed: self
                 .origin
                 .as_ref()
@@ -78,6 +71,23 @@ impl LocalTask {
         // From here, texts reach the history, notifications and readers.
         (status.texts_mut()).for_each(|text| task.spec.mask(text, &self.preparation.secrets));
         Some(status)
+    }
+
+    fn warnings(&self, task: &cluster::Task) -> cluster::Warnings {
+        let mut pre_stop = self.hooks.pre_stop.clone();
+        for text in pre_stop.texts_mut() {
+            task.spec.mask(text, &self.preparation.secrets);
+        }
+        let data = self
+            .report
+            .warning
+            .as_ref()
+            .or(self.report.sent.warnings.data.as_ref());
+        cluster::Warnings {
+            data: data.filter(|text| !text.is_empty()).cloned(),
+            log: self.report.log_warning.clone(),
+            pre_stop: (!cluster::is_default(&pre_stop)).then_some(pre_stop),
+        }
     }
 
     /// Returns the manager's record of a run that has completed here, if this node has lost its container. That happens when its

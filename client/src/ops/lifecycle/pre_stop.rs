@@ -32,7 +32,7 @@ impl PreStopHooks {
         for view in services.flat_map(|service| service.tasks.values()) {
             // A view can show a replica twice, so each task is taken out of the set.
             if self.0.remove(&view.task.id)
-                && let Some(report) = view.task.pre_stop_report()
+                && let Some(report) = &view.task.status.warnings.pre_stop
                 && let Some(problem) = report.problem()
             {
                 let summary = format!("{}: {problem}", view.container_name);

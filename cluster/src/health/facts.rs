@@ -1,11 +1,4 @@
-//! The facts about a task that its status cannot hold, because that released type cannot gain a field.
-//!
-//! [`Facts`] are derived from the sequence of statuses, so they need no help from older agents. The submodules parse the
-//! three facts that agents send as text. Add no more of those.
-
-pub(super) mod missing_volume;
-pub(crate) mod pre_stop;
-mod warnings;
+//! The recent past of a task, which the state derives from the sequence of its statuses.
 
 use serde::{Deserialize, Serialize};
 
