@@ -1,14 +1,11 @@
 //! Requests about the load of services, and about the receivers of notifications.
 
-mod format;
-
 use api::control::{FindingsReply, FindingsRequest, TestReceiverRequest};
 use api::convert::from_json;
 use cluster::load::LoadView;
-use cluster::{FileKind, ResourceAction, StoredFile, Timestamp};
+use cluster::{FileKind, ReceiverAddress, ReceiverFormat, ResourceAction, StoredFile, Timestamp};
 use tonic::transport::Uri;
 
-pub use self::format::ReceiverFormat;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FINDINGS_ANSWER, RECEIVER_URL_BYTES, RECEIVERS};
 use crate::{Client, Reply};
@@ -25,9 +22,16 @@ pub struct Receiver {
 
 impl Receiver {
     fn has_url(&self, url: &str) -> bool {
-        let mut stored = ReceiverFormat::ALL.iter().map(|format| format.mark(url));
-        stored.any(|stored| api::hex::sha256(stored.as_bytes()) == self.file.digest)
+        let mut contents = ReceiverFormat::ALL
+            .iter()
+            .map(|format| stored(url, *format));
+        contents.any(|content| api::hex::sha256(content.as_bytes()) == self.file.digest)
     }
+}
+
+fn stored(url: &str, format: ReceiverFormat) -> String {
+    let url = url.to_owned();
+    ReceiverAddress { url, format }.to_stored()
 }
 
 impl Client {
@@ -81,7 +85,7 @@ impl Client {
                 .hint(format!("it must begin with `https://` or `http://`, and have at most {RECEIVER_URL_BYTES} characters"))
         })?;
         let format = format.unwrap_or_else(|| ReceiverFormat::of(host, url));
-        let (mut known, stored) = (self.receivers().await?, format.mark(url));
+        let (mut known, stored) = (self.receivers().await?, stored(url, format));
         let same = known.extract_if(.., |known| known.has_url(url)).next();
         if let Some(same) = &same {
             if same.file.digest == api::hex::sha256(stored.as_bytes()) {

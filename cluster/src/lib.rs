@@ -104,6 +104,7 @@ mod pools;
 mod probe;
 pub mod problems;
 mod readers;
+mod receiver;
 mod refusal;
 mod rollout;
 pub mod routes;
@@ -162,6 +163,7 @@ pub use packed::problem::{MISSING_VOLUME_ADVICE, without_volume_advice};
 pub use pinned::PinnedImage;
 pub use pools::PoolFlags;
 pub use readers::Conceal;
+pub use receiver::{ReceiverAddress, ReceiverFormat};
 pub use rollout::blame::{Pause, PauseCause};
 pub use rollout::history::{
     Content, History, Revision, RevisionNote, RevisionOrigin, RevisionService, Rollout,

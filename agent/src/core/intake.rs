@@ -215,8 +215,7 @@ impl AgentCore {
         }
         for (name, volume) in delta.volumes {
             // A user may have given up a volume that had vanished.
-            if volume.is_some_and(|volume| volume.expected() == Some(cluster::ExpectedVolume::New))
-            {
+            if volume.is_some_and(|volume| volume.expected == Some(cluster::ExpectedVolume::New)) {
                 self.volume(&name).invalidate();
             }
             // A move or an import may have brought it back since its removal.

@@ -97,7 +97,7 @@ impl AgentCore {
         }
         for (name, volume) in &assigned.volumes {
             let stack = stack(&mut stacks, &volume.stack, assigned);
-            stack.volumes.insert(name.clone(), volume.clone());
+            stack.volumes.insert(name.clone(), volume.volume.clone());
         }
         // As on a manager, objects that users created by hand are not listed.
         stacks.remove(&StackName::standalone());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{ExpectedVolume, Task, TaskId, Timestamp, Volume, VolumeName};
+use cluster::{AssignedVolume, ExpectedVolume, Task, TaskId, Timestamp, VolumeName};
 
 use super::action::{Action, Outcome, Output};
 use super::shared::{Operation, Step};
@@ -10,8 +10,8 @@ use super::task::{Files, LocalTask};
 use super::{AgentCore, Key, Owner};
 
 /// Returns the action that looks for a volume, if it has had data on this node and so must not be created.
-pub(super) fn find_if_expected(volume: &Volume) -> Option<Action> {
-    let id = match volume.expected() {
+pub(super) fn find_if_expected(volume: &AssignedVolume) -> Option<Action> {
+    let id = match volume.expected.clone() {
         Some(ExpectedVolume::Exactly { id }) => Some(id),
         Some(ExpectedVolume::Existing) => None,
         _ if volume.tracking.is_restored && volume.spec.compose.driver_opts.is_empty() => None,
@@ -39,9 +39,11 @@ impl AgentCore {
         // Stored assignments may be about an earlier copy of the volume.
         let may_remove = removing && self.synced && !self.tasks.values().any(is_mounted);
         let find = assigned.and_then(find_if_expected);
-        let labels = assigned.map(Volume::declared_labels).unwrap_or_default();
+        let labels = assigned
+            .map(|volume| volume.spec.compose.labels.clone())
+            .unwrap_or_default();
         let is_id_wanted = matches!(
-            assigned.and_then(Volume::expected),
+            assigned.and_then(|volume| volume.expected.as_ref()),
             Some(ExpectedVolume::New | ExpectedVolume::Existing)
         );
         if is_id_wanted && self.synced && self.identified.insert(name.clone()) {

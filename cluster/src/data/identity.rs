@@ -6,10 +6,10 @@
 //! The agent verifies the ID before each container start. Moving or restoring a volume carries the ID along with the
 //! data.
 
+use serde::{Deserialize, Serialize};
+
 use crate::{ClusterVersion, NodeId, State, Volume, VolumeName};
 
-/// The label that carries the expectation in a node's assignments. [`Volume`] is released, and cannot gain a field.
-const LABEL: &str = "orc.volume-id";
 /// Recorded while a command may have replaced the data, until the node reports the new id.
 pub(crate) const ANY_ID: &str = "*";
 /// The longest id that the state accepts from a node.
@@ -26,23 +26,20 @@ pub enum ExpectedVolume {
     Exactly { id: String },
 }
 
-impl Volume {
-    /// Returns the expectation for an assigned volume, or `None` if the state records no id for it.
-    #[must_use]
-    pub fn expected(&self) -> Option<ExpectedVolume> {
-        Some(match self.spec.compose.labels.get(LABEL)?.as_str() {
-            "" => ExpectedVolume::New,
-            ANY_ID => ExpectedVolume::Existing,
-            id => ExpectedVolume::Exactly { id: id.to_owned() },
-        })
-    }
+/// A volume in a node's assignments.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Volume", into = "Volume")]
+pub struct AssignedVolume {
+    pub volume: Volume,
+    /// `None` if the state records no id for it.
+    pub expected: Option<ExpectedVolume>,
+}
 
-    /// Returns the labels that the user has declared for an assigned volume.
-    #[must_use]
-    pub fn declared_labels(&self) -> std::collections::BTreeMap<String, String> {
-        let mut labels = self.spec.compose.labels.clone();
-        labels.remove(LABEL);
-        labels
+impl std::ops::Deref for AssignedVolume {
+    type Target = Volume;
+
+    fn deref(&self) -> &Volume {
+        &self.volume
     }
 }
 
@@ -62,14 +59,16 @@ impl State {
             && volume.spec.compose.driver_opts.is_empty()
     }
 
-    /// Adds the expectation for `volume` to its copy in a node's assignments.
-    pub(crate) fn add_expectation(&self, volume: &Volume, node: NodeId, assigned: &mut Volume) {
-        let labels = &mut assigned.spec.compose.labels;
-        labels.remove(LABEL);
-        if self.tracks_id(volume, node) {
-            let ids = self.volume_ids.get(&volume.spec.name);
-            let id = ids.and_then(|ids| ids.get(&node));
-            labels.insert(LABEL.to_owned(), id.cloned().unwrap_or_default());
+    /// Returns what a node must find, if the state records an id for its copy of a volume.
+    pub(crate) fn expected_volume(&self, volume: &Volume, node: NodeId) -> Option<ExpectedVolume> {
+        if !self.tracks_id(volume, node) {
+            return None;
         }
+        let ids = self.volume_ids.get(&volume.spec.name);
+        Some(match ids.and_then(|ids| ids.get(&node)) {
+            None => ExpectedVolume::New,
+            Some(id) if id == ANY_ID => ExpectedVolume::Existing,
+            Some(id) => ExpectedVolume::Exactly { id: id.clone() },
+        })
     }
 }

@@ -20,7 +20,7 @@ pub use anonymous::{SlotOwner, anonymous_name};
 pub use check::{Consent, DataCheck, Directory};
 pub use holder::Holder;
 pub use home::{Home, Place, hidden_homes};
-pub use identity::ExpectedVolume;
+pub use identity::{AssignedVolume, ExpectedVolume};
 pub use left::LeftPlace;
 pub use paths::PathKind;
 pub use storage::{DataDirectory, DataMove};

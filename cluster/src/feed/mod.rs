@@ -25,8 +25,8 @@ pub use self::publisher::Publisher;
 pub use self::reader::{ReadError, Reader, Received};
 use crate::view::{NodeAddresses, PublishedPort, ServiceEndpoints, TaskEndpoint};
 use crate::{
-    Network, NetworkName, NodeId, ServiceKey, ServiceSpec, SpecId, Task, TaskId, Version, Volume,
-    VolumeName, json,
+    AssignedVolume, Network, NetworkName, NodeId, ServiceKey, ServiceSpec, SpecId, Task, TaskId,
+    Version, VolumeName, json,
 };
 
 /// An encoded part of an update. All nodes that get the part share its bytes.
@@ -70,7 +70,7 @@ struct OwnChanges {
     specs: BTreeMap<SpecId, Option<Arc<ServiceSpec>>>,
     tasks: BTreeMap<TaskId, Option<Task<SpecId>>>,
     networks: BTreeMap<NetworkName, Option<Network>>,
-    volumes: BTreeMap<VolumeName, Option<Volume>>,
+    volumes: BTreeMap<VolumeName, Option<AssignedVolume>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trusted: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

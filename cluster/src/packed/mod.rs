@@ -7,4 +7,6 @@
 mod image;
 pub(crate) mod marks;
 pub(crate) mod problem;
+mod receiver;
+mod volume;
 mod warnings;

@@ -83,7 +83,11 @@ impl State {
     }
 
     /// Returns a volume if a node has or uses it, without the fields that change whenever another node does.
-    pub(crate) fn assigned_volume(&self, node: NodeId, volume: &Volume) -> Option<Volume> {
+    pub(crate) fn assigned_volume(
+        &self,
+        node: NodeId,
+        volume: &Volume,
+    ) -> Option<crate::AssignedVolume> {
         let uses = |task: &Task| {
             task.spec
                 .volumes
@@ -94,7 +98,7 @@ impl State {
         let is_assigned = is_discarded
             || volume.is_on(node)
             || volume.spec.is_remote() && self.tasks_on(node).any(uses);
-        let mut assigned = is_assigned.then(|| Volume {
+        let assigned = is_assigned.then(|| Volume {
             spec: volume.spec.clone(),
             stack: volume.stack.clone(),
             further_nodes: volume
@@ -111,8 +115,10 @@ impl State {
             },
             ..*volume
         })?;
-        self.add_expectation(volume, node, &mut assigned);
-        Some(assigned)
+        Some(crate::AssignedVolume {
+            volume: assigned,
+            expected: self.expected_volume(volume, node),
+        })
     }
 
     /// Returns the services that the node cannot reach, but whose ports it publishes, because every node of a cluster

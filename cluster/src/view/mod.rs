@@ -41,7 +41,7 @@ pub struct Assignments {
     /// The networks of its tasks, and those for which it may still have a bridge.
     pub networks: BTreeMap<NetworkName, Network>,
     /// The volumes whose data is on the node.
-    pub volumes: BTreeMap<VolumeName, Volume>,
+    pub volumes: BTreeMap<VolumeName, crate::AssignedVolume>,
     /// Every service that the node's tasks can reach, on any node.
     pub services: BTreeMap<ServiceKey, ServiceEndpoints>,
     /// The addresses of all nodes, this one included; empty on a single machine.
@@ -97,7 +97,7 @@ pub struct AssignmentsDelta {
     /// New, changed and removed networks.
     pub networks: BTreeMap<NetworkName, Option<Network>>,
     /// New, changed and removed volumes.
-    pub volumes: BTreeMap<VolumeName, Option<Volume>>,
+    pub volumes: BTreeMap<VolumeName, Option<crate::AssignedVolume>>,
     /// New, changed and removed services.
     pub services: BTreeMap<ServiceKey, Option<ServiceEndpoints>>,
     /// New, changed and removed nodes.

@@ -2,7 +2,7 @@
 //!
 //! The text can quote commits and containers. It already lacks mentions; here, its markup is disabled.
 
-use client::monitor::ReceiverFormat;
+use cluster::ReceiverFormat;
 use serde_json::{Value, json};
 
 /// The flag of a message in Discord that turns off the previews of links.

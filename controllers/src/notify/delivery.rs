@@ -1,6 +1,6 @@
 //! Posts one message to one receiver.
 
-use client::monitor::ReceiverFormat;
+use cluster::ReceiverAddress;
 use manager::StateHandle;
 use outbound::{Failure, Tls};
 use reqwest::StatusCode;
@@ -17,8 +17,9 @@ pub(super) async fn post(state: &StateHandle, delivery: &Delivery) -> Result<(),
     send(&String::from_utf8_lossy(&url), &delivery.body).await
 }
 
-async fn send(url: &str, message: &serde_json::Value) -> Result<(), DeliveryError> {
-    let (content_type, body) = super::body::body(ReceiverFormat::of_stored(url), message);
+async fn send(stored: &str, message: &serde_json::Value) -> Result<(), DeliveryError> {
+    let ReceiverAddress { url, format } = ReceiverAddress::from_stored(stored);
+    let (content_type, body) = super::body::body(format, message);
     let request = outbound::http_client(&Tls::default())
         .connect_timeout(DELIVERY_TIME / 2)
         .timeout(DELIVERY_TIME)

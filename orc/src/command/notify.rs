@@ -2,9 +2,9 @@
 
 use std::io::Read;
 
+use client::cluster::ReceiverFormat;
 use client::docker::rfc3339;
 use client::failure::{Context, Outcome};
-use client::monitor::ReceiverFormat;
 use serde_json::json;
 
 use crate::global::Global;

@@ -56,7 +56,7 @@ impl LocalTask {
         for (target, name) in named.chain(anonymous) {
             let volume = assigned.volumes.get(&VolumeName(name.clone()));
             let Some((volume, expected)) =
-                volume.and_then(|volume| Some((volume, volume.expected()?)))
+                volume.and_then(|volume| Some((volume, volume.expected.clone()?)))
             else {
                 continue;
             };

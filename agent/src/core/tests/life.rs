@@ -267,7 +267,7 @@ fn a_volume_is_created_for_its_first_user_and_deleted_on_request() {
         created_at: cluster::Timestamp(0),
         version: cluster::Version(1),
     };
-    bench.assigned.volumes.insert(name.clone(), volume);
+    bench.assigned.volumes.insert(name.clone(), volume.into());
     bench.complete();
     bench.clear();
     bench.work();
@@ -276,7 +276,13 @@ fn a_volume_is_created_for_its_first_user_and_deleted_on_request() {
     bench.exit(1, 0);
     bench.work();
     bench.clear();
-    bench.assigned.volumes.get_mut(&name).unwrap().removing = true;
+    bench
+        .assigned
+        .volumes
+        .get_mut(&name)
+        .unwrap()
+        .volume
+        .removing = true;
     bench.complete();
     bench.work();
     bench.check("do remove volume shop_data\nreport shop_data ended");

@@ -1,9 +1,11 @@
-//! The formats of notifications. Pure.
-//!
-//! A format is stored as a fragment of the receiver's URL. HTTP sends no fragments, so a leader of an earlier release still
-//! reaches the receiver, and receivers without the fragment keep their JSON.
+//! Where notifications go, and in which format.
 
-const MARK: &str = "#orc-format=";
+/// The secret content of a [`crate::FileKind::Receiver`].
+#[derive(Clone, PartialEq, Eq)]
+pub struct ReceiverAddress {
+    pub url: String,
+    pub format: ReceiverFormat,
+}
 
 /// The form in which a receiver expects messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,25 +48,9 @@ impl ReceiverFormat {
         Self::ALL.iter().copied().find(|known| known.name() == name)
     }
 
-    /// Returns the format of a stored URL.
-    #[must_use]
-    pub fn of_stored(url: &str) -> Self {
-        let format = url
-            .rsplit_once(MARK)
-            .and_then(|(_, name)| Self::named(name));
-        format.unwrap_or(Self::Json)
-    }
-
-    /// Returns the URL to store for this format.
-    pub(super) fn mark(self, url: &str) -> String {
-        match self {
-            Self::Json => url.to_owned(),
-            _ => format!("{url}{MARK}{}", self.name()),
-        }
-    }
-
     /// Chooses the format for a URL with this host.
-    pub(super) fn of(host: &str, url: &str) -> Self {
+    #[must_use]
+    pub fn of(host: &str, url: &str) -> Self {
         let host = format!(".{}", host.to_lowercase());
         let is_in = |domains: &[&str]| domains.iter().any(|domain| host.ends_with(domain));
         let (page, query) = url.split_once('?').unwrap_or((url, ""));
@@ -99,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_url_chooses_the_format_and_stores_it() {
+    fn the_url_chooses_the_format() {
         for (host, rest, expect) in [
             ("hooks.slack.com", "/services/T/B/x", "slack"),
             ("hooks.slack.com", "/triggers/T/1/x", "json"),
@@ -115,8 +101,6 @@ mod tests {
             let url = format!("https://{host}{rest}");
             let format = ReceiverFormat::of(host, &url);
             assert_eq!(format.name(), expect, "{url}");
-            assert_eq!(ReceiverFormat::of_stored(&format.mark(&url)), format);
-            assert_eq!(ReceiverFormat::of_stored(&url), ReceiverFormat::Json);
         }
     }
 }
