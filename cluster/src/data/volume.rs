@@ -61,7 +61,7 @@ pub struct Tracking {
     pub discarded: BTreeSet<NodeId>,
 }
 
-/// What only the state knows about a volume. Clients can construct a [`Volume`], so it cannot gain fields.
+/// What only the state knows about a volume. It is a row of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct VolumeMarks {

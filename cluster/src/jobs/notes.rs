@@ -1,4 +1,4 @@
-//! The facts about a backup that are stored in [`Snapshot::notes`], because that released type cannot gain fields.
+//! The facts about a backup that are stored in [`Snapshot::notes`].
 
 use std::collections::BTreeSet;
 
