@@ -106,7 +106,7 @@ fn with_own_flags(mut command: clap::Command, description: &Description) -> clap
         command = command.arg(flag("yes", "yes", "Do not ask for confirmation").short('y'));
     }
     // In Docker and Compose, `-p` means `--publish`, `--pause` and `--password` here. The placeholder keeps the global
-    // flag away. It is not `--project-name`, which `run` must pass on to the command in the container.
+    // flag away.
     if matches!(name, "run" | "commit" | "login") {
         command = command.arg(Arg::new("project_name").long("orc-project-name").hide(true));
     }

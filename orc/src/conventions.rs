@@ -101,6 +101,39 @@ fn the_stack_name_is_found_before_and_after_the_command() {
 }
 
 #[test]
+fn options_end_at_the_service_whose_container_gets_a_command() {
+    let program = program();
+    for name in ["run", "exec"] {
+        let command = program.find_subcommand(name).unwrap();
+        let mut flags = Vec::from(["--", "-", "--unknown", "-dT", "help", ""].map(str::to_owned));
+        for arg in command.get_arguments().chain(program.get_arguments()) {
+            flags.extend(arg.get_short().map(|short| format!("-{short}")));
+            flags.extend(arg.get_long().map(|long| format!("--{long}")));
+            flags.extend(arg.get_long().map(|long| format!("--{long}=false")));
+        }
+        assert!(flags.contains(&"--help".to_owned()) && flags.contains(&"-H".to_owned()));
+        for flag in &flags {
+            for rest in [vec!["web", flag], vec!["web", flag, "x", "--", flag]] {
+                let typed = [name, "-u", "root"].into_iter().chain(rest.clone());
+                let typed = Vec::from_iter(typed.map(OsString::from));
+                let translated = crate::compose::translate(&typed, &mut Default::default());
+                for words in [typed, translated] {
+                    let line = std::iter::once("orc".into()).chain(words);
+                    let matches = program.clone().try_get_matches_from(line).unwrap();
+                    let own = matches.subcommand_matches(name).unwrap();
+                    let found = Vec::from_iter(own.get_raw("service").unwrap());
+                    assert_eq!(found, rest, "{name}");
+                    assert_eq!(own.get_one::<String>("user").unwrap(), "root");
+                }
+            }
+        }
+    }
+    for line in ["run", "run --unknown web", "exec web"] {
+        assert!(parse(line).unwrap_err().use_stderr(), "{line}");
+    }
+}
+
+#[test]
 fn flags_that_replace_a_global_flag_set_its_value() {
     let global = parse("backup target add a /b --env-file keys.env")
         .unwrap()

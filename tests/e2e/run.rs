@@ -524,3 +524,13 @@ secrets: {key: {file: missing.key}}
     machine.run("run --rm web").exits(1).says("missing.env");
     machine.leaves_nothing();
 }
+
+#[test]
+fn everything_after_the_service_goes_to_the_entrypoint() {
+    let machine = Machine::new("run-arguments");
+    machine.compose("services: {tool: {image: orc/demo, entrypoint: [demo, write, /out/word], volumes: ['.:/out']}}");
+    for (command, word) in [("run", "-q"), ("run", "--help"), ("compose run", "--")] {
+        machine.run(&format!("{command} --rm -T tool {word}")).ok();
+        assert_eq!(machine.shell("cat word").ok(), word);
+    }
+}

@@ -45,23 +45,25 @@ pub(crate) struct Args {
     /// Accepted for compatibility; a terminal is allocated if the caller has one
     #[arg(short, long, hide = true)]
     tty: bool,
-    /// Service to run the command in
-    service: String,
-    /// Command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
+    /// Service to run the command in, and the command
+    ///
+    /// Options go before the service. Everything after it is passed to the container.
+    // clap stops looking for options only after the first value of the last argument, so these cannot be two fields.
+    #[arg(id = "service", value_names = ["SERVICE", "COMMAND"], required = true, num_args = 2.., trailing_var_arg = true)]
+    words: Vec<String>,
 }
 
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let (service, command) = (&args.words[0], &args.words[1..]);
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
-    let task = pick::running_or_one_off(&stack, view.as_ref(), &args.service, args.index)?;
+    let task = pick::running_or_one_off(&stack, view.as_ref(), service, args.index)?;
     let tty = !args.no_tty && !args.detach && terminal::interactive();
     let start = ExecStart {
         task: task.task.id.to_string(),
-        args: args.command.clone(),
+        args: command.to_vec(),
         env: project::resolve_env_flags(global, &args.env)?,
         user: args.user.clone(),
         working_dir: args.workdir.clone(),

@@ -38,7 +38,7 @@ const REPLACED: [(&str, &str, &[&str]); 22] = [
 ];
 
 /// Returns the words for orc's parser. A switch that is turned off also overrides its environment variable.
-pub(super) fn translate(words: &[OsString], variables: &mut Variables) -> Vec<OsString> {
+pub(crate) fn translate(words: &[OsString], variables: &mut Variables) -> Vec<OsString> {
     let mut root = crate::cli::command();
     root.build();
     let mut line = Line {

@@ -21,6 +21,7 @@ use client::event::Action;
 use client::failure::{Failure, Outcome};
 
 pub(crate) use call::Call;
+pub(crate) use flags::translate;
 
 use crate::cli::{self, Command};
 use crate::command::{self, docker, ps, run_async};
@@ -41,7 +42,7 @@ pub(crate) fn main(program: &OsStr, mut call: Call) -> ExitCode {
         help::print_for_compose();
         return ExitCode::SUCCESS;
     }
-    let words = flags::translate(&call.words, &mut call.variables);
+    let words = translate(&call.words, &mut call.variables);
     let line = std::iter::once(OsString::from(program)).chain(words.clone());
     let cli = match cli::parse(line) {
         Ok(cli) => cli,

@@ -47,7 +47,7 @@ pub(super) async fn followed(
         return Ok(None);
     }
     let watch = StackWatch::open(&mut client, &name).await?;
-    let service = &args.service;
+    let service = args.service();
     let Some((view, found)) =
         (watch.view()).and_then(|view| Some((view, view.services.get(service)?)))
     else {
@@ -83,7 +83,7 @@ pub(super) async fn restored(
     client: &mut Client,
     output: &Output,
 ) -> Outcome<Option<(StackSpec, ServiceSpec)>> {
-    let (name, service) = (&local.put.spec.name, args.service.as_str());
+    let (name, service) = (&local.put.spec.name, args.service().as_str());
     let spec = local.put.spec.services.get(service);
     let Some(spec) = spec.filter(|_| !asks_for_files(args)) else {
         return Ok(None);
@@ -129,7 +129,7 @@ async fn container(
     };
     let site = client.site();
     let (mut spec, uploads) =
-        of_deployed(site, deployed, &request, &args.service, overrides, output)?;
+        of_deployed(site, deployed, &request, args.service(), overrides, output)?;
     uploads.upload_blobs(client).await?;
     // No registry may have an image that was built.
     if args.pull.as_deref() == Some("always")
@@ -139,7 +139,7 @@ async fn container(
         spec.image_id = None;
         let (stack, service) = (
             StackName(stack.to_owned()),
-            (args.service.as_str(), &mut spec),
+            (args.service().as_str(), &mut spec),
         );
         RunImages::default()
             .pin(client, &stack, service, output)

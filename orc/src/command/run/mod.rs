@@ -116,11 +116,22 @@ pub(crate) struct Args {
     /// Run this image instead of the service's.
     #[arg(skip)]
     image: Option<String>,
-    /// Service whose configuration the container uses
-    service: String,
-    /// Command and its arguments [default: the service's command]
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
+    /// Service whose configuration the container uses, and a command [default: the service's]
+    ///
+    /// Options go before the service. Everything after it is passed to the container.
+    // clap stops looking for options only after the first value of the last argument, so these cannot be two fields.
+    #[arg(id = "service", value_names = ["SERVICE", "COMMAND"], required = true, num_args = 1.., trailing_var_arg = true)]
+    words: Vec<String>,
+}
+
+impl Args {
+    fn service(&self) -> &String {
+        &self.words[0]
+    }
+
+    fn command(&self) -> &[String] {
+        &self.words[1..]
+    }
 }
 
 /// Opens a shell in an image, with the networks of a service.
@@ -154,7 +165,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let quiet = Output::new(crate::output::ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
     let site = global.site()?;
-    let to_load = project::request(global, std::slice::from_ref(&args.service))?;
+    let to_load = project::request(global, std::slice::from_ref(args.service()))?;
     let mut overrides = overrides(args, global)?;
     if !args.env_from_file.is_empty() {
         let request = LoadRequest {
@@ -187,7 +198,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let (spec, own) = build_request(
         site,
         (&to_load, &loaded),
-        &args.service,
+        args.service(),
         &overrides,
         &files,
         output,
@@ -219,7 +230,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         prepare::stack(args, (local, own), &images, &client, output).await?;
         prepare::image(args, spec, (&stack, &images), &mut client, output).await?
     };
-    let one_off = OneOff::new(client, watch, stack, &args.service)?;
+    let one_off = OneOff::new(client, watch, stack, args.service())?;
     start(one_off, &spec, &overrides, args, global, output).await
 }
 
@@ -239,7 +250,7 @@ fn apply_pull_policy(args: &Args, loaded: &mut Loaded, overrides: &mut RunOverri
         };
         // No registry may have the image of a dependency that can be built.
         let may_fail = service.build.is_some() && policy.as_deref() == Some("always");
-        if *name == args.service {
+        if *name == *args.service() {
             overrides.pull = policy;
         } else if policy.is_some() && !may_fail {
             service.pull_policy = policy;
@@ -302,7 +313,7 @@ async fn build_images(
     let services = project
         .services
         .keys()
-        .filter(|name| !args.no_deps || **name == args.service);
+        .filter(|name| !args.no_deps || **name == *args.service());
     let images = NeededImages {
         loaded,
         services: services.cloned().collect(),
@@ -322,7 +333,7 @@ fn overrides(args: &Args, global: &Global) -> Outcome<RunOverrides> {
     let tty = !args.no_tty && terminal::interactive();
     Ok(RunOverrides {
         image: args.image.clone(),
-        command: args.command.clone(),
+        command: args.command().to_vec(),
         entrypoint: args.entrypoint.clone(),
         env: project::resolve_env_flags(global, &args.env)?,
         labels: args.label.clone(),

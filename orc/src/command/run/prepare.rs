@@ -33,7 +33,7 @@ pub(super) async fn stack(
     put.partial = true;
     put.spec.networks.extend(own.put.spec.networks);
     put.spec.volumes.extend(own.put.spec.volumes);
-    let service = put.spec.services.remove_entry(&args.service);
+    let service = put.spec.services.remove_entry(args.service());
     put.spec.services.retain(|_, _| !args.no_deps);
     let dependencies = Vec::from_iter(put.spec.services.keys().cloned());
 
@@ -55,10 +55,10 @@ pub(super) async fn stack(
     }
     // The engine remembers where the data of a service is. The mounts of a single `run -v` must not count for that.
     let view = up.watch.view().filter(|view| !view.removing);
-    let is_new = view.is_none_or(|view| !view.services.contains_key(&args.service));
-    if is_new && !up.has_compose_containers(&stack, &args.service) {
+    let is_new = view.is_none_or(|view| !view.services.contains_key(args.service()));
+    if is_new && !up.has_compose_containers(&stack, args.service()) {
         put.spec.services.extend(service.clone());
-        put.scale.insert(args.service.clone(), 0);
+        put.scale.insert(args.service().clone(), 0);
     }
     up.apply(&request, output).await?;
     let service = service.as_ref().map(|(_, spec)| &**spec);
@@ -77,7 +77,7 @@ pub(super) async fn image(
     if args.image.is_some() {
         return Ok(spec);
     }
-    let (name, service) = (StackName(stack.to_owned()), args.service.as_str());
+    let (name, service) = (StackName(stack.to_owned()), args.service().as_str());
     (images.pin(client, &name, (service, &mut spec), output)).await?;
     if !super::deployed::asks_for_files(args) {
         avoid_rejected_image(client, &name, (service, &mut spec), output).await?;
@@ -94,8 +94,8 @@ pub(super) async fn restored_stack(
     client: &Client,
     output: &Output,
 ) -> Outcome {
-    let service = stack.services.remove(&args.service);
-    let names = std::slice::from_ref(&args.service);
+    let service = stack.services.remove(args.service());
+    let names = std::slice::from_ref(args.service());
     let view = view.filter(|_| !args.no_deps);
     let needed = view.map(|view| client::pick::with_dependencies(view, names));
     let needed = needed.unwrap_or_default();
@@ -125,7 +125,7 @@ async fn wait_for(
         let dependency = service.and_then(|service| service.compose.depends_on.get(name));
         dependency.map_or(Some(Goal::Started), required_goal)
     };
-    let doing = format!("cannot start the dependencies of `{}`", args.service);
+    let doing = format!("cannot start the dependencies of `{}`", args.service());
     let mut conditions = Vec::from([Goal::Started, Goal::Healthy, Goal::Completed].map(|each| {
         let names = dependencies.iter().filter(|name| goal(name) == Some(each));
         WaitCondition::new(names.cloned(), each)
