@@ -116,11 +116,7 @@ fn with_details(code: Code, message: &str, details: &Details) -> Status {
 
 /// Returns the start of a text, at most `limit` bytes long.
 fn truncate(text: &str, limit: usize) -> &str {
-    let end = (0..=limit.min(text.len()))
-        .rev()
-        .find(|at| text.is_char_boundary(*at))
-        .unwrap_or(0);
-    &text[..end]
+    &text[..text.floor_char_boundary(limit)]
 }
 
 #[cfg(test)]

@@ -369,5 +369,7 @@ fn read_below(directory: &str, name: &str) -> Result<Option<String>> {
     };
     let bytes = host_ops::file::read_regular(&path, MAX_FILE_BYTES);
     let bytes = bytes.map_err(|cause| error(format!("cannot read `{name}`: {cause}")))?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    let text = units::decode_text(&bytes);
+    let text = text.map_err(|cause| error(format!("cannot read `{name}`: {cause}")))?;
+    Ok(Some(text))
 }

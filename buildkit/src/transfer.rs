@@ -37,10 +37,7 @@ impl Filter {
                 && !path.contains(['\\', '['])
         };
         let is_usable = paths.len() <= NAMED_PATHS && paths.iter().all(is_plain);
-        let lines = ignore
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .filter(|line| !line.starts_with('#'));
+        let lines = ignore.lines().filter(|line| !line.starts_with('#'));
         let excluded = lines.map(str::trim).filter_map(|line| {
             let (sign, pattern) = line.split_at(usize::from(line.starts_with('!')));
             let pattern = clean(pattern.trim());
@@ -206,7 +203,8 @@ pub(crate) async fn read_text(
     }
     let content = transfer.contents(&files).await?.into_values().next();
     transfer.end().await?;
-    Ok(found.map(|_| String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()))
+    let text = found.map(|_| units::decode_text(&content.unwrap_or_default()));
+    text.transpose().map_err(|cause| error(cause.to_string()))
 }
 
 #[cfg(test)]
@@ -220,7 +218,7 @@ mod tests {
             ("a .", "", ("", "")),
             ("a !b", "", ("", "")),
             ("a[[]", "", ("", "")),
-            ("a", "\u{feff}# no\n/x/\n\n ! ./x/y \n.", ("a", "x !x/y")),
+            ("a", "# no\n/x/\n\n ! ./x/y \n.", ("a", "x !x/y")),
         ] {
             let filter = Filter::new(&paths.split(' ').map(str::to_owned).collect(), ignore);
             let found = (BTreeSet::from_iter(filter.paths), filter.excluded.join(" "));

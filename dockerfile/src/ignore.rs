@@ -27,7 +27,6 @@ impl IgnoreFile {
     /// Reads the text of an ignore file. Patterns beyond the limit do not count.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let rules = text.lines().enumerate().filter_map(|(index, line)| {
             if line.starts_with('#') {
                 return None;
@@ -146,10 +145,7 @@ mod tests {
             excluded("**/*.md\n!README.md", &paths),
             [false, false, true, false]
         );
-        assert_eq!(
-            excluded("\u{feff} /b/ \r\n", &paths),
-            [false, true, true, false]
-        );
+        assert_eq!(excluded(" /b/ \r\n", &paths), [false, true, true, false]);
         assert_eq!(excluded("b/**", &["b", "b/c"]), [false, true]);
         assert_eq!(excluded("!a", &paths), [false; 4]);
         // The context itself is never excluded.

@@ -67,7 +67,6 @@ pub(crate) struct Directives {
 
 /// Splits a file into its directives and its instructions.
 pub(crate) fn split(text: &str, problems: &mut Vec<Diagnostic>) -> (Directives, Vec<Line>) {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines: Vec<&str> = text.lines().collect();
     let directives = directives(&lines, problems);
     let mut reader = Reader {
@@ -233,7 +232,7 @@ mod tests {
         );
         assert_eq!(lines("RUN a \\"), ["RUN a "]);
         assert_eq!(
-            lines("\u{feff}FROM x\r\nRUN a \\\r\n b\r\n"),
+            lines("FROM x\r\nRUN a \\\r\n b\r\n"),
             ["FROM x", "RUN a  b"]
         );
     }

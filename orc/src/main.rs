@@ -22,6 +22,7 @@ mod effect;
 mod global;
 mod help;
 mod host_check;
+mod input;
 mod lazy;
 mod limits;
 #[cfg_attr(

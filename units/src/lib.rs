@@ -1,5 +1,5 @@
-//! Sizes, durations, and the names of CPU architectures and capabilities, as Docker writes them, and retry delays.
-//! This crate is pure.
+//! Sizes, durations, and the names of CPU architectures and capabilities, as Docker writes them, retry delays, and the
+//! text of files. This crate is pure.
 
 mod backoff;
 mod built_in;
@@ -7,6 +7,7 @@ mod capability;
 mod processor;
 mod scalar;
 mod size;
+mod text;
 mod wildcard;
 
 pub use backoff::Backoff;
@@ -15,4 +16,5 @@ pub use capability::CAPABILITIES;
 pub use processor::*;
 pub use scalar::*;
 pub use size::{SizeStyle, size_text};
+pub use text::{InvalidText, decode_text};
 pub use wildcard::matches_wildcard;

@@ -183,10 +183,15 @@ impl Builder {
     /// Builds an image, and reports the progress.
     pub(crate) fn build(
         self: &Arc<Self>,
-        request: ImageBuildRequest,
+        mut request: ImageBuildRequest,
         credentials: Credentials,
         restriction: Option<Restriction>,
     ) -> ReceiverStream<Result<BuildProgress, Status>> {
+        // A manager of release 0.5 sends these files with their byte order marks. Decoding a string cannot fail.
+        let files = [&mut request.dockerfile, &mut request.ignore].into_iter();
+        for text in files.chain(request.context_ignores.values_mut()) {
+            *text = units::decode_text(text.as_bytes()).unwrap_or_default();
+        }
         let (progress, stream) = mpsc::channel(STREAM_PARTS);
         let changes_nothing = request.check || request.dry_run;
         let names = if changes_nothing {

@@ -349,11 +349,5 @@ impl Store {
 }
 
 fn cut(text: &mut String) {
-    if text.len() > limits::REPORTED_TEXT {
-        let end = (0..=limits::REPORTED_TEXT)
-            .rev()
-            .find(|end| text.is_char_boundary(*end))
-            .unwrap_or(0);
-        text.truncate(end);
-    }
+    text.truncate(text.floor_char_boundary(limits::REPORTED_TEXT));
 }

@@ -174,21 +174,14 @@ impl Repository<'_> {
         sources: &mut Sources,
     ) -> Result<(Manifest, Shared, PreviewRules), Vec<Diagnostic>> {
         let path = directory.join(FILE_NAME);
-        let content = self
-            .files
-            .read(&path, limits::FILE_BYTES)
-            .map_err(|error| {
-                vec![Diagnostic::error(
-                    Code::File,
-                    None,
-                    format!("cannot read `{FILE_NAME}`: {error}"),
-                )]
-            })?;
-        let file = sources.add(
-            &path,
-            FILE_NAME.to_owned(),
-            String::from_utf8_lossy(&content).into_owned(),
-        );
+        let unreadable = |error: &dyn std::error::Error| {
+            let message = format!("cannot read `{FILE_NAME}`: {error}");
+            vec![Diagnostic::error(Code::File, None, message)]
+        };
+        let content = self.files.read(&path, limits::FILE_BYTES);
+        let content = content.map_err(|error| unreadable(&error))?;
+        let text = units::decode_text(&content).map_err(|error| unreadable(&error))?;
+        let file = sources.add(&path, FILE_NAME.to_owned(), text);
         let mut report = Report::default();
         let documents = yaml::parse(sources.text(file), file, &mut report).unwrap_or_default();
         if let Some(second) = documents

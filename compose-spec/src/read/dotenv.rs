@@ -40,7 +40,6 @@ pub(crate) fn parse(
     outside: Find<'_>,
     earlier: Find<'_>,
 ) -> Result<Vec<Assignment>, Diagnostic> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser {
         text,
         at: 0,
@@ -66,7 +65,6 @@ pub(crate) fn parse(
 /// # Errors
 /// Returns an error for the first line without a valid name.
 pub(crate) fn parse_raw(text: &str, file: FileId) -> Result<Vec<Assignment>, Diagnostic> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut found = Vec::new();
     let lines = text.lines().enumerate();
     for (index, line) in

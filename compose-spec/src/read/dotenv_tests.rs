@@ -32,7 +32,7 @@ fn names_and_values_are_separated_in_many_ways() {
     one("A: 1", "1");
     one("export A=1", "1");
     one("  A  =  1  ", "1");
-    one("\u{feff}A=1\r\n", "1");
+    one("A=1\r\n", "1");
     one("A=", "");
     check(
         "# old Mac\rA=1\rB='2'\rC\r",

@@ -120,7 +120,7 @@ impl<'a> Loader<'a> {
                 limits::TOTAL_BYTES >> 20
             ));
         }
-        decode(bytes)
+        units::decode_text(&bytes).map_err(|error| error.to_string())
     }
 
     /// Counts bytes that the project gains at a place. Reports the first excess, and returns `None` from then on.
@@ -308,28 +308,5 @@ fn is_encrypted(text: &str) -> bool {
         let key = line.split_once("ENC[AES256_GCM,").map(|(key, _)| key);
         let key = key.map(|key| key.trim_matches([' ', '\t', '"', ':', '=']));
         matches!(key, Some("sops_mac" | "mac"))
-    })
-}
-
-/// Decodes a text from UTF-8, or from UTF-16 if it has a byte order mark.
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let wide = match bytes.as_slice() {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes as fn([u8; 2]) -> u16),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes as fn([u8; 2]) -> u16),
-        _ => None,
-    };
-    if let Some(read) = wide {
-        let units: Vec<u16> = bytes[2..]
-            .chunks_exact(2)
-            .map(|pair| read([pair[0], pair[1]]))
-            .collect();
-        return String::from_utf16(&units).map_err(|_| "it is not valid UTF-16".to_owned());
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let line = error.as_bytes()[..error.utf8_error().valid_up_to()]
-            .iter()
-            .filter(|b| **b == b'\n')
-            .count();
-        format!("line {} is not valid UTF-8", line + 1)
     })
 }

@@ -72,12 +72,15 @@ fn bytes_that_are_no_text_are_refused() {
 
 #[test]
 fn byte_order_marks_and_line_ends_of_other_systems_are_read() {
-    let text = "\u{feff}services:\r\n  web:\r\n    image: a\r\n";
-    let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [text.as_bytes().to_vec(), wide] {
+    let compose = "\u{feff}services:\r\n  web:\r\n    image: a:${TAG:?}\r\n";
+    let narrow: fn(&str) -> Vec<u8> = |text| text.into();
+    let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for encode in [narrow, wide] {
         let mut files = MemoryFiles::new();
-        files.insert("/work/shop/compose.yaml", bytes);
-        assert!(load(&request(), &files).project.is_some());
+        files.insert("/work/shop/compose.yaml", encode(compose));
+        files.insert("/work/shop/.env", encode("\u{feff}TAG=1\r\n"));
+        let project = load(&request(), &files).project.unwrap();
+        assert_eq!(project.services["web"].image.as_deref(), Some("a:1"));
     }
 }
 

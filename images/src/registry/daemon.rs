@@ -20,14 +20,14 @@ pub(super) fn setting(path: &Path, key: &str) -> io::Result<Value> {
 /// # Errors
 /// The file cannot be read, or is not a JSON object.
 pub fn docker_daemon_settings(path: &Path) -> io::Result<Map<String, Value>> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     match File::open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => 0,
-        file => (file?.take(limits::DOCKER_CONFIG_BYTES)).read_to_string(&mut text)?,
+        file => (file?.take(limits::DOCKER_CONFIG_BYTES)).read_to_end(&mut bytes)?,
     };
-    // Docker accepts a byte order mark, and an empty file.
-    let text = text.trim_start_matches('\u{feff}').trim();
-    if text.is_empty() {
+    let text = units::decode_text(&bytes).map_err(io::Error::other)?;
+    // Docker accepts an empty file.
+    if text.trim().is_empty() {
         return Ok(Map::new());
     }
     Ok(serde_json::from_slice(text.as_bytes())?)

@@ -4,7 +4,6 @@ mod log;
 mod stacks;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use client::cluster::access::{Action, Role, StackChange, User, check_pattern, check_user_name};
@@ -13,6 +12,7 @@ use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
 
 use crate::global::Global;
+use crate::input::read_text;
 use crate::limits::SSH_KEY_BYTES;
 use crate::output::Output;
 use crate::output::form::Form;
@@ -298,15 +298,7 @@ fn list(users: &BTreeMap<String, User>, quiet: bool, format: &Form, output: &Out
 
 fn read_public_key(file: &Path) -> Outcome<String> {
     let doing = || format!("cannot read the key `{}`", file.display());
-    let mut text = String::new();
-    let read = match file == Path::new("-") {
-        true => std::io::stdin()
-            .take(SSH_KEY_BYTES)
-            .read_to_string(&mut text),
-        false => std::fs::File::open(file)
-            .and_then(|opened| opened.take(SSH_KEY_BYTES).read_to_string(&mut text)),
-    };
-    read.doing(doing)?;
+    let text = read_text(file, SSH_KEY_BYTES).doing(doing)?;
     parse_public_key(&text).map_err(|problem| {
         Failure::new(format!("{}: {problem}", doing()))
             .hint("use the file with the extension `.pub` that `ssh-keygen` writes")

@@ -23,6 +23,7 @@ pub(crate) use self::log::print_log;
 use self::options::{contexts, given_agents, secrets, variables};
 pub(crate) use self::prune::{PruneArgs, prune};
 use crate::global::Global;
+use crate::input::read_text;
 use crate::output::Output;
 use crate::project;
 
@@ -335,7 +336,7 @@ fn image_options(
 ) -> Outcome<BuildOptions> {
     let is_piped = args.file.as_deref() == Some(Path::new("-"));
     let inline = is_piped
-        .then(|| std::io::read_to_string(std::io::stdin()))
+        .then(|| read_text(Path::new("-"), u64::MAX))
         .transpose();
     // In a remote context, the path is relative to the context.
     let file = args.file.as_ref().filter(|_| !is_piped);

@@ -1,13 +1,12 @@
 //! `orc notify`: manages the receivers of messages about nodes, services and commits.
 
-use std::io::Read;
-
 use client::cluster::ReceiverFormat;
 use client::docker::rfc3339;
 use client::failure::{Context, Outcome};
 use serde_json::json;
 
 use crate::global::Global;
+use crate::input::read_text;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
@@ -66,13 +65,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             no_test,
         } => {
             client.restart_if_outdated(output).await?;
-            let read = || {
-                std::io::read_to_string(
-                    std::io::stdin().take(2 * client::limits::RECEIVER_URL_BYTES as u64),
-                )
-            };
+            let limit = 2 * client::limits::RECEIVER_URL_BYTES as u64;
             let url = if url == "-" {
-                read().doing(|| "cannot read the URL".to_owned())?
+                read_text(url.as_ref(), limit).doing(|| "cannot read the URL".to_owned())?
             } else {
                 url.clone()
             };

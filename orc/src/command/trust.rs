@@ -136,14 +136,8 @@ fn prefix(text: &str) -> Result<String, String> {
 fn read_key(path: &Path) -> Outcome<String> {
     let doing = || format!("cannot read the key `{}`", path.display());
     let text = DiskFiles::default().read(path, KEY_BYTES).doing(doing)?;
-    let text = String::from_utf8_lossy(&text);
-    let key = Vec::from_iter(
-        text.trim_start_matches('\u{feff}')
-            .trim()
-            .lines()
-            .map(str::trim),
-    )
-    .join("\n");
+    let text = units::decode_text(&text).doing(doing)?;
+    let key = Vec::from_iter(text.trim().lines().map(str::trim)).join("\n");
     let problem = if key.contains("PRIVATE KEY") {
         "it is a private key"
     } else {

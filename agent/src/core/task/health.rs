@@ -268,7 +268,7 @@ impl Monitor {
     ) {
         let code = if result.timed_out { -1 } else { result.code };
         let mut output = self.message(result);
-        cut(&mut output, HEALTH_HISTORY_BYTES);
+        output.truncate(output.floor_char_boundary(HEALTH_HISTORY_BYTES));
         let is_same = |last: &CheckResult| (last.code, &last.output) == (code, &output);
         let is_new = health_changed || !self.log.back().is_some_and(is_same);
         self.log.push_back(CheckResult {
@@ -292,7 +292,7 @@ impl Monitor {
         } else if text.is_empty() && result.code != 0 {
             text = format!("the check exited with code {}", result.code);
         }
-        cut(&mut text, HEALTH_OUTPUT_BYTES);
+        text.truncate(text.floor_char_boundary(HEALTH_OUTPUT_BYTES));
         text
     }
 
@@ -310,12 +310,4 @@ impl Monitor {
         };
         self.next = now.plus_ms(pause);
     }
-}
-
-/// Truncates a text to at most `most` bytes.
-fn cut(text: &mut String, most: usize) {
-    let end = (0..=most.min(text.len()))
-        .rev()
-        .find(|end| text.is_char_boundary(*end));
-    text.truncate(end.unwrap_or(0));
 }

@@ -49,8 +49,7 @@ impl Encoder {
         let count = bytes.len().div_ceil(CHUNK_DATA_BYTES);
         if count > CHUNKS {
             // JSON escapes can make a text six times as long. The fields alone always fit.
-            let middle = (text.len() / 2..).find(|index| text.is_char_boundary(*index));
-            let (first, second) = text.split_at(middle.unwrap_or_default());
+            let (first, second) = text.split_at(text.ceil_char_boundary(text.len() / 2));
             return [first, second]
                 .map(|half| self.gelf(line, half, compression, level))
                 .concat();

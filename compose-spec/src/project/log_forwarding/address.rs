@@ -142,16 +142,11 @@ impl fmt::Debug for HttpUrl {
     }
 }
 
-/// Reverses percent-encoding.
+/// Reverses percent-encoding. As in Docker, each `%` must begin an escape.
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    Some(bytes)
+    let bytes = Vec::from_iter(percent_encoding::percent_decode_str(text));
+    let escapes = (text.len() - bytes.len()) / 2;
+    (escapes == text.matches('%').count()).then_some(bytes)
 }
 
 /// Returns the value of an option with `***` instead of the login and the query of a URL. The URL may be invalid.

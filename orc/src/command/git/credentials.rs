@@ -1,6 +1,6 @@
 //! The flags for the credentials of a source.
 
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use client::Client;
@@ -9,6 +9,7 @@ use client::cluster::SourceCredentials;
 use client::failure::{Context, Failure, Outcome};
 use client::source::{Remote, ssh};
 
+use crate::input::read_text;
 use crate::output::{Output, raw};
 use crate::terminal;
 
@@ -231,14 +232,8 @@ pub(super) fn hand_over_key(source: &str, stored: &SourceCredentials, output: &O
 /// Returns the text of a file or of stdin, without the final line break.
 pub(super) fn read_secret(path: &Path) -> Outcome<String> {
     let limit = MAX_BLOB_BYTES as u64 + 1;
-    let text = match path == Path::new("-") {
-        true => io::read_to_string(io::stdin().take(limit)),
-        false => std::fs::File::open(path).and_then(|file| io::read_to_string(file.take(limit))),
-    };
-    match text
-        .doing(|| format!("cannot read `{}`", path.display()))?
-        .trim_end()
-    {
+    let doing = || format!("cannot read `{}`", path.display());
+    match read_text(path, limit).doing(doing)?.trim_end() {
         "" => Err(Failure::new(format!(
             "cannot use `{}`: it is empty",
             path.display()

@@ -120,7 +120,7 @@ impl Contents {
         }
         let doing = || format!("cannot read `{shown}`");
         let content = host_ops::file::read_regular(path, PUBLISHED_FILE_BYTES).doing(doing)?;
-        let text = String::from_utf8(content).doing(doing)?;
+        let text = units::decode_text(&content).doing(doing)?;
         let name = format!("{}.env", self.variables.len() + 1);
         self.variables.push(Part {
             shown,

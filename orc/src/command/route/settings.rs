@@ -297,9 +297,11 @@ fn read_roots(path: &str) -> Outcome<String> {
     let pem = DiskFiles::default()
         .read(&PathBuf::from(path), ROUTE_SETTINGS_BYTES)
         .doing(doing)?;
-    let text = String::from_utf8_lossy(&pem).into_owned();
+    let text = units::decode_text(&pem).doing(doing)?;
     // Readers see the settings.
-    match client::api::x509::Leaf::of_pem(&pem).is_some() && !text.contains("PRIVATE KEY") {
+    match client::api::x509::Leaf::of_pem(text.as_bytes()).is_some()
+        && !text.contains("PRIVATE KEY")
+    {
         true => Ok(text),
         false => Err(Failure::new(format!(
             "{}: it must contain PEM-encoded certificates, and no key",
