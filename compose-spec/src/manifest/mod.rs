@@ -183,7 +183,13 @@ impl Repository<'_> {
         let text = units::decode_text(&content).map_err(|error| unreadable(&error))?;
         let file = sources.add(&path, FILE_NAME.to_owned(), text);
         let mut report = Report::default();
-        let documents = yaml::parse(sources.text(file), file, &mut report).unwrap_or_default();
+        let documents = yaml::parse(
+            sources.text(file),
+            file,
+            yaml::Dialect::Manifest,
+            &mut report,
+        );
+        let documents = documents.unwrap_or_default();
         if let Some(second) = documents
             .iter()
             .skip(1)

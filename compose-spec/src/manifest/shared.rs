@@ -10,7 +10,7 @@ use crate::format::attribute_path::AttributePath;
 use crate::format::schema;
 use crate::project::decode::decode;
 use crate::read::interpolate::PROJECT;
-use crate::yaml::node::Node;
+use crate::yaml::node::{Node, Value};
 use crate::{Code, Diagnostic, Network, Span, Volume};
 
 /// The networks and volumes that stacks use as `external`, by their full name. Each has its location.
@@ -29,6 +29,15 @@ impl Shared {
             map.retain(|key, entry| matches!(key, "networks" | "volumes") && !entry.node.is_null());
         }
         schema::check(&mut tree, &PROJECT, &AttributePath::TOP, top.span, report);
+        for (_, section) in tree.entries_mut() {
+            for (_, resource) in section.node.entries_mut() {
+                for (key, attribute) in resource.node.entries_mut() {
+                    if matches!(key, "labels" | "driver_opts") {
+                        keep_written_text(&mut attribute.node, report);
+                    }
+                }
+            }
+        }
         let lenient = false;
         Canonical { report, lenient }.canonicalize(&mut tree, &PROJECT, &AttributePath::TOP);
         finish::finish(&mut tree, &PROJECT);
@@ -36,6 +45,19 @@ impl Shared {
             networks: section(tree.get_mut("networks"), report),
             volumes: section(tree.get_mut("volumes"), report),
         }
+    }
+}
+
+/// Replaces the scalars in a list or a mapping with their written text.
+fn keep_written_text(node: &mut Node, report: &Report) {
+    if let Some(text) = node.written_text(&report.changed) {
+        node.value = Value::String(text);
+    }
+    for item in node.as_seq_mut().into_iter().flatten() {
+        keep_written_text(item, report);
+    }
+    for (_, entry) in node.entries_mut() {
+        keep_written_text(&mut entry.node, report);
     }
 }
 

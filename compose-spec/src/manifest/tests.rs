@@ -15,7 +15,7 @@ fn read(text: &str) -> Result<Manifest, String> {
     Ok(read_all(text)?.0)
 }
 
-fn read_all(text: &str) -> Result<(Manifest, Shared, PreviewRules), String> {
+fn read_all(text: impl Into<Vec<u8>>) -> Result<(Manifest, Shared, PreviewRules), String> {
     let mut files = MemoryFiles::new();
     PATHS.iter().for_each(|path| files.insert(path, ""));
     files.insert("/r/prod/orc.yaml", text);
@@ -46,7 +46,9 @@ fn read_all(text: &str) -> Result<(Manifest, Shared, PreviewRules), String> {
             &mut Sources::default(),
         )
         .map_err(|errors| {
-            let span = errors[0].span.unwrap();
+            let Some(span) = errors[0].span else {
+                return errors[0].message.clone();
+            };
             format!("{}:{}: {}", span.line, span.column, errors[0].message)
         })
 }
@@ -108,6 +110,82 @@ stacks: {blog: {depends_on: [db]}, db: {previews: {branches: []}}}";
         [true, true, false]
     );
     assert_eq!(rules, [("blog".into(), rule)].into());
+}
+
+/// Returns words that YAML reads as numbers, booleans or dates, and seeded ones that it may.
+fn unquoted_words() -> Vec<String> {
+    let known = "1.10 010 0x1F 0o17 0b11 1e3 1234e56 1_000 +1 -0 1. .5 .inf .NaN 089 True FALSE true no 7 \
+                 99999999999999999999 2024-01-02 2024-1-2 2024-01-02t03:04:05.50Z";
+    let mut words = Vec::from_iter(known.split(' ').map(str::to_owned));
+    let mut state = 1_u64;
+    let mut pick = |letters: &str| {
+        state = state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
+        char::from(letters.as_bytes()[(state >> 33) as usize % letters.len()])
+    };
+    for length in (0..6).cycle().take(300) {
+        let mut word = String::from(pick("0019"));
+        word.extend((0..length).map(|_| pick("000179._exE-")));
+        words.push(word);
+    }
+    words
+}
+
+#[test]
+fn a_value_that_is_used_as_text_means_the_same_without_quotes() {
+    let template = "x-word: &word WORD
+x-base: &base {MERGED: WORD, *word : key}
+defaults: {env: {<<: *base, ALIAS: *word}, profiles: [WORD], files: [WORD], env_files: [WORD]}
+stacks:
+  db:
+    env:
+      TAG: WORD
+    previews: {branches: [WORD], env: {WORD: WORD}, env_files: [*word], override_file: WORD}
+networks: {lan: {labels: {WORD: WORD}, internal: True}}
+volumes: {files: {labels: {a: *word}, driver_opts: {size: OPTION}}}
+prune: True
+";
+    for word in unquoted_words() {
+        let read_with = |value: &str| {
+            // The Compose specification allows no boolean as a driver option.
+            let is_boolean = word.to_lowercase().parse::<bool>().is_ok();
+            let text = template.replace("OPTION", if is_boolean { "1" } else { value });
+            let (manifest, mut shared, previews) = read_all(text.replace("WORD", value)).unwrap();
+            let network = shared.networks.remove("lan").unwrap().0;
+            let volume = shared.volumes.remove("files").unwrap().0;
+            (manifest, network, volume, previews)
+        };
+        let found = read_with(&word);
+        assert_eq!(found, read_with(&format!("'{word}'")), "{word}");
+        let env = &found.0.stacks["db"].env;
+        assert_eq!([&env["TAG"], &env["ALIAS"], &env["MERGED"]], [&word; 3]);
+        assert!(found.0.prune && env[&word] == "key");
+    }
+}
+
+#[test]
+fn stack_names_and_paths_keep_their_written_text() {
+    let text = "stacks: {010: {path: db}, 2024-01-02: {path: db, depends_on: [010]}}";
+    let stacks = read(text).unwrap().stacks;
+    assert_eq!(stacks["2024-01-02"].depends_on, ["010".into()].into());
+    for text in ["stacks: {db: {path: 1.10}}", "discover: 1.10/*"] {
+        let error = read(text).unwrap_err();
+        assert!(
+            error.ends_with("directory `1.10` does not exist"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn the_file_may_be_in_utf_16_but_has_no_invalid_bytes() {
+    let text = "defaults: {env: {A: é}}\nstacks: {db: }";
+    let marked = format!("\u{feff}{text}");
+    let wide = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+    for bytes in [marked.into_bytes(), wide] {
+        assert_eq!(read_all(bytes).unwrap().0, read(text).unwrap());
+    }
+    let error = read_all(b"\ndefaults: {env: {A: \xe9}}").unwrap_err();
+    assert_eq!(error, "cannot read `orc.yaml`: line 2 is not valid UTF-8");
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl<T: Parse> Parse for Vec<T> {
     }
 }
 
-// A scalar with its location.
+// A scalar as it is written, with its location.
 #[derive(JsonSchema)]
 #[schemars(with = "fields::Scalar")]
 pub(super) struct Text {
@@ -138,7 +138,13 @@ pub(super) struct Text {
 
 impl Parse for Text {
     fn parse(name: &str, node: &Node, report: &mut Report) -> Option<Self> {
-        let text = expect(node.to_text(), name, node, "text", report)?;
+        let text = expect(
+            node.written_text(&report.changed),
+            name,
+            node,
+            "text",
+            report,
+        )?;
         let span = node.span;
         Some(Self { text, span })
     }

@@ -168,7 +168,8 @@ impl<'a> Loader<'a> {
             };
             self.included_from.insert(file, (at, how));
         }
-        let documents = yaml::parse(self.sources.text(file), file, &mut self.report)?;
+        let text = self.sources.text(file);
+        let documents = yaml::parse(text, file, yaml::Dialect::Compose, &mut self.report)?;
         let mut kept = Vec::with_capacity(documents.len());
         for document in documents {
             self.spend(|| document.weight(), document.span)?;

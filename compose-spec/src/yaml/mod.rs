@@ -10,4 +10,4 @@ pub(crate) mod print;
 mod scalar;
 mod syntax;
 
-pub(crate) use parser::parse;
+pub(crate) use parser::{Dialect, parse};

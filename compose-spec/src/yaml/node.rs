@@ -1,5 +1,7 @@
 //! The tree of a YAML text, in which every value has a location.
 
+use std::collections::BTreeMap;
+
 use crate::diagnostic::source::Span;
 pub(crate) use crate::yaml::map::{Entry, Key, Map};
 
@@ -233,6 +235,20 @@ impl Node {
             Value::Seq(_) => "a list",
             Value::Map(_) => "a mapping",
         }
+    }
+
+    /// Returns a scalar as the file spells it, or `None` for null, lists and mappings. `changed` is the parser's record
+    /// in the report. An alias has the location of its anchor, so it gets the same text.
+    pub(crate) fn written_text(
+        &self,
+        changed: &BTreeMap<Span, (String, String)>,
+    ) -> Option<String> {
+        let read = self.to_text()?;
+        Some(
+            changed
+                .get(&self.span)
+                .map_or(read, |(written, _)| written.clone()),
+        )
     }
 
     /// Returns a scalar as text, in the format of docker compose, or `None` for null, lists and mappings.

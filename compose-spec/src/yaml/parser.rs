@@ -2,6 +2,7 @@
 //! number of values that aliases can expand to.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag as YamlTag};
 
@@ -15,9 +16,23 @@ use crate::yaml::node::{Entry, Key, Map, Node, Tag, Value};
 use crate::yaml::scalar::{OpenEnd, resolve_plain, resolve_tagged};
 use crate::yaml::syntax::{check_text, compose_tag, hint_for, suggest_quotes};
 
+/// The kind of file, which decides what happens to unquoted numbers, booleans and dates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// As in docker compose, they cannot be keys.
+    Compose,
+    /// As keys, they keep their written text. As values, [`Node::written_text`] returns it.
+    Manifest,
+}
+
 /// Parses all documents of a text. Returns `None` after a syntax error; other errors, such as duplicate keys, are
 /// reported together.
-pub(crate) fn parse(text: &str, file: FileId, report: &mut Report) -> Option<Vec<Node>> {
+pub(crate) fn parse(
+    text: &str,
+    file: FileId,
+    dialect: Dialect,
+    report: &mut Report,
+) -> Option<Vec<Node>> {
     if let Err(finding) = check_text(text, file) {
         report.add(finding);
         return None;
@@ -25,7 +40,7 @@ pub(crate) fn parse(text: &str, file: FileId, report: &mut Report) -> Option<Vec
     let mut indents = Indents::default();
     let mut padded = Cow::Borrowed(text);
     loop {
-        let mut builder = Builder::new(file, &indents, OpenEnd::of(&padded));
+        let mut builder = Builder::new(file, dialect, &indents, OpenEnd::of(&padded));
         let result = builder.documents(&mut Parser::new_from_str(&padded));
         let (findings, changed, failed_at) = (builder.findings, builder.changed, builder.failed_at);
         match result {
@@ -49,11 +64,12 @@ type Events<'input> = Parser<'input, StrInput<'input>>;
 
 struct Builder<'a> {
     file: FileId,
+    dialect: Dialect,
     indents: &'a Indents,
     /// Errors and warnings other than syntax errors.
     findings: Vec<Diagnostic>,
     /// See [`Report::changed`].
-    changed: Vec<(Span, (String, String))>,
+    changed: BTreeMap<Span, (String, String)>,
     /// The location of an indentation error.
     failed_at: Option<BadIndent>,
     anchors: Anchors,
@@ -65,12 +81,18 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(file: FileId, indents: &'a Indents, open_end: Option<OpenEnd<'a>>) -> Self {
+    fn new(
+        file: FileId,
+        dialect: Dialect,
+        indents: &'a Indents,
+        open_end: Option<OpenEnd<'a>>,
+    ) -> Self {
         Self {
             file,
+            dialect,
             indents,
             findings: Vec::new(),
-            changed: Vec::new(),
+            changed: BTreeMap::new(),
             failed_at: None,
             anchors: Anchors::default(),
             nodes: 0,
@@ -191,11 +213,13 @@ impl<'a> Builder<'a> {
         } else {
             None
         };
-        if let Some(value) = resolved.clone().filter(|v| !matches!(v, Value::Bool(_)))
+        // A Compose file gets no warning about `True`.
+        if let Some(value) = resolved.clone()
+            && (self.dialect == Dialect::Manifest || !matches!(value, Value::Bool(_)))
             && let Some(read) = Node::new(value, span).to_text()
             && read != text
         {
-            self.changed.push((span, (text.to_string(), read)));
+            self.changed.insert(span, (text.to_string(), read));
         }
         Ok(resolved.unwrap_or_else(|| Value::String(text.into_owned())))
     }
@@ -255,14 +279,20 @@ impl<'a> Builder<'a> {
         events: &mut Events<'_>,
         depth: usize,
     ) -> Result<Option<Key>, Diagnostic> {
+        let is_manifest = self.dialect == Dialect::Manifest;
         let event = match event {
-            Event::Scalar(text, ScalarStyle::Plain, 0, None) if resolve_plain(&text).is_none() => {
+            Event::Scalar(text, ScalarStyle::Plain, 0, None)
+                if is_manifest || resolve_plain(&text).is_none() =>
+            {
                 self.count(1, self.span(span))?;
                 return Ok(Some(text.into()));
             }
             other => other,
         };
         let node = self.node(event, span, events, depth + 1)?;
+        if is_manifest && let Some(text) = node.written_text(&self.changed) {
+            return Ok(Some(text.into()));
+        }
         if let Value::String(text) = node.value {
             return Ok(Some(text.into()));
         }

@@ -191,7 +191,7 @@ mod tests {
     fn read(text: &str) -> Value {
         let file = Sources::default().add(std::path::Path::new("a"), "a".to_owned(), String::new());
         let mut report = Report::default();
-        let documents = crate::yaml::parse(text, file, &mut report);
+        let documents = crate::yaml::parse(text, file, crate::yaml::Dialect::Compose, &mut report);
         let documents = documents.unwrap_or_else(|| panic!("{text}\n{:?}", report.finish()));
         crate::yaml::document::to_json(&documents[0])
     }
