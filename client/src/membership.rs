@@ -66,6 +66,9 @@ impl Client {
             let doing = format!("cannot leave cluster {}", cluster.id);
             self.set_role(own, Role::Worker, &doing).await?;
         }
+        if let Some(remote) = self.site.remote() {
+            remote.allow_leaving();
+        }
         let left = self.membership.leave(LeaveRequest { force }).await;
         let left = left
             .map_err(|status| refusal("cannot leave the cluster", &status))?

@@ -6,6 +6,7 @@
 //! as archives (`bundle`). For a build context, only the differences from the node's copy are sent.
 
 mod address;
+mod choice;
 pub mod contexts;
 pub(crate) mod files;
 pub(crate) mod mounts;
@@ -20,7 +21,7 @@ use std::pin::Pin;
 
 use api::convert::{from_json, to_json};
 use api::hex::sha256;
-use api::membership::CheckHostRequest;
+use api::membership::{CheckHostRequest, DescribeRequest};
 use cluster::access::{Caller, Credential};
 use compose_spec::Project;
 use serde::{Deserialize, Serialize};
@@ -31,8 +32,9 @@ use tonic::transport::Channel;
 
 pub use address::Address;
 
+use self::choice::Choice;
 use crate::Site;
-use crate::failure::{Context, Failure, Outcome};
+use crate::failure::{Context, Outcome};
 use crate::host::{self, Findings};
 use crate::project::variable;
 
@@ -48,6 +50,13 @@ pub struct Greeting {
     pub is_able: bool,
     /// Whether Docker runs its containers.
     pub has_docker: bool,
+    /// The ID of the node's cluster. Release 0.5 sends neither this field nor the following ones.
+    pub cluster: Option<String>,
+    /// The number of nodes in that cluster, if the engine is a manager.
+    pub nodes: Option<usize>,
+    /// Whether the other managers have removed this one, or have recovered the cluster without it.
+    #[serde(default)]
+    pub is_removed: bool,
 }
 
 impl Greeting {
@@ -62,6 +71,8 @@ pub struct Remote {
     /// The data directory on that host.
     pub(crate) data: PathBuf,
     greeting: watch::Receiver<Greeting>,
+    /// The cluster that the host must still belong to when the connection is opened again.
+    required_cluster: watch::Sender<Option<String>>,
     channel: Channel,
     find_logins: FindLogins,
     /// Drives the channel. A command may have several runtimes, one after the other.
@@ -87,9 +98,29 @@ impl Drop for Background {
 }
 
 impl Remote {
-    /// Connects to the first host that can change stacks, or else to the first that answers.
+    /// Connects to a host of an address. Several hosts name one cluster, and no host outside of it is used.
     pub(crate) fn open(address: &Address, find_logins: FindLogins) -> Outcome<Self> {
-        let (host, (stream, greeting)) = choose(address)?;
+        if let [host] = &address.hosts[..] {
+            return Self::open_host(address, host, find_logins);
+        }
+        let memory = cache_file("hosts", address.to_string().as_bytes());
+        let read = |path| serde_json::from_slice(&std::fs::read(path).ok()?).ok();
+        let last: Option<Choice> = memory.as_ref().and_then(read);
+        let (choice, remote) = choice::choose(address, last.as_ref(), |host| {
+            let remote = Self::open_host(address, host, find_logins)?;
+            Ok((remote.greeting_with_cluster(), remote))
+        })?;
+        if let Some(path) = memory
+            && last.as_ref() != Some(&choice)
+        {
+            remember(&path, &to_json(&choice));
+        }
+        remote.required_cluster.send_replace(choice.cluster);
+        Ok(remote)
+    }
+
+    fn open_host(address: &Address, host: &str, find_logins: FindLogins) -> Outcome<Self> {
+        let (stream, greeting) = ssh::open(address, host)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -97,13 +128,21 @@ impl Remote {
         let runtime = runtime.doing(|| "cannot start".to_owned())?;
         let data = greeting.data.clone();
         let (greeted, greeting) = watch::channel(greeting);
-        let (address, name) = (address.clone(), host.clone());
+        let (required_cluster, required) = watch::channel(None::<String>);
+        let (address, name) = (address.clone(), host.to_owned());
         // Images and builds are on this host, so the command stays with it.
         let reopen = move || {
             let (address, host, greeted) = (address.clone(), name.clone(), greeted.clone());
+            let required = required.borrow().clone();
+            let open = move || {
+                let (stream, greeting) = ssh::open(&address, &host)?;
+                if let Some(cluster) = required {
+                    choice::check_member(&host, &greeting, Some(&cluster))?;
+                }
+                Outcome::Ok((stream, greeting))
+            };
             async move {
-                let opened =
-                    host_ops::task::spawn_blocking(move || ssh::open(&address, &host)).await?;
+                let opened = host_ops::task::spawn_blocking(open).await?;
                 let (stream, greeting) =
                     opened.map_err(|failure| std::io::Error::other(failure.in_one_line()))?;
                 greeted.send_replace(greeting);
@@ -118,9 +157,10 @@ impl Remote {
             )
         };
         Ok(Self {
-            host,
+            host: host.to_owned(),
             data,
             greeting,
+            required_cluster,
             channel,
             find_logins,
             runtime: Background(Some(runtime)),
@@ -157,6 +197,7 @@ impl Remote {
             host: host.to_owned(),
             data: PathBuf::new(),
             greeting: watch::channel(greeting).1,
+            required_cluster: watch::channel(None).0,
             channel,
             find_logins: |_| Box::pin(async { None }),
             runtime: Background(None),
@@ -165,6 +206,23 @@ impl Remote {
 
     pub(crate) fn greeting(&self) -> Greeting {
         self.greeting.borrow().clone()
+    }
+
+    /// Returns the greeting, and asks a node of release 0.5 for the cluster that it has left out. Blocks.
+    fn greeting_with_cluster(&self) -> Greeting {
+        let mut greeting = self.greeting();
+        if greeting.is_node && greeting.cluster.is_none() {
+            let mut client = api::membership_client(self.channel());
+            let reply =
+                self.block_on(async move { client.describe(DescribeRequest::default()).await });
+            greeting.cluster = reply.and_then(|reply| Some(reply.ok()?.into_inner().cluster));
+        }
+        greeting
+    }
+
+    /// Keeps the connection usable when the host leaves its cluster, for the command that makes it leave.
+    pub(crate) fn allow_leaving(&self) {
+        self.required_cluster.send_replace(None);
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -214,34 +272,6 @@ impl Remote {
     }
 }
 
-fn choose(address: &Address) -> Outcome<(String, ssh::Opened)> {
-    // The host that has answered last comes first, so that only one command waits for a host that is off.
-    let memory = cache_file("hosts", address.to_string().as_bytes());
-    let last = memory
-        .as_ref()
-        .and_then(|path| std::fs::read_to_string(path).ok());
-    let mut hosts = address.hosts.clone();
-    hosts.sort_by_key(|host| Some(host) != last.as_ref());
-    let (mut unable, mut failures) = (None, Vec::new());
-    for (index, host) in hosts.into_iter().enumerate() {
-        match ssh::open(address, &host) {
-            Ok(opened) if opened.1.is_able => {
-                memory
-                    .filter(|_| index > 0)
-                    .inspect(|path| remember(path, host.as_bytes()));
-                return Ok((host, opened));
-            }
-            Ok(opened) => _ = unable.get_or_insert((host, opened)),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    unable.ok_or_else(|| match failures.len() {
-        1 => failures.remove(0),
-        _ => Failure::new(format!("no host of `{address}` responds"))
-            .causes(failures.into_iter().map(Failure::in_one_line)),
-    })
-}
-
 /// Answers the request of a client on another host to check this one.
 #[must_use]
 pub fn check_for_client(project: &Project) -> Vec<u8> {
@@ -282,7 +312,7 @@ fn cache_file(kind: &str, key: &[u8]) -> Option<PathBuf> {
     )
 }
 
-/// Writes a file of the cache. Without it, the next command only takes longer.
+/// Writes a file of the cache. Without it, the next command has to ask the hosts again.
 fn remember(path: &Path, content: &[u8]) {
     let _ = path.parent().map(std::fs::create_dir_all);
     let _ = host_ops::file::replace_with(path, content, 0o600, false);

@@ -71,7 +71,7 @@ impl Site {
         Self::new(Engine::Local(dirs))
     }
 
-    /// Connects through `ssh` to the first host that can change stacks, or else to the first that answers. Blocks.
+    /// Connects through `ssh` to the only host of an address, or to a member of the cluster that it names. Blocks.
     pub fn over_ssh(address: &Address, find_logins: FindLogins) -> Outcome<Self> {
         let remote = Remote::open(address, find_logins)?;
         Ok(Self::new(Engine::Remote(Arc::new(remote))))

@@ -145,6 +145,19 @@ impl GroupView {
         }
     }
 
+    /// Returns the names of the voters that no longer count this manager as a member, if they are enough to be believed.
+    #[must_use]
+    pub fn removed_according_to(&self) -> Option<String> {
+        let refuses = |node: &NodeId| {
+            let problem = self.problems.get(node);
+            problem.is_some_and(|text| text == ManagerFault::RefusesThisManager.text())
+        };
+        let refusing = Vec::from_iter(self.voters().filter(refuses));
+        // A minority may merely have been offline when this one joined.
+        let is_removed = !refusing.is_empty() && refusing.len() * 2 >= self.voters().count();
+        is_removed.then(|| self.names(refusing))
+    }
+
     /// Checks that the group can accept changes.
     ///
     /// # Errors
@@ -160,14 +173,7 @@ impl GroupView {
         if failed.is_empty() || failed.len() * 2 < self.voters().count() {
             return Ok(());
         }
-        let refuses = |node: &&NodeId| {
-            let problem = self.problems.get(node);
-            problem.is_some_and(|text| text == ManagerFault::RefusesThisManager.text())
-        };
-        // A minority may merely have been offline when this one joined.
-        let refusing = Vec::from_iter(failed.iter().filter(refuses).copied());
-        if refusing.len() * 2 >= self.voters().count() {
-            let others = self.names(refusing);
+        if let Some(others) = self.removed_according_to() {
             return Err(Refusal::Conflict {
                 message: format!(
                     "according to {others}, this manager was removed from the cluster"

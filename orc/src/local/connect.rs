@@ -76,25 +76,34 @@ fn open(dirs: &Dirs, is_read_only: bool, user: Option<&str>) -> io::Result<UnixS
 
 async fn greet(dirs: &Dirs) -> Outcome<Greeting> {
     let site = Site::local(dirs.clone());
-    let is_able = async {
+    let greeting = async {
         let mut client = site.connect().await?;
-        Outcome::Ok(
-            !site.is_node()
-                || client
-                    .cluster()
-                    .await
-                    .is_ok_and(|cluster| cluster.group.check_quorum().is_ok()),
-        )
+        let mut greeting = Greeting {
+            data: dirs.data.clone(),
+            is_node: site.is_node(),
+            is_able: !site.is_node(),
+            has_docker: backend::docker_socket(dirs)?.is_some(),
+            ..Greeting::default()
+        };
+        if !greeting.is_node {
+            return Ok(greeting);
+        }
+        // Only a manager knows the state of its cluster.
+        let Ok(cluster) = client.cluster().await else {
+            greeting.cluster = client.describe().await.ok().map(|node| node.cluster);
+            return Ok(greeting);
+        };
+        let group = &cluster.group;
+        greeting.is_able = group.check_quorum().is_ok() && group.reachable_leader().is_some();
+        greeting.is_removed =
+            group.recovered_at.is_some() || group.removed_according_to().is_some();
+        greeting.nodes = Some(cluster.nodes.len());
+        greeting.cluster = Some(cluster.id);
+        Ok(greeting)
     };
-    let is_able = tokio::time::timeout(ENGINE_GREETING, is_able)
+    tokio::time::timeout(ENGINE_GREETING, greeting)
         .await
-        .doing(|| "the engine does not respond".to_owned())??;
-    Ok(Greeting {
-        data: dirs.data.clone(),
-        is_node: site.is_node(),
-        is_able,
-        has_docker: backend::docker_socket(dirs)?.is_some(),
-    })
+        .doing(|| "the engine does not respond".to_owned())?
 }
 
 /// Copies a stream. `io::copy` would use `splice`, which locks a pipe while it waits for a socket.

@@ -20,6 +20,7 @@ mod moves;
 mod outages;
 mod refusals;
 mod renewal;
+mod retired;
 mod returning;
 mod run;
 mod swarm;
