@@ -4,6 +4,7 @@
 mod api_socket;
 mod data_disk;
 mod failures;
+mod hidden_files;
 mod routes;
 mod sockets;
 mod volumes;

@@ -95,6 +95,16 @@ impl DataMount {
         }
     }
 
+    /// Records the directory that a container is about to start with, if another one is recorded.
+    fn record_replacement(&self, disk: &mut impl DataDisk) {
+        if let Some(DataRecord::Data(old)) = disk.record(&self.location)
+            && let Ok(Some(new)) = disk.identify(&self.location)
+            && !is_same(&old, &new)
+        {
+            disk.set_record(&self.location, &DataRecord::Data(new));
+        }
+    }
+
     fn describe(&self, loss: &Loss) -> String {
         let what = match loss {
             Loss::Replaced => "has been replaced by an empty directory",
@@ -121,7 +131,7 @@ impl DataMount {
 }
 
 /// A file server may know a creation time that its clients do not.
-fn is_same(old: &Directory, new: &Directory) -> bool {
+pub(crate) fn is_same(old: &Directory, new: &Directory) -> bool {
     let times = old.created_ns.zip(new.created_ns);
     old.inode == new.inode && times.is_none_or(|(old, new)| old == new)
 }
@@ -137,7 +147,7 @@ pub struct CheckData {
 }
 
 impl CheckData {
-    /// Checks the mounts, and forgets the data whose loss is accepted.
+    /// Checks the mounts, records the directories that replace others, and forgets the data whose loss is accepted.
     ///
     /// # Errors
     /// The container must not start.
@@ -145,6 +155,7 @@ impl CheckData {
         let mut warnings = Vec::new();
         for mount in &self.mounts {
             let Some(loss) = self.loss(disk, mount) else {
+                mount.record_replacement(disk);
                 continue;
             };
             if !self.accepts(&mount.place, &loss) {
@@ -207,17 +218,18 @@ pub struct RecordData {
 }
 
 impl RecordData {
-    /// Records the directories of the mounts. The record of lost data stays.
+    /// Records the directories of the mounts. Only [`CheckData`] lets another directory take the place of a recorded one.
     pub fn perform(&self, disk: &mut impl DataDisk) -> Outcome {
         let mut shared = Vec::new();
         for mount in &self.mounts {
             let old = disk.record(&mount.location);
-            if matches!(&old, Some(DataRecord::Data(old)) if mount.loss(disk, old).is_some()) {
-                continue;
-            }
             let Ok(Some(directory)) = disk.identify(&mount.location) else {
                 continue;
             };
+            // A container keeps the directory that it started with, even if its path now leads to another one.
+            if matches!(&old, Some(DataRecord::Data(old)) if !is_same(old, &directory)) {
+                continue;
+            }
             if let Some(key) = mount.key.as_ref().filter(|_| self.is_in_use) {
                 shared.push((key.clone(), directory.clone()));
             }

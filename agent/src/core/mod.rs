@@ -42,8 +42,8 @@ pub use action::{
     Action, ActionId, CheckOut, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome,
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
-pub(crate) use data_check::missing_disk;
 pub use data_check::{CheckData, DataDisk, DataRecord, RecordData};
+pub(crate) use data_check::{is_same, missing_disk};
 pub use endpoints::routes::RoutePlan;
 pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
 

@@ -39,7 +39,7 @@ impl Tools {
 pub(crate) struct HostDisk(pub(crate) Volumes);
 
 impl HostDisk {
-    fn path(&self, location: &Location) -> PathBuf {
+    pub(super) fn path(&self, location: &Location) -> PathBuf {
         let path = match location {
             Location::Host(path) => PathBuf::from(path),
             Location::Volume(name, inner) => self

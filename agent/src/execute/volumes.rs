@@ -6,7 +6,7 @@ use cluster::{Bundle, FoundVolume, VolumeName};
 use images::volume::{Checkout, Volumes};
 use images::{Error, ImageStore};
 
-use super::{ActionResult, Executor, Tools, image_failure};
+use super::{ActionResult, Executor, HostDisk, Tools, image_failure};
 use crate::blobs::copy_bundle;
 use crate::chain;
 use crate::core::{CheckOut, Failure, FailureKind, Outcome};
@@ -79,8 +79,12 @@ impl Tools {
     }
 
     pub(super) async fn remove_volume(&self, name: String) -> ActionResult {
-        self.on_disk(move |volumes| volumes.remove(&name).map(|_| Outcome::Done))
-            .await
+        self.on_disk(move |volumes| {
+            HostDisk(volumes)
+                .remove_volume(&name)
+                .map(|()| Outcome::Done)
+        })
+        .await
     }
 
     pub(super) async fn copy_bundle(&self, name: String, parts: Vec<String>) -> ActionResult {

@@ -7,13 +7,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use backup::{Source, View};
+use cluster::VolumeName;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Mark, Save, Saved, Snapshot, data_id};
+use cluster::jobs::{Location, Mark, Save, Saved, Snapshot, data_id};
 use images::volume::{TRACKED, Volume, directory_id};
 use runtime::{ContainerConfig, Found, FoundState, Mount, MountSource};
 use tokio::task::block_in_place;
 
 use super::{Done, Failure, Work, failed};
+use crate::execute::HostDisk;
 use crate::replaced_mounts::{MountPoints, source_of};
 
 /// The data that a backup saves.
@@ -57,6 +59,9 @@ impl Work {
             // A dump comes from the container, so it has the right data.
             if *lacks_writes && !is_dumped {
                 return Err(self.replaced_mount(target, source));
+            }
+            if !is_dumped {
+                self.check_in_place(source)?;
             }
             labels.mounts.push(Saved {
                 target: target.clone(),
@@ -117,6 +122,17 @@ impl Work {
             });
         }
         Ok(mounts)
+    }
+
+    /// Refuses to save other files in place of those of a volume, also if its container is stopped.
+    fn check_in_place(&self, source: &Source) -> Done<()> {
+        let Some((volume, subpath)) = self.volume_of(source) else {
+            return Ok(());
+        };
+        let subpath = subpath.to_string_lossy().into_owned();
+        let location = Location::Volume(VolumeName(volume.name), subpath);
+        let disk = HostDisk(self.node.volumes.clone());
+        block_in_place(|| disk.check_in_place(&location)).map_err(failed)
     }
 
     fn replaced_mount(&self, target: &str, source: &Source) -> Failure {

@@ -355,7 +355,7 @@ impl Node for NodeService {
         request: Request<Streaming<VolumeSendRequest>>,
     ) -> Answer<Self::VolumeSendStream> {
         Ok(Response::new(volumes::send(
-            self.volumes.clone(),
+            self.clone(),
             request.into_inner(),
         )))
     }

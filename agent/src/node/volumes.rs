@@ -5,8 +5,10 @@ use std::path::Path;
 
 use api::chunks::ChunkWriter;
 use api::node::{Done, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest};
-use cluster::Bundle;
-use images::volume::{Sender, Volumes, export, has_written_files};
+use cluster::jobs::Location;
+use cluster::{Bundle, VolumeName};
+use images::volume::{Sender, Volume, Volumes, export, has_written_files};
+use runtime::FoundState;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,6 +19,7 @@ use crate::chain;
 use crate::core::DataDisk;
 use crate::execute::HostDisk;
 use crate::limits::STREAM_PARTS;
+use crate::replaced_mounts::{MountPoints, source_of};
 
 /// Answers from a thread that may block. Its error ends the stream.
 fn from_thread<T: Send + 'static>(
@@ -35,7 +38,7 @@ fn failed(error: impl std::error::Error) -> Status {
 }
 
 pub(super) fn send(
-    volumes: Volumes,
+    node: NodeService,
     mut requests: Streaming<VolumeSendRequest>,
 ) -> Answers<VolumeChunk> {
     from_thread(move |answers| {
@@ -46,9 +49,7 @@ pub(super) fn send(
             is_last,
         }) = Handle::current().block_on(requests.message())?
         {
-            let volume = volumes.get(&name).map_err(failed)?.ok_or_else(|| {
-                Status::not_found(format!("volume `{name}` is not on the disk of its node"))
-            })?;
+            let volume = find_in_place(&node, &name)?;
             let chunks = ChunkWriter::new(answers.clone(), |data| Ok(VolumeChunk { data }));
             let sent = if is_move {
                 sender.send_pass(&volume.path, is_last, chunks)
@@ -62,6 +63,38 @@ pub(super) fn send(
         }
         Ok(())
     })
+}
+
+/// Returns a volume whose path leads to its data.
+fn find_in_place(node: &NodeService, name: &str) -> Result<Volume, Status> {
+    let volume = node.volumes.get(name).map_err(failed)?.ok_or_else(|| {
+        let directory = node.volumes.path().display();
+        Status::not_found(format!("volume `{name}` is not on the disk of its node; check that the right disk is mounted for `{directory}/{name}`"))
+    })?;
+    let location = Location::Volume(VolumeName(name.to_owned()), String::new());
+    let checked = HostDisk(node.volumes.clone()).check_in_place(&location);
+    checked.map_err(Status::failed_precondition)?;
+    // The records do not show what a running container has mounted, for example if it has outlived an engine.
+    let containers = Handle::current().block_on(node.runtime.list());
+    for container in containers.map_err(failed)? {
+        let FoundState::Running(started) = container.state else {
+            continue;
+        };
+        for mount in &container.config.mounts {
+            if source_of(mount).is_none_or(|source| !source.root.starts_with(&volume.path)) {
+                continue;
+            }
+            let points = MountPoints::read(started.pid);
+            let lacks_writes = |part| points.may_lack_writes(part, started.started_at_ms);
+            if points.replaced(mount).iter().any(lacks_writes) {
+                return Err(Status::failed_precondition(format!(
+                    "a container still uses the files that were at `{}` when it started; put them back, for example by unmounting the disk there, or restart its service to use the files that are there now",
+                    volume.path.display()
+                )));
+            }
+        }
+    }
+    Ok(volume)
 }
 
 pub(super) fn receive(node: NodeService, mut parts: Streaming<VolumePart>) -> Answers<Done> {
@@ -94,7 +127,7 @@ pub(super) fn receive(node: NodeService, mut parts: Streaming<VolumePart>) -> An
     })
 }
 
-/// Refuses to replace files without permission, or under a container.
+/// Refuses to replace files without permission, under a container, or under a mounted disk.
 fn check_unused(
     node: &NodeService,
     VolumePart {
@@ -128,6 +161,11 @@ fn check_unused(
             )),
         );
     }
+    if let Some(point) = HostDisk(node.volumes.clone()).mount_in_volume(name) {
+        let point = point.display();
+        let message = format!("a disk is mounted at `{point}` on the receiving node");
+        return refuse(&message, Some(&format!("run `umount {point}` there first")));
+    }
     match !replace
         && node
             .volumes
@@ -158,7 +196,7 @@ pub(super) fn is_written(
             let Some(found) = found.filter(|found| found.starts_with(&top)) else {
                 return Ok(false);
             };
-            let location = cluster::jobs::Location::Host(found.to_string_lossy().into_owned());
+            let location = Location::Host(found.to_string_lossy().into_owned());
             return Ok(!HostDisk(volumes.clone()).is_empty(&location));
         }
         has_written_files(&volume.path, &Path::new(Bundle::ROOT).join(path)).map_err(failed)

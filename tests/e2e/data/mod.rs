@@ -1,5 +1,6 @@
 //! Data stays: only commands that say so delete it, and no service starts without it.
 
+mod covered;
 mod directories;
 mod followed;
 mod homes;

@@ -1,0 +1,223 @@
+//! Keeps operations on a volume from trusting its path, at which a later mount may show other files. Everything here blocks.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use cluster::jobs::Location;
+use cluster::{Directory, VolumeName};
+use images::volume::device;
+use rustix::mount::{OpenTreeFlags, open_tree};
+
+use super::HostDisk;
+use crate::core::{DataDisk, DataRecord, is_same};
+
+const USE_VISIBLE: &str = "or start a service on the volume to use the files that are there now";
+
+impl HostDisk {
+    /// Checks that a location shows the directory that containers have used, or a complete copy of it.
+    ///
+    /// # Errors
+    /// Returns the cause and the ways forward.
+    pub(crate) fn check_in_place(&self, location: &Location) -> Result<(), String> {
+        let path = real_path(&self.path(location));
+        let recorded = match self.record(location) {
+            Some(DataRecord::Data(directory)) => Some(directory),
+            _ => None,
+        };
+        let visible = self.identify(location).ok().flatten();
+        let is_recorded =
+            matches!((&recorded, &visible), (Some(old), Some(new)) if is_same(old, new));
+        let points = mount_points();
+        for point in &points {
+            let hides_data = match &recorded {
+                _ if *point != path && point.starts_with(&path) => hides_files(point, point),
+                // Containers have used the visible directory since it was mounted.
+                _ if is_recorded || !path.starts_with(point) => false,
+                Some(recorded) => self.hides_recorded(point, &path, recorded),
+                None => *point == path && hides_files(point, &path),
+            };
+            if hides_data {
+                let remedy = match path.starts_with(point) {
+                    true => USE_VISIBLE,
+                    false => "and move these files onto it before you mount it again",
+                };
+                let point = point.display();
+                return Err(format!(
+                    "the disk at `{point}` hides files of the volume, and has no copy of them; unmount it with `umount {point}`, {remedy}"
+                ));
+            }
+        }
+        match recorded {
+            Some(recorded) if !is_recorded => self.check_replacement(location, &recorded, &points),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether a mount covers the recorded directory, of which `path` shows no complete copy.
+    fn hides_recorded(&self, point: &Path, path: &Path, recorded: &Directory) -> bool {
+        // Two disks at one mount point hide the lower one even from `Hidden`.
+        if point == Path::new(&recorded.disk) && point.parent().is_some() {
+            return mount_points()
+                .iter()
+                .filter(|other| *other == point)
+                .count()
+                > 1;
+        }
+        let Ok(hidden) = Hidden::open(point, path) else {
+            // In rootless mode, the kernel may not show what a mount hides.
+            return point == path;
+        };
+        let found = self.identify(&Location::Host(hidden.path.display().to_string()));
+        matches!(found, Ok(Some(found)) if is_same(recorded, &found))
+            && !is_copied(&hidden.path, path).unwrap_or(false)
+    }
+
+    /// Checks a directory that is not the recorded one, and that hides no data.
+    fn check_replacement(
+        &self,
+        location: &Location,
+        recorded: &Directory,
+        points: &[PathBuf],
+    ) -> Result<(), String> {
+        let (path, disk) = (real_path(&self.path(location)), &recorded.disk);
+        if path.starts_with(disk) && !self.is_mounted(disk) && !points.contains(&disk.into()) {
+            return Err(format!(
+                "the data of the volume is on a disk that is not mounted at `{disk}`; mount it, {USE_VISIBLE}"
+            ));
+        }
+        if self.is_empty(location) {
+            return Err(format!(
+                "`{}` had files, and has been replaced by an empty directory; put them back, {USE_VISIBLE}",
+                path.display()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns a mount point that keeps the directory of a volume from being replaced.
+    pub(crate) fn mount_in_volume(&self, name: &str) -> Option<PathBuf> {
+        let directory = real_path(&self.0.path().join(name));
+        mount_points()
+            .into_iter()
+            .find(|point| point.starts_with(&directory))
+    }
+
+    /// Removes a volume, but not the files of the disks that are mounted in it. Files that these disks hide, and lack a
+    /// copy of, were never seen by a move or by the user, so they become a new volume.
+    pub(super) fn remove_volume(&self, name: &str) -> images::Result<()> {
+        let location = Location::Volume(VolumeName(name.to_owned()), String::new());
+        let path = real_path(&self.path(&location));
+        let mut points = mount_points();
+        points.retain(|point| point.starts_with(&path));
+        // The mounts inside of a volume's `device` go with it.
+        if points.contains(&path) {
+            points = vec![path.clone()];
+        }
+        let has_hidden_files = points.iter().any(|point| hides_files(point, point));
+        let failed = |doing| {
+            let path = path.clone();
+            move |source| images::Error::File {
+                doing,
+                path,
+                source,
+            }
+        };
+        for point in points.iter().rev() {
+            device::detach(point).map_err(failed("cannot unmount a disk in"))?;
+        }
+        if has_hidden_files {
+            let mut new_name = format!("hidden-{}-{name}", api::now_ms());
+            new_name.truncate(images::limits::VOLUME_NAME_BYTES);
+            let kept = self.0.create(&new_name, &Default::default())?;
+            fs::rename(&path, &kept.path).map_err(failed("cannot keep the files of"))?;
+            tracing::warn!(
+                "a disk was hiding files of volume `{name}`; they are now in volume `{new_name}`"
+            );
+        }
+        self.0.remove(name).map(drop)
+    }
+}
+
+/// Returns the mount points of the host, except the triggers of an automounter, which lie below the real mounts.
+fn mount_points() -> Vec<PathBuf> {
+    let mounts = host_ops::mounts::list().into_iter().flatten();
+    let mounts = mounts.filter(|mount| mount.fs_type != "autofs");
+    mounts.map(|mount| mount.mount_point).collect()
+}
+
+/// Resolves the links above a path. The path itself may be on a file server that is down.
+fn real_path(path: &Path) -> PathBuf {
+    let resolve = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    resolve().unwrap_or_else(|| path.to_owned())
+}
+
+/// Returns whether a mount is known to hide files at `path`, of which it has no copy.
+fn hides_files(point: &Path, path: &Path) -> bool {
+    Hidden::open(point, path).is_ok_and(|hidden| !is_copied(&hidden.path, path).unwrap_or(false))
+}
+
+/// What a path would lead to without a mount.
+struct Hidden {
+    /// Valid as long as `_tree` is open.
+    path: PathBuf,
+    _tree: OwnedFd,
+}
+
+impl Hidden {
+    fn open(point: &Path, path: &Path) -> io::Result<Self> {
+        let parent = point.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        let below = path.strip_prefix(parent).map_err(io::Error::other)?;
+        // A clone that is not recursive has none of the mounts below its top.
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        let tree = open_tree(rustix::fs::CWD, parent, flags)?;
+        let path = Path::new(&format!("/proc/self/fd/{}", tree.as_raw_fd())).join(below);
+        Ok(Self { path, _tree: tree })
+    }
+}
+
+/// Returns whether each regular file in `original` is also in `copy`.
+fn is_copied(original: &Path, copy: &Path) -> io::Result<bool> {
+    let mut unvisited = vec![(original.to_owned(), copy.to_owned())];
+    while let Some((original, copy)) = unvisited.pop() {
+        let found = match original.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            found => found?,
+        };
+        if found.is_dir() {
+            for entry in fs::read_dir(&original)? {
+                let entry = entry?;
+                unvisited.push((entry.path(), copy.join(entry.file_name())));
+            }
+        } else if found.is_file() && !is_same_file(&original, &found, &copy)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn is_same_file(original: &Path, found: &fs::Metadata, copy: &Path) -> io::Result<bool> {
+    let Ok(other) = copy.symlink_metadata() else {
+        return Ok(false);
+    };
+    if !other.is_file() || other.len() != found.len() {
+        return Ok(false);
+    }
+    // `cp -a` and `rsync -a` keep the time, which spares reading a large volume.
+    if (other.mtime(), other.mtime_nsec()) == (found.mtime(), found.mtime_nsec()) {
+        return Ok(true);
+    }
+    let (mut original, mut copy) = (BufReader::new(File::open(original)?), File::open(copy)?);
+    let mut buffer = Vec::new();
+    while let part @ [_, ..] = original.fill_buf()? {
+        buffer.resize(part.len(), 0);
+        copy.read_exact(&mut buffer)?;
+        if buffer != part {
+            return Ok(false);
+        }
+        original.consume(buffer.len());
+    }
+    Ok(true)
+}
