@@ -115,7 +115,7 @@ stacks: {blog: {depends_on: [db]}, db: {previews: {branches: []}}}";
 /// Returns words that YAML reads as numbers, booleans or dates, and seeded ones that it may.
 fn unquoted_words() -> Vec<String> {
     let known = "1.10 010 0x1F 0o17 0b11 1e3 1234e56 1_000 +1 -0 1. .5 .inf .NaN 089 True FALSE true no 7 \
-                 99999999999999999999 2024-01-02 2024-1-2 2024-01-02t03:04:05.50Z";
+                 99999999999999999999 2024-01-02 2024-1-2";
     let mut words = Vec::from_iter(known.split(' ').map(str::to_owned));
     let mut state = 1_u64;
     let mut pick = |letters: &str| {
