@@ -28,4 +28,6 @@ pub mod peer;
 #[cfg(target_os = "linux")]
 pub mod process;
 #[cfg(target_os = "linux")]
+pub mod space;
+#[cfg(target_os = "linux")]
 pub mod user_namespace;
