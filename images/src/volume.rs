@@ -178,14 +178,11 @@ impl Volumes {
         let data = dir.join(DATA);
         // Unmount first, so that only the volume is deleted, and not the content of a mounted device.
         device::detach(&data).map_err(Error::file("cannot unmount", &data))?;
-        let trash = self.temporary()?.keep();
-        let existed = match fs::rename(&dir, trash.join(DATA)) {
-            Ok(()) => true,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            Err(error) => return Err(Error::file("cannot remove", &dir)(error)),
-        };
-        delete(&trash)?;
-        Ok(existed)
+        match host_ops::space::move_to_trash(&dir, &self.dir, REMOVED_PREFIX) {
+            Ok(trash) => delete(&trash).map(|()| true),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(Error::file("cannot remove", &dir)(error)),
+        }
     }
 
     /// Returns the volumes with stored data, except the known ones. Skips those that cannot be read.

@@ -161,7 +161,11 @@ impl ImageStore {
         for entry in fs::read_dir(tmp).map_err(Error::file("cannot list", tmp))? {
             let entry = entry.map_err(Error::file("cannot list", tmp))?;
             if entry.file_name().to_string_lossy().starts_with("gone-") {
-                match fs::remove_dir_all(entry.path()) {
+                let removed = match entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    true => fs::remove_dir_all(entry.path()),
+                    false => fs::remove_file(entry.path()),
+                };
+                match removed {
                     // Another sweep has deleted it.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                     other => other.map_err(Error::file("cannot remove", &entry.path()))?,

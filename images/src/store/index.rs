@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use host_ops::space::spare;
 use serde::{Deserialize, Serialize};
 
 use crate::blobs::Blob;
@@ -119,10 +120,10 @@ impl Index {
         Ok(index)
     }
 
-    /// Replaces the file atomically and durably.
+    /// Replaces the file atomically and durably. On a full disk, that works unless the index has grown.
     pub(super) fn write(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_vec(self).map_err(|e| Error::malformed("image index", e))?;
-        replace(path, &text)
+        spare::replace(path, &text, true).map_err(Error::file("cannot write", path))
     }
 
     /// Sets a name. Unless its image comes from a registry, it replaces all variants, too.
@@ -202,31 +203,5 @@ impl Index {
             .flat_map(|record| &record.layers)
             .map(|layer| layer.chain.clone())
             .collect()
-    }
-}
-
-/// Replaces a file atomically and durably.
-pub(super) fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    host_ops::file::replace(path, content).map_err(Error::file("cannot write", path))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn concurrent_replacements_of_a_file_all_succeed() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("file");
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = (0..8)
-                .map(|_| scope.spawn(|| replace(&path, b"content")))
-                .collect();
-            for thread in threads {
-                thread.join().unwrap().unwrap();
-            }
-        });
-        assert_eq!(std::fs::read(&path).unwrap(), b"content");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

@@ -85,6 +85,10 @@ impl Journal {
         !self.path.exists()
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        fs::metadata(&self.path).map_or(0, |file| file.len())
+    }
+
     /// Removes the content, which the index file contains now.
     pub(super) fn clear(&self) -> Result<()> {
         self.has_results.store(false, Ordering::Relaxed);
@@ -100,7 +104,7 @@ impl Journal {
     fn append(&self, addition: &Addition) -> Result<bool> {
         let failed = Error::file("cannot write", &self.path);
         let mut text = String::new();
-        let length = fs::metadata(&self.path).map_or(0, |file| file.len());
+        let length = self.bytes();
         if length == 0 {
             text = boot_id() + "\n";
         }
@@ -208,6 +212,7 @@ impl ImageStore {
         let mut index = locked(&self.inner.index);
         let is_full = self.inner.journal.append(&addition)?;
         addition.apply(&mut index);
+        self.prepare_spare_index();
         self.inner.changed.send_replace(());
         if is_full {
             self.write_index(&index)?;

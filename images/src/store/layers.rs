@@ -153,12 +153,7 @@ impl Layers {
             {
                 continue;
             }
-            let trash = tempfile::Builder::new()
-                .prefix("gone-")
-                .tempdir_in(&self.tmp)
-                .map_err(Error::file("cannot create a directory in", &self.tmp))?
-                .keep();
-            fs::rename(&path, trash.join("layer"))
+            host_ops::space::move_to_trash(&path, &self.tmp, "gone-")
                 .map_err(Error::file("cannot move away", &path))?;
         }
         Ok(())

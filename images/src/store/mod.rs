@@ -3,11 +3,12 @@
 //! ```text
 //! <data_dir>/images/
 //!   index.json          names and images; written last, and replaced atomically
+//!   index.spare         takes the place of index.json on a full disk
 //!   journal             results of build steps that index.json does not have yet
 //!   blobs/sha256/<hex>  configurations and compressed layers with checked digests
 //!   blobs/partial/<hex> incomplete downloads, which the next pull continues
 //!   layers/<chain>/fs   unpacked layers, which overlayfs mounts
-//!   tmp/                deleted at each start
+//!   tmp/                emptied at each start
 //!   lock                locked by the process that has the store open
 //! ```
 
@@ -88,10 +89,7 @@ impl ImageStore {
         fs::set_permissions(&dir, Permissions::from_mode(0o700))
             .map_err(Error::file("cannot protect", &dir))?;
         let lock = lock(&dir)?;
-        if tmp.exists() {
-            fs::remove_dir_all(&tmp).map_err(Error::file("cannot empty", &tmp))?;
-        }
-        fs::create_dir(&tmp).map_err(Error::file("cannot create", &tmp))?;
+        empty(&tmp).map_err(Error::file("cannot empty", &tmp))?;
         let index_file = dir.join("index.json");
         let mut index = Index::read(&index_file)?;
         let store = ImageStore {
@@ -113,6 +111,7 @@ impl ImageStore {
             }),
         };
         store.remove_unsynced()?;
+        store.prepare_spare_index();
         crate::owners::restore(&dir)
             .map_err(Error::file("cannot restore the owners of files in", &dir))?;
         Ok(store)
@@ -247,7 +246,18 @@ impl ImageStore {
             self.inner.layers.sync()?;
         }
         index.write(&self.inner.index_file)?;
-        self.inner.journal.clear()
+        self.inner.journal.clear()?;
+        self.prepare_spare_index();
+        Ok(())
+    }
+
+    /// Allocates the space that removing an image needs: that of an index which includes the journal.
+    fn prepare_spare_index(&self) {
+        let index_file = &self.inner.index_file;
+        let index_bytes = fs::metadata(index_file).map_or(0, |file| file.len());
+        let journal_bytes = self.inner.journal.bytes();
+        // An image that has lost its name gets an entry that the journal does not show.
+        host_ops::space::spare::prepare(index_file, index_bytes + 2 * journal_bytes);
     }
 }
 
@@ -280,6 +290,19 @@ impl Found {
 #[must_use]
 pub fn is_demo(reference: &Reference) -> bool {
     units::is_built_in_image(&reference.to_string())
+}
+
+/// Creates a directory, or deletes its content. It stays, because a full disk has no room for a new one.
+fn empty(dir: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(dir)?;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        match entry.file_type()?.is_dir() {
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    Ok(())
 }
 
 fn lock(dir: &Path) -> Result<File> {
