@@ -16,6 +16,9 @@ pub(crate) struct Bundle {
     pub(crate) config: ContainerConfig,
     pub(crate) joined: Vec<JoinedNamespace>,
     pub(crate) root: OverlayMount,
+    /// The path of the engine's descriptor for the mount of `root` that the previous run has used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept_root: Option<PathBuf>,
     /// The images of image mounts, by mount index.
     pub(crate) images: Vec<(usize, OverlayMount)>,
     pub(crate) durable: PathBuf,

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use host_ops::space::spare;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -183,8 +184,19 @@ pub(crate) fn cgroup_parent_of(engine_id: &str, requested: Option<&str>) -> Stri
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T, durable: bool) -> Result<()> {
     let bytes = serde_json::to_vec(value)
         .map_err(Error::system(format!("cannot encode {}", path.display())))?;
-    host_ops::file::replace_with(path, &bytes, 0o600, durable)
-        .map_err(Error::file("cannot write", path))
+    spare::replace(path, &bytes, durable).map_err(Error::file("cannot write", path))
+}
+
+/// Lets the next [`write_json`] of a small record succeed on a full disk.
+pub(crate) fn prepare_record(path: &Path) {
+    spare::prepare(path, crate::limits::RECORD_BYTES);
+}
+
+/// Removes a record, and keeps its space for the next one. A missing record is not an error.
+pub(crate) fn retire_record(path: &Path) -> Result<()> {
+    spare::retire(path).map_err(Error::file("cannot remove", path))?;
+    prepare_record(path);
+    Ok(())
 }
 
 /// Reads a JSON file. Returns `None` if it does not exist.

@@ -46,7 +46,11 @@ fn file(run_dir: &Path) -> PathBuf {
 /// Replaces the lease. `None` lets all containers run without a limit.
 pub(crate) fn set(run_dir: &Path, lease: Option<&Lease>) -> Result<()> {
     match lease {
-        Some(lease) => container_dirs::write_json(&file(run_dir), lease, false),
+        Some(lease) => {
+            container_dirs::write_json(&file(run_dir), lease, false)?;
+            container_dirs::prepare_record(&file(run_dir));
+            Ok(())
+        }
         None => container_dirs::remove_file(&file(run_dir)),
     }
 }

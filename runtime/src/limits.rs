@@ -88,3 +88,7 @@ pub(crate) const FENCE_CHECK: Duration = Duration::from_millis(20);
 pub(crate) const FENCE_LONGEST: Duration = Duration::from_secs(60);
 /// How often their requests are aborted if the shim cannot tell whether any are left.
 pub(crate) const FENCE_BLIND_ABORTS: usize = 250;
+/// The space that is allocated in advance for the record of a start, an exit or a lease.
+pub(crate) const RECORD_BYTES: u64 = 4_096;
+/// A container that fails within this time is expected to fail again.
+pub(crate) const SHORT_RUN_MS: u64 = 10_000;

@@ -15,6 +15,7 @@ mod host_files;
 mod inner;
 mod inspect;
 mod join;
+mod kept_roots;
 mod launch;
 mod lend;
 mod memory;

@@ -235,6 +235,7 @@ mod tests {
                 upper: "/u".into(),
                 work: "/w".into(),
             },
+            kept_root: None,
             durable: "/data/c".into(),
             logs: "/data/c/log".into(),
             run: "/run/c".into(),

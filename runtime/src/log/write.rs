@@ -116,7 +116,10 @@ impl Writer {
 
     /// Writes all collected records at once.
     fn flush(&mut self, batch: &mut Vec<u8>) -> io::Result<()> {
-        self.file.write_all(batch)?;
+        // On a full disk, an incomplete record would run into the next one.
+        self.file
+            .write_all(batch)
+            .inspect_err(|_| drop(self.file.set_len(self.length)))?;
         self.length += batch.len() as u64;
         batch.clear();
         Ok(())

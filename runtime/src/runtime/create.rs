@@ -84,6 +84,12 @@ pub(super) fn create(inner: &Inner, entry: &Entry, config: ContainerConfig) -> R
         };
     }
     super::abilities::check_limits(&config.resources, &inner.config.abilities)?;
+    drop(inner.kept_roots.take(&config.id));
+    // A container gets its files again after a reboot. A new one would never return the space.
+    let _loan = match previous {
+        Some(_) => host_ops::space::reserve::borrow(&inner.config.data_dir),
+        None => None,
+    };
     // Replicas are created at the same time, and each must see the choices of the others.
     let turn = gpus::are_wanted(&config).then(|| inner.choosing_gpus.lock());
     let gpus = match turn.is_some() {
@@ -206,6 +212,7 @@ pub(super) fn remove(inner: &Inner, id: &str) -> Result<Option<String>> {
         stored(&directories)?.and_then(|stored| stored.config.cgroup_parent),
         inner.cgroup(id)?,
     );
+    drop(inner.kept_roots.take(id));
     // Removed first, so that a crash during the rest does not leave an incomplete container.
     container_dirs::remove_file(&directories.config())?;
     clean_up(&directories, &cgroup)?;

@@ -32,6 +32,7 @@ pub(super) struct Inner {
     pub(super) containers: Mutex<BTreeMap<String, Arc<Entry>>>,
     pub(super) volume_mounts: VolumeMounts,
     pub(super) held: super::held::Held,
+    pub(super) kept_roots: super::kept_roots::KeptRoots,
     /// Whether this engine has loaded the default AppArmor profile.
     pub(super) has_profile: Mutex<bool>,
     pub(super) choosing_gpus: Mutex<()>,
@@ -77,6 +78,7 @@ impl Inner {
             containers: Mutex::default(),
             volume_mounts: VolumeMounts::default(),
             held: Mutex::default(),
+            kept_roots: Default::default(),
             choosing_gpus: Mutex::default(),
             has_profile: Mutex::default(),
             starting: RwLock::default(),

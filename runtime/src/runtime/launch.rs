@@ -1,15 +1,17 @@
 //! Starts a container: launches its shim, and waits for the result on a pipe.
 
 use std::fs::File;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 
+use host_ops::space;
 use tokio::io::AsyncReadExt;
 
 use super::watch::{Entry, clean_up, watch};
-use super::{Inner, apparmor, blocking, create, join, oci_runtime};
+use super::{Inner, apparmor, blocking, create, join, kept_roots, oci_runtime};
 use crate::bundle::{Bundle, Launched};
 use crate::config::ContainerConfig;
 use crate::container_dirs;
@@ -24,10 +26,47 @@ pub(super) async fn start(inner: &Arc<Inner>, entry: &Arc<Entry>) -> Result<Star
     if matches!(*entry.state.borrow(), FoundState::Running(_)) {
         return Err(Error::AlreadyRunning { id });
     }
+    let keeps_root = inner.kept_roots.is_wanted_after(&entry.state.borrow());
+    let (kept_root, loan, exit_delay) = {
+        let (inner, id) = (inner.clone(), id.clone());
+        blocking(move || {
+            let kept_root = inner.kept_roots.take(&id);
+            let needs_space = kept_root.is_none() || space::is_full(&inner.config.run_dir);
+            let loan = needs_space.then(|| space::reserve::borrow(&inner.config.data_dir));
+            let loan = loan.flatten();
+            let exit_delay =
+                (keeps_root || loan.is_some()).then(|| kept_roots::delay_exit(&inner, &id));
+            Ok((kept_root, loan, exit_delay))
+        })
+        .await?
+    };
+    let root_path = kept_root
+        .as_ref()
+        .map(|root| format!("/proc/{}/fd/{}", std::process::id(), root.as_raw_fd()).into());
+    let started = launch(inner, entry, root_path).await;
+    let (inner, is_running) = (inner.clone(), started.is_ok());
+    blocking(move || {
+        if is_running && exit_delay.is_some() {
+            kept_roots::keep(&inner, &id);
+        }
+        drop((kept_root, loan, exit_delay));
+        Ok(())
+    })
+    .await?;
+    started
+}
+
+async fn launch(
+    inner: &Arc<Inner>,
+    entry: &Arc<Entry>,
+    kept_root: Option<PathBuf>,
+) -> Result<Started> {
+    let id = entry.id.clone();
     let (mut child, report) = {
         let (inner, early_attach) = (inner.clone(), entry.replace_early_attach(None));
         blocking(move || {
-            spawn(&inner, &id, early_attach).inspect_err(|_| inner.volume_mounts.release(&id))
+            spawn(&inner, &id, early_attach, kept_root)
+                .inspect_err(|_| inner.volume_mounts.release(&id))
         })
         .await?
     };
@@ -67,9 +106,15 @@ async fn read_launch_result(report: OwnedFd) -> Option<Launched> {
 }
 
 /// Prepares a start, and spawns the shim. Returns it with the pipe on which it reports the result.
-fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(Child, OwnedFd)> {
+fn spawn(
+    inner: &Inner,
+    id: &str,
+    early_attach: Option<UnixStream>,
+    kept_root: Option<PathBuf>,
+) -> Result<(Child, OwnedFd)> {
     let directories = inner.directories(id);
-    let bundle = resolve_bundle(inner, id)?;
+    let mut bundle = resolve_bundle(inner, id)?;
+    bundle.kept_root = kept_root;
     super::host_files::renew(&directories, &bundle.config)?;
     inner.volume_mounts.acquire(&bundle.config)?;
     // A killed shim may have left a cgroup, and a container must not start in an old one.
@@ -77,8 +122,8 @@ fn spawn(inner: &Inner, id: &str, early_attach: Option<UnixStream>) -> Result<(C
     container_dirs::write_json(&directories.bundle(), &bundle, false)?;
     create_parent_cgroups(inner, bundle.config.cgroup_parent.as_deref())?;
     // Removes the record of the previous run. The container counts as created until its shim writes the next one.
-    container_dirs::remove_file(&directories.started())?;
-    container_dirs::remove_file(&directories.exit())?;
+    container_dirs::retire_record(&directories.started())?;
+    container_dirs::retire_record(&directories.exit())?;
     let log = File::create(directories.shim_log())
         .map_err(Error::file("cannot create", &directories.shim_log()))?;
     let mut child = inner
@@ -139,6 +184,7 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
         config: stored.config,
         joined,
         root: stored.root,
+        kept_root: None,
         images: stored.images,
         durable: directories.durable.clone(),
         logs,
@@ -196,7 +242,7 @@ fn clean_up_failed_start(inner: &Inner, entry: &Entry, launched: Option<Launched
     if let Err(error) = cleaned {
         tracing::warn!("{}", crate::error::chain(&error));
     }
-    let _ = container_dirs::remove_file(&directories.started());
+    let _ = container_dirs::retire_record(&directories.started());
     inner.volume_mounts.release(&id);
     match launched {
         Some(Launched::Failed(failure)) => match failure.code {

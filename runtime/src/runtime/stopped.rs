@@ -47,6 +47,7 @@ pub(super) fn mount_tree(inner: &Inner, id: &str) -> Result<OwnedFd> {
             }
         }
     }
+    drop(inner.kept_roots.take(id));
     inner.volume_mounts.acquire(&stored.config)?;
     // The mounts are in a namespace that ends with this thread, so none can remain.
     let mounted = std::thread::scope(|scope| {

@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
 use host_ops::mounts::{self, MountOptFields};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 use rustix::mount::{
     MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_change, move_mount,
@@ -31,7 +31,7 @@ pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<O
     let directories = bundle.directories();
     let rootfs = directories.rootfs();
     fs::create_dir_all(&rootfs).map_err(Error::file("cannot create", &rootfs))?;
-    mount_overlay(&bundle.root, &rootfs, mapping)?;
+    mount_writable_root(bundle, &rootfs, mapping)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(&rootfs, flags, Mode::empty())
         .map_err(Error::file("cannot open", &rootfs))?;
@@ -88,6 +88,34 @@ pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<O
         }
     }
     Ok(root)
+}
+
+/// Attaches the mount that the engine has kept, or else mounts the overlay.
+fn mount_writable_root(
+    bundle: &Bundle,
+    target: &Path,
+    mapping: Option<&Mapping>,
+) -> Result<(), Failure> {
+    if let Some(kept) = &bundle.kept_root
+        && move_mount(
+            CWD,
+            kept,
+            CWD,
+            target,
+            MoveMountFlags::MOVE_MOUNT_F_SYMLINKS,
+        )
+        .is_ok()
+    {
+        return Ok(());
+    }
+    mount_overlay(&bundle.root, target, mapping)?;
+    // Without space for its work directory, the overlay is read-only, and would stay so after space is freed.
+    let is_read_only = rustix::fs::statvfs(target)
+        .is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
+    if is_read_only && host_ops::space::is_full(&bundle.root.work) {
+        return Err(Error::file("cannot write to", &bundle.root.work)(Errno::NOSPC).into());
+    }
+    Ok(())
 }
 
 fn mount_overlay(

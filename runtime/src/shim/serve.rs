@@ -38,6 +38,7 @@ pub(super) struct Running {
     started: Started,
     cgroup: Cgroup,
     log: Writer,
+    has_lost_output: bool,
     stdout: Option<OwnedFd>,
     stderr: Option<OwnedFd>,
     stdin: Option<BufferedPipe>,
@@ -101,6 +102,7 @@ impl Running {
             started,
             cgroup,
             log,
+            has_lost_output: false,
             stdout: ends.stdout,
             stderr: ends.stderr,
             stdin: stdin.map_err(Error::system("cannot set up a pipe"))?,
@@ -289,8 +291,10 @@ impl Running {
             }
             Ok(count) => count,
         };
-        if let Err(error) = self.log.write(stream, &chunk[..count]) {
-            // A full disk must not stop the container. The shim's log mentions the loss.
+        if let Err(error) = self.log.write(stream, &chunk[..count])
+            && !std::mem::replace(&mut self.has_lost_output, true)
+        {
+            // A full disk must not stop the container. The shim's log is in memory, so it mentions the loss only once.
             tracing::error!("output was lost: {error}");
         }
         self.attached

@@ -149,6 +149,8 @@ impl Running {
         if let Err(error) = self.cgroup.kill().and_then(|()| self.cgroup.remove()) {
             tracing::error!("cannot remove the cgroup {}: {error}", self.bundle.cgroup);
         }
+        // If the engine wants to keep the root file system mounted, it has this lock until it has cloned the mount.
+        let _ = std::fs::File::open(&directories.run).and_then(|lock| lock.lock_shared());
         remove_run_files(&directories);
         i32::from(recorded.is_err())
     }
