@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use api::node::{DataDisk, DiskUsageReply};
 use host_ops::file::disk_usage;
@@ -11,7 +12,7 @@ use rustix::fs::StatVfsMountFlags;
 use tonic::Status;
 
 use crate::NodeService;
-use crate::limits::{DISK_RESPONSE, FULL_DISK, ROOMY_DISK, TIGHT_DISK};
+use crate::limits::{DISK_RESPONSE, FASTEST_FILLING, FULL_DISK, ROOMY_DISK, TIGHT_DISK};
 
 /// The size of a file system, and the part of it that is free. All are 0 if it cannot be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +66,16 @@ impl Space {
                 api::size_text(self.free_bytes)
             ),
         })
+    }
+
+    /// Returns the least time in which containers could fill the disk.
+    pub(crate) fn time_to_fill(self) -> Duration {
+        let (bytes, inodes) = FASTEST_FILLING;
+        let mut seconds = self.free_bytes / bytes;
+        if self.inodes > 0 {
+            seconds = seconds.min(self.free_inodes / inodes);
+        }
+        Duration::from_secs(seconds)
     }
 
     /// Returns whether the node should remove what it can get again.

@@ -206,6 +206,9 @@ pub(crate) const ROOMY_DISK: (u64, u64) = (7, 3 << 30);
 pub(crate) const DISK_CHECK: Duration = Duration::from_secs(2);
 /// The same on a single machine, which should be able to rest.
 pub(crate) const SINGLE_DISK_CHECK: Duration = Duration::from_secs(60);
+/// The bytes and inodes that containers are assumed to use up per second at most. A single machine measures its disk
+/// before they could have filled it.
+pub(crate) const FASTEST_FILLING: (u64, u64) = (1 << 30, 50_000);
 /// The shortest time between two checks of the disks behind mounts, which read the configuration of every container.
 pub(crate) const DATA_DISK_CHECK: Duration = Duration::from_secs(20);
 /// How long orc waits for the file system behind a mount if it only gathers information.

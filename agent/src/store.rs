@@ -4,7 +4,8 @@
 //! One thread writes. Everything that waits for it goes into one commit.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +13,11 @@ use std::time::{Duration, Instant};
 
 use cluster::view::{Assignments, AssignmentsDelta};
 use cluster::{NetworkName, NodeId, ServiceKey, TaskId, Version, VolumeName};
-use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
+use host_ops::space::Headroom;
+use redb::{
+    Database, ReadableDatabase, ReadableTable, StorageBackend, Table, TableDefinition, TableHandle,
+    WriteTransaction,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -92,8 +97,9 @@ impl File {
                     // Specs may contain passwords.
                     .mode(0o600)
                     .open(&self.path);
+                let backend = file.and_then(|file| Backend::new(file, &self.path));
                 Database::builder()
-                    .create_file(file.map_err(|error| Error::of(redb::Error::Io(error)))?)
+                    .create_with_backend(backend.map_err(Error::of)?)
                     .map_err(Error::of)?
             }
         };
@@ -102,6 +108,55 @@ impl File {
             *slot = Some(database);
         }
         done
+    }
+}
+
+/// Gives redb a locked file that can grow on a full disk.
+#[derive(Debug)]
+struct Backend {
+    file: std::fs::File,
+    directory: PathBuf,
+    headroom: Headroom,
+}
+
+impl Backend {
+    fn new(file: std::fs::File, path: &Path) -> io::Result<Self> {
+        file.try_lock()?;
+        let headroom = Headroom::default();
+        headroom.restore(&file);
+        Ok(Self {
+            file,
+            directory: path.with_file_name("."),
+            headroom,
+        })
+    }
+}
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(out, offset)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.headroom.set_len(&self.file, &self.directory, length)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.headroom.restore(&self.file);
+        self.file.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(data, offset)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        // A child process that is being started has a copy of the descriptor.
+        self.file.unlock()
     }
 }
 
@@ -201,6 +256,11 @@ fn prepare(database: &Database) -> Result<(), Error> {
         if let Some(found) = found.filter(|found| *found != FORMAT) {
             return Err(Error::Format { found });
         }
+        // An existing file is not written, because the disk may be full. The oldest files lack a table.
+        let mut tables = transaction.list_tables().map_err(Error::of)?;
+        if found.is_some() && tables.any(|table| table.name() == ASSIGNED.name()) {
+            return Ok(());
+        }
         about.insert("format", FORMAT).map_err(Error::of)?;
         transaction.open_table(RECORDS).map_err(Error::of)?;
         transaction.open_table(ASSIGNED).map_err(Error::of)?;
@@ -298,8 +358,9 @@ fn assignments(entries: &BTreeMap<String, Vec<u8>>) -> Option<Assignments> {
 /// that waits. Assignments alone wait for further ones.
 fn write_all(file: &File, waiting: &Receiver<Write>) {
     let delay = Duration::from_millis(STORE_DELAY_MS);
+    let mut batch = Vec::new();
     while let Ok(first) = waiting.recv() {
-        let mut batch = vec![first];
+        batch.push(first);
         let deadline = Instant::now() + delay;
         loop {
             let urgent = batch
@@ -315,23 +376,33 @@ fn write_all(file: &File, waiting: &Receiver<Write>) {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => break,
             }
         }
-        commit(file, batch);
+        batch = commit(file, batch);
     }
 }
 
-fn commit(file: &File, batch: Vec<Write>) {
+/// Returns the assignments that could not be written. They stay in line, because later changes build on them.
+fn commit(file: &File, batch: Vec<Write>) -> Vec<Write> {
     let written = file
         .with(|database| write(database, &batch))
         .map_err(|error| crate::chain(&error));
     if let Err(message) = &written {
         tracing::error!(%message, "cannot save the agent's state");
     }
+    let mut unwritten = Vec::new();
     for write in batch {
-        if let Write::Record(_, _, done) = write {
+        match write {
             // The receiver is dropped if the agent stops.
-            let _ = done.send(written.clone());
+            Write::Record(_, _, done) => drop(done.send(written.clone())),
+            Write::Assigned { clear, .. } if written.is_err() => {
+                if clear {
+                    unwritten.clear();
+                }
+                unwritten.push(write);
+            }
+            Write::Assigned { .. } | Write::Flush => {}
         }
     }
+    unwritten
 }
 
 fn write(database: &Database, batch: &[Write]) -> Result<(), Error> {

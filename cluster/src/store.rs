@@ -21,6 +21,9 @@ pub fn has_source_tag(name: &str) -> bool {
 pub struct Store {
     /// Whether so little space is left that the node gets no new tasks.
     pub is_full: bool,
+    /// Whether no space is left at all. The leader keeps this in memory, so the state never has it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_out_of_space: bool,
     /// The images that the leader has asked for, and the copies from other nodes. Each key is an id or a name.
     pub images: BTreeMap<String, Presence>,
     /// The mount points of the other nearly full file systems that containers write to.

@@ -51,6 +51,7 @@ pub struct Controllers {
 #[derive(Clone)]
 struct Context {
     state: StateHandle,
+    full_disks: manager::FullDisks,
     /// `None` on a single machine.
     group: Option<Group>,
     /// The client calls the controllers' own services too, so it can only be created after them.
@@ -79,6 +80,7 @@ impl Controllers {
     pub fn new(manager: &Manager, dirs: &Dirs) -> Self {
         let context = Context {
             state: manager.state(),
+            full_disks: manager.full_disks(),
             group: manager.group().cloned(),
             client: watch::Sender::default(),
         };

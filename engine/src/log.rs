@@ -30,6 +30,8 @@ pub(crate) fn init() {
     let _ = tracing_subscriber::fmt()
         .with_max_level(level)
         .with_ansi(false)
+        // The report of a failed write would go to the same full disk, and panic.
+        .log_internal_errors(false)
         .with_writer(std::io::stderr)
         .try_init();
 }

@@ -37,6 +37,8 @@ fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>)
     private_dir(&dirs.data)?;
     // The permissions are fixed before the engine creates any files.
     let was_open = close_to_others(&dirs.data)?;
+    // The sockets need inodes.
+    let loan = host_ops::space::reserve::borrow(&dirs.data);
     dirs.create_run()?;
     let _lock = only_engine(dirs)?;
     log::init();
@@ -71,7 +73,10 @@ fn run_boxed(dirs: &Dirs, idle: Option<Duration>, ready: Box<dyn FnOnce() + '_>)
         listener: None,
         stopped_at: None,
     };
-    let mut ready = Some(ready);
+    let mut ready = Some(move || {
+        drop(loan);
+        ready();
+    });
     let result = loop {
         // The end of a runtime ends all its tasks. So no old request keeps a store open when the services start again.
         let runtime = runtime()?;
@@ -115,8 +120,8 @@ fn only_engine(dirs: &Dirs) -> Outcome<Lock> {
             .hint("see `orc engine status`, or stop it with `orc engine stop`"));
     };
     let pid = rustix::process::getpid().as_raw_nonzero();
-    lock.write_holder(&format!("pid {pid}"))
-        .doing(|| format!("cannot write `{}`", path.display()))?;
+    // The text is only for messages, and a full disk must not prevent the start.
+    let _ = lock.write_holder(&format!("pid {pid}"));
     Ok(lock)
 }
 

@@ -23,6 +23,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::ask::read;
 use crate::blobs::Blobs;
 use crate::core::{Applied, Failure};
+use crate::full_disks;
 use crate::hub::{Scope, WatchResult};
 use crate::run::{Event, ManagerStatus};
 
@@ -151,8 +152,13 @@ impl Control for ControlService {
         let (blobs, size) = (self.blobs.clone(), content.len() as u64);
         let stored = host_ops::task::spawn_blocking(move || blobs.put(&content)).await;
         let stored = stored.map_err(|e| Status::internal(e.to_string()))?;
-        let digest = stored
-            .map_err(|e| Status::internal(format!("cannot store the secret or config: {e}")))?;
+        let digest = stored.map_err(|error| {
+            let message = format!("cannot store the secret or config: {error}");
+            match host_ops::space::is_exhausted(&error) {
+                true => refusal::status(Code::Unavailable, &message, Some(&full_disks::hint(""))),
+                false => Status::internal(message),
+            }
+        })?;
         Ok(Response::new(BlobReply { digest, size }))
     }
 

@@ -22,6 +22,7 @@ mod control;
 pub mod core;
 mod disk;
 mod dispatch;
+mod full_disks;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
@@ -41,6 +42,7 @@ pub use backup::{Backup, BackupError};
 pub use control::ControlService;
 pub use disk::DiskError;
 pub use dispatch::DispatchService;
+pub use full_disks::FullDisks;
 pub use group::{Group, GroupConfig};
 pub use handle::StateHandle;
 pub use limits::MAX_STATE_BYTES;

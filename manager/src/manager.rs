@@ -17,6 +17,7 @@ use crate::control::ControlService;
 use crate::core::{Input, ManagerCore, StartError, Stored};
 use crate::disk::{Disk, DiskError};
 use crate::dispatch::DispatchService;
+use crate::full_disks::FullDisks;
 use crate::group::{Group, GroupConfig};
 use crate::handle::StateHandle;
 use crate::limits::{HAND_OVER_WAIT, MAX_ADMISSION_BYTES, MAX_EVENTS};
@@ -87,13 +88,14 @@ pub struct Manager {
     dispatch: DispatchService,
     status: watch::Receiver<ManagerStatus>,
     members: Members,
+    full_disks: FullDisks,
     whole_state: WholeState,
     disk: std::thread::JoinHandle<()>,
     /// Stops the main loop when it is dropped.
     _running: oneshot::Sender<()>,
 }
 
-/// Starts a manager and waits until it accepts requests. Must be called within a tokio runtime.
+/// Starts a manager and waits until it accepts requests, or waits for disk space. Must be called within a tokio runtime.
 ///
 /// # Errors
 /// Another manager uses the directory, or its content is damaged or cannot be written.
@@ -123,13 +125,25 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
         .map_err(directory_error(directory))?;
     let group = config.group.clone();
     let group = group.map(|group| Group::new(group, events.clone(), blobs.clone()));
-    let main_loop = Loop::new(core, to_disk, blobs.clone(), status_sender, group.clone());
+    let full_disks = FullDisks {
+        own_node: config.node,
+        directory: directory.clone(),
+        reported: watch::Sender::default(),
+    };
+    let main_loop = Loop::new(
+        core,
+        to_disk,
+        blobs.clone(),
+        status_sender,
+        group.clone(),
+        full_disks.clone(),
+    );
     let (_running, dropped) = oneshot::channel();
     let members = main_loop.members.subscribe();
     host_ops::task::spawn(main_loop.run(received, written, dropped));
 
     let ready = status
-        .wait_for(|status| status.is_ready || status.ended.is_some())
+        .wait_for(|status| status.is_ready || status.is_disk_full || status.ended.is_some())
         .await;
     let ended = ready.map_or(Some(None), |status| status.ended.clone());
     if let Some(reason) = ended {
@@ -152,6 +166,7 @@ pub async fn start(config: ManagerConfig) -> Result<Manager, ManagerError> {
         events,
         status,
         members,
+        full_disks,
         disk,
     })
 }
@@ -292,6 +307,20 @@ impl Manager {
     #[must_use]
     pub fn state(&self) -> StateHandle {
         StateHandle(self.events.clone(), self.blobs.clone())
+    }
+
+    /// Returns the nodes with a full disk.
+    #[must_use]
+    pub fn full_disks(&self) -> FullDisks {
+        self.full_disks.clone()
+    }
+
+    /// Waits until the manager cannot write its log for lack of space.
+    pub async fn runs_out_of_space(&self) {
+        let mut status = self.status.clone();
+        if status.wait_for(|status| status.is_disk_full).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Returns whether the manager is idle: no stack exists, not even one that is being removed. The value follows

@@ -61,8 +61,7 @@ impl Shared {
         loop {
             tokio::select! {
                 _ = orders.changed() => {}
-                // A disk fills up without an event.
-                () = tokio::time::sleep(self.disk_period()) => {}
+                () = self.wait_for_disk_check() => {}
             }
             let Some(orders) = orders.borrow_and_update().clone() else {
                 continue;

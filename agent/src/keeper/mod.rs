@@ -7,6 +7,7 @@
 mod clean;
 mod fetch;
 mod memory;
+mod space;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -98,6 +99,7 @@ impl Keeper {
             () = keeper.report() => {}
             () = keeper.save() => {}
             () = keeper.fetch() => {}
+            () = keeper.watch_space() => {}
             () = keeper.watch_disk() => {}
             () = keeper.watch_network() => {}
             () = keeper.watch_memory() => {}
@@ -221,18 +223,25 @@ impl Shared {
         }
     }
 
+    /// Waits for one period, or until the disk has become nearly full or has room again.
+    async fn wait_for_disk_check(&self) {
+        let mut store = self.store.subscribe();
+        let was_full = store.borrow().is_full;
+        let change = async {
+            store
+                .wait_for(|store| store.is_full != was_full)
+                .await
+                .is_ok()
+        };
+        let _ = tokio::time::timeout(self.disk_period(), change).await;
+    }
+
     async fn watch_disk(&self) {
         let (mut next_data_check, mut next_measurement) = (Instant::now(), Instant::now());
         loop {
-            // The kernel has no event for free space.
-            tokio::time::sleep(self.disk_period()).await;
+            self.wait_for_disk_check().await;
             self.node.archive.expire().await;
             self.node.builder.runtime().scan_for_oom_kills().await;
-            let space = self.node.space();
-            self.store.send_if_modified(|store| {
-                let is_full = space.is_full(store.is_full);
-                std::mem::replace(&mut store.is_full, is_full) != is_full
-            });
             if Instant::now() >= next_data_check {
                 self.check_boot();
                 self.check_data_disks().await;

@@ -57,6 +57,10 @@ impl Dirs {
     /// Creates the run directory. The data directory of an ordinary user gets a link to it.
     pub fn create_run(&self) -> Outcome {
         let link = self.data.join("run");
+        // After a reboot, this revives the link. A full disk would have no inode for a new one.
+        if self.run != link {
+            super::lock::private_dir(&self.run)?;
+        }
         if link.is_symlink() && !link.exists() {
             std::fs::remove_file(&link).doing(|| format!("cannot remove `{}`", link.display()))?;
         }

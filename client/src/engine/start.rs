@@ -129,11 +129,13 @@ fn child_failure(output: &str, dirs: &Dirs) -> Failure {
 
 fn spawn(mut program: Command, dirs: &Dirs) -> Outcome<std::process::Child> {
     log::rotate(&dirs.log());
-    let log = OpenOptions::new()
-        .append(true)
-        .create(true)
-        .mode(0o600)
-        .open(dirs.log());
+    let mut options = OpenOptions::new();
+    options.append(true).create(true).mode(0o600);
+    let log = match options.open(dirs.log()).map(Stdio::from) {
+        // Users need the engine to free space, even without its log.
+        Err(error) if host_ops::space::is_exhausted(&error) => Ok(Stdio::null()),
+        opened => opened,
+    };
     let log = log.doing(|| format!("cannot open the engine's log `{}`", dirs.log().display()))?;
     program
         .args(["engine", "run", "--child", "--data-dir"])

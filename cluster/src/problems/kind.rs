@@ -82,7 +82,6 @@ impl Kind {
             | Self::NodeSilent
             | Self::NodeFlapping
             | Self::ClockWrong
-            | Self::DiskLow
             | Self::DataDiskLow
             | Self::OutOfMemory
             | Self::NodeOutdated

@@ -1,5 +1,6 @@
 //! The problems of managers and nodes.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Kind, Problem, Subject, Survey};
@@ -8,8 +9,8 @@ use crate::limits::{
 };
 use crate::view::GroupView;
 use crate::{
-    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeState,
-    Timestamp, age,
+    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeId,
+    NodeState, Timestamp, age,
 };
 
 /// The stacks that the problem of a nearly full disk names.
@@ -282,13 +283,14 @@ impl Survey {
         }
     }
 
-    /// Checks the disk space of all nodes.
-    pub fn check_disks(&mut self, state: &crate::State) {
-        let full = state
-            .nodes
-            .values()
-            .filter(|node| state.is_low_on_disk(node.id) && state.is_up(node.id));
-        for node in full {
+    /// Checks the disk space of all nodes. A nearly full disk is a warning, and one of `full_disks` is an error.
+    pub fn check_disks(&mut self, state: &crate::State, full_disks: &BTreeSet<NodeId>) {
+        for node in state.nodes.values().filter(|node| state.is_up(node.id)) {
+            let is_full = full_disks.contains(&node.id);
+            if !is_full && !state.is_low_on_disk(node.id) {
+                continue;
+            }
+            let how = if is_full { "full" } else { "nearly full" };
             let name = node.name();
             let (effect, flag) = match state.cluster {
                 Some(_) => (", and gets no new tasks", format!(" --node {name}")),
@@ -298,8 +300,9 @@ impl Survey {
                 Kind::DiskLow,
                 node,
                 self.now,
-                format!("{name} has a nearly full disk{effect}"),
-            );
+                format!("{name} has a {how} disk{effect}"),
+            )
+            .only_warn_if(!is_full);
             let largest = state
                 .largest_stacks(node.id)
                 .into_iter()

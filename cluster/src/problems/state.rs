@@ -1,6 +1,6 @@
 //! Applies all rules to the replicated state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Problem, Subject, Survey};
 use crate::health::Replicas;
@@ -15,6 +15,8 @@ pub struct Observations {
     pub group: GroupView,
     /// The closed firewalls and wrong clocks that the nodes have found.
     pub node_checks: Vec<Problem>,
+    /// The nodes whose data directory has no space left.
+    pub full_disks: BTreeSet<NodeId>,
     pub proxies: BTreeMap<NodeId, ProxyStatus>,
     /// The last fetch of each Git source.
     pub sources: BTreeMap<String, SourceCheck>,
@@ -48,7 +50,7 @@ impl Survey {
         }
         self.check_networks(state);
         self.check_boot(state);
-        self.check_disks(state);
+        self.check_disks(state, &observed.full_disks);
         self.check_data_disks(state);
         self.check_oom_kills(state);
         for (key, service) in state.services() {

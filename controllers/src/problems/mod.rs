@@ -163,6 +163,7 @@ impl Problems {
             .as_ref()
             .map(Group::view)
             .unwrap_or_default();
+        observed.full_disks = self.context.full_disks.nodes();
         observed.started_at = self.started_at;
         observed.sources = self.git.checks();
         observed.deliveries.clone_from(&self.deliveries.borrow());
@@ -182,6 +183,7 @@ impl Executor<ProblemController> for Problems {
         let mut triggers = vec![
             trigger(self.checked.subscribe()),
             trigger(self.deliveries.subscribe()),
+            trigger(self.context.full_disks.reports()),
             trigger(self.git.fetch_results()),
         ];
         triggers.extend(

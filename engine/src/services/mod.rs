@@ -50,8 +50,14 @@ impl Services {
     /// its users do not need the leader.
     pub(crate) async fn wait_for_statuses(&self) -> Outcome {
         let mut restart = self.membership.restart.subscribe();
+        let runs_out_of_space = async {
+            self.manager.as_ref()?.runs_out_of_space().await;
+            Some(())
+        };
         tokio::select! {
             () = self.agent.known() => Ok(()),
+            // Users need the engine to free space.
+            Some(()) = runs_out_of_space => Ok(()),
             () = tokio::time::sleep(MANAGER_WAIT), if self.membership.file.is_some() => Ok(()),
             _ = restart.wait_for(|restart| *restart) => Ok(()),
             ended = ended(self.manager.as_ref()) => ended,

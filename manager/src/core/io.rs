@@ -80,7 +80,7 @@ pub enum Input {
 /// An action that the shell must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Write this, then send [`Input::Persisted`]. If writing fails, the manager must stop.
+    /// Write this, then send [`Input::Persisted`]. A write to a full disk is repeated. After any other error, the manager must stop.
     Persist(Persist),
     /// Send this to another manager. It may get lost.
     Send(PeerMessage),

@@ -24,6 +24,8 @@ pub(super) struct Reports {
     details: BTreeMap<TaskId, Details>,
     /// The last report of each node that is on its way into the state.
     pending: BTreeMap<NodeId, (SessionId, u64)>,
+    /// The nodes that have reported a full disk. The log may be on that disk, so this does not wait for it.
+    full_disks: BTreeSet<NodeId>,
 }
 
 /// The part of a container's status that the log lacks.
@@ -51,6 +53,12 @@ impl Reports {
 }
 
 impl ManagerCore {
+    /// Returns the nodes that have reported a full disk to this manager.
+    #[must_use]
+    pub fn full_disks(&self) -> &BTreeSet<NodeId> {
+        &self.reports.full_disks
+    }
+
     /// Adds PIDs and the results of health checks to a view. Only the leader knows them.
     pub fn add_details(&self, stack: &mut StackView) {
         for view in stack
@@ -94,6 +102,12 @@ impl ManagerCore {
             .hear(&self.state, (node, session), report.heartbeat.take(), now);
         if report.resync {
             self.sessions.resync(session);
+        }
+        if let Some(store) = &mut report.store {
+            match std::mem::take(&mut store.is_out_of_space) {
+                true => self.reports.full_disks.insert(node),
+                false => self.reports.full_disks.remove(&node),
+            };
         }
         let sequence = report.sequence;
         let mut kinds = self.changes_in(node, report);

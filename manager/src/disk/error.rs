@@ -49,9 +49,9 @@ impl DiskError {
         let Self::Io { source, .. } = self else {
             return false;
         };
-        let cause = source.downcast_ref::<io::Error>();
-        let kinds = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
-        cause.is_some_and(|cause| kinds.contains(&cause.kind()))
+        source
+            .downcast_ref()
+            .is_some_and(host_ops::space::is_exhausted)
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use host_ops::space::Headroom;
 use redb::{Database, OwnedRange, ReadableDatabase, StorageBackend, TableDefinition, TableError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -110,7 +111,12 @@ impl DataFile {
                 let mut options = OpenOptions::new();
                 options.read(true).write(true).create(true).mode(0o600);
                 let file = Arc::new(options.open(&self.path)?);
-                let backend = Backend(Arc::downgrade(&file));
+                let backend = Backend {
+                    file: Arc::downgrade(&file),
+                    directory: self.path.with_file_name("."),
+                    headroom: Headroom::default(),
+                };
+                backend.headroom.restore(&file);
                 let database = Database::builder()
                     .set_cache_size(STORE_CACHE_BYTES)
                     .create_with_backend(backend)?;
@@ -162,11 +168,15 @@ impl Iterator for Reader {
 /// Gives redb the file until it is dropped, so that each stop looks like a crash. Only after a crash does redb verify
 /// the checksums of the pages in use. It trusts a file that it has closed itself, and would panic on damage.
 #[derive(Debug)]
-struct Backend(Weak<File>);
+struct Backend {
+    file: Weak<File>,
+    directory: PathBuf,
+    headroom: Headroom,
+}
 
 impl Backend {
     fn file(&self) -> io::Result<Arc<File>> {
-        self.0
+        self.file
             .upgrade()
             .ok_or_else(|| io::Error::other("the file is closed"))
     }
@@ -182,11 +192,14 @@ impl StorageBackend for Backend {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.file()?.set_len(length)
+        self.headroom
+            .set_len(&*self.file()?, &self.directory, length)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file()?.sync_data()
+        let file = self.file()?;
+        self.headroom.restore(&file);
+        file.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

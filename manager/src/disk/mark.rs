@@ -13,7 +13,9 @@ impl Mark {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
-        options.open(path).map(Self)
+        let file = options.open(path)?;
+        host_ops::space::overwrite_in_place(&file);
+        Ok(Self(file))
     }
 
     /// Writes the number, followed by its complement as a checksum.

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use api::{SteadyClock, refusal};
 use cluster::view::{ClusterView, StackView};
-use cluster::{ChangeKind, NodeId, StackName, Timestamp, Version};
+use cluster::{ChangeKind, NodeId, Refusal, StackName, Timestamp, Version};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -21,6 +21,7 @@ use crate::core::{
     StateChanges,
 };
 use crate::disk::DiskError;
+use crate::full_disks::{self, FullDisks};
 use crate::group::{Group, Links};
 use crate::hub::{self, Hub};
 
@@ -34,6 +35,8 @@ pub(crate) struct ManagerStatus {
     pub(crate) is_ready: bool,
     /// Whether no stack exists and no source is followed. Networks and volumes that users created by hand do not need a running engine.
     pub(crate) idle: bool,
+    /// Whether a write waits for space on the disk.
+    pub(crate) is_disk_full: bool,
     /// Set when the main loop has stopped; contains the error if it failed.
     pub(crate) ended: Option<Option<String>>,
 }
@@ -50,6 +53,7 @@ pub(crate) struct Loop {
     blobs: Blobs,
     may_have_unused_blobs: bool,
     is_disk_full: bool,
+    full_disks: FullDisks,
     hub: Hub,
     requests: BTreeMap<RequestId, Answer>,
     agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<api::assignments::Queued>)>,
@@ -69,6 +73,7 @@ impl Loop {
         blobs: Blobs,
         status: watch::Sender<ManagerStatus>,
         group: Option<Group>,
+        full_disks: FullDisks,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
         host_ops::task::spawn(blobs.clone().keep_only(checks));
@@ -81,6 +86,7 @@ impl Loop {
             status,
             members: watch::Sender::default(),
             is_disk_full: false,
+            full_disks,
             hub: Hub::default(),
             requests: BTreeMap::new(),
             agents: BTreeMap::new(),
@@ -139,12 +145,7 @@ impl Loop {
         let input = match event {
             Event::Request { kind, answer } => return self.request(kind, answer),
             Event::Core(input) => *input,
-            Event::Propose { kind, answer } => {
-                let id = RequestId(self.next_request);
-                self.next_request += 1;
-                self.requests.insert(id, answer);
-                Input::Request { id, kind: *kind }
-            }
+            Event::Propose { kind, answer } => return self.propose(*kind, answer),
             Event::Plan { kind, answer } => {
                 let now = self.clock.now();
                 // Sending fails only if the client has stopped waiting. The same applies below.
@@ -234,13 +235,43 @@ impl Loop {
         }
     }
 
-    /// Stops the manager, unless its disk is only full and other managers can continue until there is space.
-    fn handle_disk_failure(&mut self, error: &DiskError) {
-        self.is_disk_full = error.is_disk_full();
-        match self.is_disk_full && !self.core.is_alone() {
-            true => self.handle(Event::Core(Box::new(Input::HandOver))),
-            false => self.stop = Some(Some(describe(error))),
+    fn propose(&mut self, kind: ChangeKind, answer: Answer) {
+        if let Err(refusal) = self.check_space(&kind) {
+            return drop(answer.send(Err(Failure::NoQuorum(refusal))));
         }
+        let id = RequestId(self.next_request);
+        self.next_request += 1;
+        self.requests.insert(id, answer);
+        self.handle(Event::Core(Box::new(Input::Request { id, kind })));
+    }
+
+    /// Checks that a change would not have to wait for space.
+    fn check_space(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        if self.is_disk_full && self.core.is_alone() {
+            return Err(full_disks::log_is_full(false));
+        }
+        // The core sends the request on to the leader.
+        if !self.core.is_leading() {
+            return Ok(());
+        }
+        self.full_disks.check(&self.core, kind)
+    }
+
+    /// Stops the manager, unless its disk is only full. Then the write is repeated, and other managers take over.
+    fn handle_disk_failure(&mut self, error: &DiskError) {
+        if !error.is_disk_full() {
+            self.stop = Some(Some(describe(error)));
+            return;
+        }
+        if !std::mem::replace(&mut self.is_disk_full, true) {
+            tracing::error!("{}", describe(error));
+        }
+        if self.core.is_alone() {
+            for answer in std::mem::take(&mut self.requests).into_values() {
+                let _ = answer.send(Err(Failure::NoQuorum(full_disks::log_is_full(true))));
+            }
+        }
+        self.handle(Event::Core(Box::new(Input::HandOver)));
     }
 
     fn perform(&mut self, outputs: Vec<Output>) {
@@ -279,6 +310,17 @@ impl Loop {
         }
         let next_tick = || Some(self.clock.now().plus_ms(self.core.tick_ms()?));
         self.tick_at = self.tick_at.or_else(next_tick);
+        self.publish_status();
+    }
+
+    fn publish_status(&self) {
+        let mut full_disks = self.core.full_disks().clone();
+        if self.is_disk_full {
+            full_disks.insert(self.full_disks.own_node);
+        }
+        if *self.full_disks.reported.borrow() != full_disks {
+            self.full_disks.reported.send_replace(full_disks);
+        }
         let state = self.core.state();
         let (is_ready, idle) = (
             self.core.is_leading() || !self.core.is_alone(),
@@ -289,9 +331,10 @@ impl Loop {
                     .all(|(name, stack)| name.is_standalone() && stack.services.is_empty()),
         );
         self.status.send_if_modified(|status| {
-            let changed = (status.is_ready, status.idle) != (is_ready, idle);
+            let before = status.clone();
             (status.is_ready, status.idle) = (is_ready, idle);
-            changed
+            status.is_disk_full = self.is_disk_full;
+            *status != before
         });
     }
 

@@ -257,7 +257,7 @@ fn f10_a_leader_with_a_full_disk_hands_over_and_returns() {
     let mut count = 0;
     eventually("the log needs more space", || {
         count += 1;
-        let label = format!("text={}", format!("{count:05}").repeat(10_000));
+        let label = format!("text{count}={}", "x".repeat(100_000));
         n2.orc(&["node", "set", "n2", "--label", &label]).ok();
         n2.orc(&["cluster", "status"])
             .stderr
@@ -271,7 +271,7 @@ fn f10_a_leader_with_a_full_disk_hands_over_and_returns() {
     on_disk("rm $d/ballast").ok();
     cluster.becomes_healthy(1, 3);
     cluster.on(3).kill_engine();
-    n1.orc(&["node", "set", "n2", "--label", "text-"]).ok();
+    n1.orc(&["node", "set", "n2", "--label", "text1-"]).ok();
     cluster.becomes_healthy(3, 3);
     for number in [3, 2, 1] {
         cluster.on(number).orc(&["leave"]).ok();

@@ -11,7 +11,7 @@ use super::link;
 const OWN_INTERFACES: [&str; 4] = ["lo", "eth0", "eth1", super::follower::INTERFACE];
 
 /// Files that may stay in the data directory without a stack.
-const KEPT_FILES: [&str; 24] = [
+const KEPT_FILES: [&str; 25] = [
     "agent.redb",
     "blobs",
     "build",
@@ -30,6 +30,7 @@ const KEPT_FILES: [&str; 24] = [
     "mounts",
     "path-ids",
     "backup-serials",
+    "reserve",
     "restic",
     "run",
     "server",
