@@ -6,6 +6,7 @@ mod confinement;
 mod containers;
 pub(crate) mod disk;
 mod engines;
+mod full_disk;
 mod git_servers;
 mod images;
 mod kills;

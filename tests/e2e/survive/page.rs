@@ -73,7 +73,7 @@ const TOPICS: [(&str, &str); 9] = [
         "Killed processes and reboots",
         "survive/kills survive/engines survive/reboot",
     ),
-    ("Disks", "survive/disk"),
+    ("Disks", "survive/disk survive/full_disk"),
     (
         "Networks",
         "survive/networks survive/reach survive/names cluster/links",
