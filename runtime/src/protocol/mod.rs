@@ -136,6 +136,7 @@ mod tests {
             include_str!("../../../tests/upgrade/samples/e4f198d2/shim.jsonl"),
             include_str!("../../../tests/upgrade/samples/36a7d4e3/shim.jsonl"),
             include_str!("../../../tests/upgrade/samples/37182a89/shim.jsonl"),
+            include_str!("../../../tests/upgrade/samples/be4bcbc1/shim.jsonl"),
         );
         assert!(lines.lines().count() >= 8);
         for line in lines.lines() {

@@ -2,6 +2,7 @@
 
 mod record;
 mod releases;
+mod rights;
 mod samples;
 mod site;
 mod team;
@@ -19,6 +20,8 @@ const VERSION_0_2: &str = "e4f198d2";
 const VERSION_0_3: &str = "36a7d4e3";
 /// The release with cluster version 0.4, which added users, previews, volume ids and the watch of a revision.
 const VERSION_0_4: &str = "37182a89";
+/// The release with cluster version 0.5, which added stack rights, health facts and data checks.
+const VERSION_0_5: &str = "be4bcbc1";
 /// The cluster version of the program under test.
 const CURRENT: &str = concat!(
     env!("CARGO_PKG_VERSION_MAJOR"),
@@ -97,6 +100,8 @@ fn fill(machine: &Machine) {
         .file("first.env", "ROUND=1");
     machine.run("--env-file first.env up -d --wait").ok();
     machine.run("up -d --wait --renew-anon-volumes").ok();
+    // Since 0.5, the next `up` replaces `beside`, which may still mount the previous anonymous volume.
+    machine.run("up -d --wait").ok();
     machine.run("restart web").ok();
     machine.run("stop stopped").ok();
     machine

@@ -4,12 +4,17 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use super::{
-    FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, fill, prepare, program_of, sample, site, team,
+    FORMAT_1, VERSION_0_2, VERSION_0_3, VERSION_0_4, fill, prepare, program_of, rights, sample,
+    site, team,
 };
 use crate::support::{Cluster, GitServer, Machine};
 
+pub(super) fn recorded_release() -> String {
+    std::env::var("ORC_RECORD").expect("the commit of a release")
+}
+
 /// Installs the release with the data directory `/run/data`.
-fn install(machine: &Machine, release: &str) {
+pub(super) fn install(machine: &Machine, release: &str) {
     prepare(machine);
     machine.file(
         "release",
@@ -36,7 +41,7 @@ fn save(machine: &Machine, file: &str) {
 #[test]
 #[ignore = "run by `tests/upgrade/run.sh record COMMIT`"]
 fn a_release_writes_its_samples() {
-    let release = std::env::var("ORC_RECORD").expect("the commit of a release");
+    let release = recorded_release();
     let machine = Machine::new("record");
     install(&machine, &release);
     fill(&machine);
@@ -50,21 +55,29 @@ fn a_release_writes_its_samples() {
     );
     machine.shell(&trace).ok();
     save(&machine, &sample(&release, "machine.tar.xz"));
-    if release != FORMAT_1 {
+    let is_after = |last_without: &str| {
+        let releases = include_str!("../../upgrade/releases.txt");
+        releases.find(&release) > releases.find(last_without)
+    };
+    if is_after(FORMAT_1) {
         record_cluster(&release);
     }
-    if ![FORMAT_1, FORMAT_2, VERSION_0_2].contains(&release.as_str()) {
+    if is_after(VERSION_0_2) {
         record_site(&release);
     }
-    if ![FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3].contains(&release.as_str()) {
-        record_team(&release);
+    if is_after(VERSION_0_3) {
+        record_with_demo_image(&release, "team", team::fill);
+    }
+    if is_after(VERSION_0_4) {
+        record_with_demo_image(&release, "rights", rights::fill);
     }
 }
 
-fn record_team(release: &str) {
-    let machine = Machine::new("record-team");
+/// Records a machine, and the files that `fill` puts into `/run/NAME`.
+fn record_with_demo_image(release: &str, name: &str, fill: fn(&Machine)) {
+    let machine = Machine::new(&format!("record-{name}"));
     install(&machine, release);
-    team::fill(&machine);
+    fill(&machine);
     machine.run("engine stop").ok();
     // `orc/demo` is a copy of the release's binary, and too large for a sample. An empty file marks its place.
     machine
@@ -72,10 +85,12 @@ fn record_team(release: &str) {
             "find /run/data/ -type f -path '*/images/*' -size +5M -exec install /dev/null {} ';'",
         )
         .ok();
-    save(&machine, &sample(release, "team.tar.xz"));
-    let outside = sample(release, "team-files.tar.xz");
+    save(&machine, &sample(release, &format!("{name}.tar.xz")));
+    let outside = sample(release, &format!("{name}-files.tar.xz"));
     machine
-        .shell(&format!("tar -cJf {outside} -C /run --exclude hooks team"))
+        .shell(&format!(
+            "tar -cJf {outside} -C /run --exclude hooks {name}"
+        ))
         .ok();
 }
 

@@ -1,17 +1,24 @@
-//! Upgrades from running programs of earlier releases.
+//! Upgrades from running programs of earlier releases. A single machine may skip releases, but a cluster may not.
 
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, check, fill,
-    go_through_daily_work, prepare, program_of, site, team,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, VERSION_0_5, check, fill,
+    go_through_daily_work, prepare, program_of, rights, site, team,
 };
 use crate::support::{Cluster, GitServer, Load, Machine, eventually};
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn containers_of_each_release_keep_running() {
-    for release in [FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4] {
+    for release in [
+        FORMAT_1,
+        FORMAT_2,
+        VERSION_0_2,
+        VERSION_0_3,
+        VERSION_0_4,
+        VERSION_0_5,
+    ] {
         let machine = Machine::new(release);
         prepare(&machine);
         machine.install(Some(&program_of(release)));
@@ -38,46 +45,41 @@ fn containers_of_each_release_keep_running() {
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn a_cluster_is_upgraded_with_its_leader_first() {
-    upgrade_cluster(FORMAT_2, [1, 2, 3, 4]);
+    upgrade_cluster([1, 2, 3, 4]);
 }
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn a_cluster_is_upgraded_with_its_leader_last() {
-    upgrade_cluster(FORMAT_2, [4, 3, 2, 1]);
-}
-
-#[test]
-#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn a_cluster_of_0_2_is_upgraded_with_its_leader_first_and_last() {
-    upgrade_cluster(VERSION_0_2, [1, 2, 3, 4]);
-    upgrade_cluster(VERSION_0_2, [4, 3, 2, 1]);
-}
-
-#[test]
-#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn a_cluster_of_0_3_is_upgraded_with_its_leader_first_and_last() {
-    upgrade_cluster(VERSION_0_3, [1, 2, 3, 4]);
-    upgrade_cluster(VERSION_0_3, [4, 3, 2, 1]);
-}
-
-#[test]
-#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn a_cluster_of_0_4_is_upgraded_with_its_leader_first_and_last() {
-    upgrade_cluster(VERSION_0_4, [1, 2, 3, 4]);
-    upgrade_cluster(VERSION_0_4, [4, 3, 2, 1]);
+    upgrade_cluster([4, 3, 2, 1]);
 }
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn users_previews_and_watches_of_a_running_0_4_engine_continue() {
-    let machine = Machine::new("upgrade-team");
+    upgrade_machine(VERSION_0_4, team::fill, team::check);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn users_previews_and_watches_of_a_running_0_5_engine_continue() {
+    upgrade_machine(VERSION_0_5, team::fill, team::check);
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn stack_rights_and_data_checks_of_a_running_0_5_engine_continue() {
+    upgrade_machine(VERSION_0_5, rights::fill, rights::check);
+}
+
+fn upgrade_machine(release: &str, fill: fn(&Machine), check: fn(&Machine)) {
+    let machine = Machine::new(&format!("upgrade-machine-{release}"));
     prepare(&machine);
-    machine.install(Some(&program_of(VERSION_0_4)));
-    team::fill(&machine);
+    machine.install(Some(&program_of(release)));
+    fill(&machine);
     machine.install(None);
     machine.run("engine restart").ok();
-    team::check(&machine);
+    check(&machine);
 }
 
 #[test]
@@ -90,6 +92,12 @@ fn routes_jobs_and_backups_of_a_running_0_3_engine_continue() {
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn routes_jobs_and_backups_of_a_running_0_4_engine_continue() {
     upgrade_site(VERSION_0_4, "This host can run containers");
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn routes_jobs_and_backups_of_a_running_0_5_engine_continue() {
+    upgrade_site(VERSION_0_5, "This host can run containers");
 }
 
 /// `diagnosis` is what `orc doctor` says while the release's engine is still running.
@@ -119,10 +127,10 @@ services:
 volumes: {data: {}}
 ";
 
-fn upgrade_cluster(release: &str, order: [usize; 4]) {
-    let cluster = Cluster::machines(&format!("{release}-from-n{}", order[0]), 5);
+fn upgrade_cluster(order: [usize; 4]) {
+    let cluster = Cluster::machines(&format!("upgrade-from-n{}", order[0]), 5);
     cluster.serve_images();
-    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(release))));
+    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(VERSION_0_5))));
     cluster.create_with_managers(3, 1);
     cluster.start_shop(4);
     let (n1, outside) = (cluster.on(1), cluster.on(5));
@@ -147,8 +155,8 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
     let before = processes();
     assert_eq!(cluster.leader(1), 1);
     for node in order {
-        waits_for(&cluster, release, node);
-        search_hides_no_lines(n1);
+        assert_eq!(cluster.status(1)["Version"], "0.5");
+        search_logs(n1);
         // Each request looks up a name, and most cross the network between nodes.
         let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
         std::thread::scope(|scope| {
@@ -175,7 +183,7 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
             (0..500).for_each(|_| add_two_entries(n1));
         }
     }
-    assert!(search_hides_no_lines(n1), "all nodes can search");
+    search_logs(n1);
     n1.run("cluster ca rotate").ok();
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
@@ -193,31 +201,13 @@ fn upgrade_cluster(release: &str, order: [usize; 4]) {
     }
 }
 
-/// Returns whether a search succeeds. An old node cannot search, and its lines must not be left out silently.
-fn search_hides_no_lines(node: &Machine) -> bool {
+/// Checks that the new client can search the logs on nodes of both releases.
+fn search_logs(node: &Machine) {
     let words = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
-    let found = node.program(crate::support::program().as_ref(), &words);
-    let expected = match found.code {
-        0 => "accept connections",
-        _ => "of an earlier release",
-    };
-    found.says(expected).never_says("listening");
-    found.code == 0
-}
-
-/// Checks that the cluster behaves like the release that the node still runs.
-fn waits_for(cluster: &Cluster, release: &str, node: usize) {
-    match release {
-        VERSION_0_2 => return assert_eq!(cluster.status(1)["Version"], "0.2"),
-        VERSION_0_3 => return assert_eq!(cluster.status(1)["Version"], "0.3"),
-        VERSION_0_4 => return assert_eq!(cluster.status(1)["Version"], "0.4"),
-        _ => {}
-    }
-    let rotate = ["cluster", "ca", "rotate"];
-    let refused = cluster
-        .on(1)
-        .program(crate::support::program().as_ref(), &rotate);
-    refused.exits(1).says(&format!("n{node}"));
+    node.program(crate::support::program().as_ref(), &words)
+        .exits(0)
+        .says("accept connections")
+        .never_says("listening");
 }
 
 fn add_two_entries(manager: &Machine) {
@@ -307,7 +297,7 @@ fn server_upgrade_takes_a_cluster_of_the_last_release_to_this_one_under_load() {
             .shell(&format!("env -u ORC_DATA_DIR /usr/local/bin/orc {line}"))
     };
     for number in 1..=3 {
-        let program = program_of(VERSION_0_4);
+        let program = program_of(VERSION_0_5);
         let install = format!(
             "install {} /usr/local/bin/orc && echo '{rule}' >/etc/sudoers.d/orc",
             program.display()
@@ -325,7 +315,7 @@ fn server_upgrade_takes_a_cluster_of_the_last_release_to_this_one_under_load() {
     servers
         .run("upgrade prod --dry-run")
         .exits(0)
-        .says("n3: upgrade orc 0.4");
+        .says("n3: upgrade orc 0.5");
     crate::servers::interrupt(&servers, "upgrade prod", "/usr/local/bin/.orc-previous");
     servers.run("upgrade prod").ok();
     eventually("the cluster version rises", || {

@@ -4,8 +4,8 @@
 use std::fs;
 
 use super::{
-    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, check,
-    go_through_daily_work, prepare, sample, site, team,
+    CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, VERSION_0_5, check,
+    go_through_daily_work, prepare, rights, sample, site, team,
 };
 use crate::support::{Cluster, Machine, eventually};
 
@@ -68,7 +68,7 @@ fn damaged_and_newer_data_stays_as_it_is() {
 #[test]
 #[ignore = "slow"]
 fn format_2_opens_whole() {
-    for release in [FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4] {
+    for release in [FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, VERSION_0_5] {
         let machine = Machine::new(&format!("sample-{release}"));
         unpack(&machine, release, "machine.tar.xz");
         check(&machine);
@@ -94,6 +94,12 @@ fn a_cluster_of_0_3_opens_whole_and_its_version_waits_for_the_last_node() {
 #[ignore = "slow"]
 fn a_cluster_of_0_4_opens_whole_and_its_version_waits_for_the_last_node() {
     open_cluster(VERSION_0_4, "0.4");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_0_5_opens_whole_and_its_version_waits_for_the_last_node() {
+    open_cluster(VERSION_0_5, "0.5");
 }
 
 fn open_cluster(release: &str, version: &str) {
@@ -130,6 +136,12 @@ fn a_backup_of_0_4_is_restored() {
     restore(cluster.on(1), VERSION_0_4);
 }
 
+#[test]
+fn a_backup_of_0_5_is_restored() {
+    let cluster = Cluster::machines("backup-0-5", 1);
+    restore(cluster.on(1), VERSION_0_5);
+}
+
 /// Unpacks a sample with a backup target into `/run`.
 fn unpack_vault(machine: &Machine, release: &str, name: &str) {
     machine.install_restic();
@@ -150,6 +162,12 @@ fn routes_certificates_jobs_and_backups_of_0_4_open_whole() {
     open_site(VERSION_0_4);
 }
 
+#[test]
+#[ignore = "slow"]
+fn routes_certificates_jobs_and_backups_of_0_5_open_whole() {
+    open_site(VERSION_0_5);
+}
+
 fn open_site(release: &str) {
     let machine = Machine::new(&format!("site-{release}"));
     unpack(&machine, release, "site.tar.xz");
@@ -161,19 +179,40 @@ fn open_site(release: &str) {
 #[test]
 #[ignore = "slow"]
 fn users_previews_volume_ids_watches_and_dumps_of_0_4_open_whole() {
-    let machine = Machine::new("team-0-4");
-    unpack(&machine, VERSION_0_4, "team.tar.xz");
-    unpack_vault(&machine, VERSION_0_4, "team-files.tar.xz");
+    team::check(&open_with_demo_image(VERSION_0_4, "team"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn users_previews_volume_ids_watches_and_dumps_of_0_5_open_whole() {
+    team::check(&open_with_demo_image(VERSION_0_5, "team"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn stack_rights_health_facts_and_data_checks_of_0_5_open_whole() {
+    rights::check(&open_with_demo_image(VERSION_0_5, "rights"));
+}
+
+/// Unpacks a sample with its files in `/run/NAME`, and puts the program back into its image.
+fn open_with_demo_image(release: &str, name: &str) -> Machine {
+    let machine = Machine::new(&format!("{name}-{release}"));
+    unpack(&machine, release, &format!("{name}.tar.xz"));
+    unpack_vault(&machine, release, &format!("{name}-files.tar.xz"));
     machine
         .shell("find /run/data/images/layers -type f -empty -executable -exec cp /run/tools/demo {} ';'")
         .ok();
-    team::check(&machine);
+    // Unpacking creates new directories, and an empty one would look like a volume that has lost its data.
+    machine
+        .shell("find /run/data/volumes -name _data -empty -exec cp /run/data/version {} ';'")
+        .ok();
+    machine
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_lost_machine_returns_from_the_backup_target_of_each_release() {
-    for release in [VERSION_0_3, VERSION_0_4] {
+    for release in [VERSION_0_3, VERSION_0_4, VERSION_0_5] {
         let machine = Machine::new(&format!("vault-{release}"));
         prepare(&machine);
         unpack_vault(&machine, release, "vault.tar.xz");

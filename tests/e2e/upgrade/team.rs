@@ -42,7 +42,7 @@ fn preview(machine: &Machine) -> String {
 
 /// Waits until a command of the demo program prints a text.
 #[track_caller]
-fn prints(machine: &Machine, stack: &str, service: &str, command: &str, text: &str) {
+pub(super) fn prints(machine: &Machine, stack: &str, service: &str, command: &str, text: &str) {
     eventually(&format!("`{command}` prints `{text}` in {stack}"), || {
         let outcome = machine.run(&format!("-p {stack} exec -T {service} demo {command}"));
         outcome.code == 0 && outcome.stdout.trim() == text
