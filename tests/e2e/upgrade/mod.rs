@@ -1,6 +1,7 @@
 //! Upgrades from earlier releases, see `tests/upgrade/README.md`. This file has the stack that they all use.
 
 mod record;
+mod record_kills;
 mod releases;
 mod rights;
 mod samples;
