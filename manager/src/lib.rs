@@ -33,6 +33,7 @@ mod import;
 mod leave;
 mod limits;
 mod manager;
+mod offline;
 mod origins;
 mod run;
 mod whole_state;
@@ -49,5 +50,6 @@ pub use limits::MAX_STATE_BYTES;
 pub use manager::{
     Idle, Manager, ManagerConfig, ManagerError, create_member, create_with_state, read_blob, start,
 };
+pub use offline::read_state;
 pub use scheduler::simulate;
 pub use whole_state::WholeState;
