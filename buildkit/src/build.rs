@@ -369,7 +369,5 @@ fn read_below(directory: &str, name: &str) -> Result<Option<String>> {
     };
     let bytes = host_ops::file::read_regular(&path, MAX_FILE_BYTES);
     let bytes = bytes.map_err(|cause| error(format!("cannot read `{name}`: {cause}")))?;
-    let text = units::decode_text(&bytes);
-    let text = text.map_err(|cause| error(format!("cannot read `{name}`: {cause}")))?;
-    Ok(Some(text))
+    Ok(Some(units::decode_text_lossy(&bytes)))
 }

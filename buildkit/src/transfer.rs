@@ -203,8 +203,7 @@ pub(crate) async fn read_text(
     }
     let content = transfer.contents(&files).await?.into_values().next();
     transfer.end().await?;
-    let text = found.map(|_| units::decode_text(&content.unwrap_or_default()));
-    text.transpose().map_err(|cause| error(cause.to_string()))
+    Ok(found.map(|_| units::decode_text_lossy(&content.unwrap_or_default())))
 }
 
 #[cfg(test)]

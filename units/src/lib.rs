@@ -16,5 +16,5 @@ pub use capability::CAPABILITIES;
 pub use processor::*;
 pub use scalar::*;
 pub use size::{SizeStyle, size_text};
-pub use text::{InvalidText, decode_text};
+pub use text::{InvalidText, decode_text, decode_text_lossy};
 pub use wildcard::matches_wildcard;

@@ -34,6 +34,13 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, InvalidText> {
     Ok(text.into_owned())
 }
 
+/// Like [`decode_text`], but replaces invalid bytes. Docker accepts them in Dockerfiles and ignore files, where they
+/// are usually in a comment.
+#[must_use]
+pub fn decode_text_lossy(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -51,8 +58,15 @@ mod tests {
             ];
             for bytes in files {
                 assert_eq!(decode_text(&bytes).as_deref(), Ok(text), "{bytes:?}");
+                assert_eq!(decode_text_lossy(&bytes), text);
             }
         }
+    }
+
+    #[test]
+    fn a_comment_in_another_encoding_leaves_the_other_lines_intact() {
+        let text = decode_text_lossy(b"# caf\xe9\nFROM scratch\n");
+        assert_eq!(text.lines().nth(1), Some("FROM scratch"));
     }
 
     #[test]

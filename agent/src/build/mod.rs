@@ -187,10 +187,10 @@ impl Builder {
         credentials: Credentials,
         restriction: Option<Restriction>,
     ) -> ReceiverStream<Result<BuildProgress, Status>> {
-        // A manager of release 0.5 sends these files with their byte order marks. Decoding a string cannot fail.
+        // A manager of release 0.5 sends these files with their byte order marks.
         let files = [&mut request.dockerfile, &mut request.ignore].into_iter();
         for text in files.chain(request.context_ignores.values_mut()) {
-            *text = units::decode_text(text.as_bytes()).unwrap_or_default();
+            *text = units::decode_text_lossy(text.as_bytes());
         }
         let (progress, stream) = mpsc::channel(STREAM_PARTS);
         let changes_nothing = request.check || request.dry_run;

@@ -56,8 +56,7 @@ impl BuildOptions {
         }
         let bytes = files.read(&path, DOCKERFILE_BYTES);
         let bytes = bytes.doing(|| format!("cannot read `{}`", path.display()))?;
-        let text = decode(&path, &bytes)?;
-        Ok((path, text))
+        Ok((path, units::decode_text_lossy(&bytes)))
     }
 
     /// Returns an error about an option, and shows its place if it is in a Compose file.
@@ -74,15 +73,16 @@ impl BuildOptions {
     pub(super) fn read_context_ignore_files(
         &self,
         files: &dyn Files,
-    ) -> Outcome<Vec<(String, String)>> {
-        let mut found = Vec::new();
-        for (name, directory) in &self.contexts {
-            let path = Path::new(directory).join(".dockerignore");
-            if let Ok(bytes) = files.read(&path, DOCKERFILE_BYTES) {
-                found.push((name.clone(), decode(&path, &bytes)?));
-            }
-        }
-        Ok(found)
+    ) -> impl Iterator<Item = (String, String)> {
+        self.contexts.iter().filter_map(|(name, directory)| {
+            let text = files
+                .read(
+                    &Path::new(directory).join(".dockerignore"),
+                    DOCKERFILE_BYTES,
+                )
+                .ok()?;
+            Some((name.clone(), units::decode_text_lossy(&text)))
+        })
     }
 
     /// Returns the name of the Dockerfile in messages. `context` is the directory that it was read from.
@@ -101,21 +101,10 @@ impl BuildOptions {
 }
 
 /// `NAME.dockerignore` beside the Dockerfile replaces the `.dockerignore` of the context.
-pub(crate) fn read_ignore_file(
-    context: &Path,
-    dockerfile: &Path,
-    files: &dyn Files,
-) -> Outcome<String> {
+pub(crate) fn read_ignore_file(context: &Path, dockerfile: &Path, files: &dyn Files) -> String {
     let mut own = dockerfile.as_os_str().to_owned();
     own.push(".dockerignore");
-    for path in [PathBuf::from(own), context.join(".dockerignore")] {
-        if let Ok(bytes) = files.read(&path, DOCKERFILE_BYTES) {
-            return decode(&path, &bytes);
-        }
-    }
-    Ok(String::new())
-}
-
-fn decode(path: &Path, bytes: &[u8]) -> Outcome<String> {
-    units::decode_text(bytes).doing(|| format!("cannot read `{}`", path.display()))
+    let read = |path: &Path| files.read(path, DOCKERFILE_BYTES).ok();
+    let text = read(Path::new(&own)).or_else(|| read(&context.join(".dockerignore")));
+    units::decode_text_lossy(&text.unwrap_or_default())
 }

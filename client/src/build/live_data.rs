@@ -59,7 +59,7 @@ pub async fn warn_of_live_data(
             .or_refused("cannot list the sources of an image")?
             .sources;
         let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
-        let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default())?;
+        let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default());
         for (path, owner) in data
             .iter()
             .filter(|(path, _)| is_copied(path, &sources, &ignore))

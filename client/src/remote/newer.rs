@@ -42,8 +42,11 @@ pub(crate) async fn count(client: &mut Client, request: NewerFilesRequest) -> u6
             let is_read = reads_all || sources.excluded_by(&path.to_string_lossy()).is_some();
             is_read && !path.starts_with(".git") && context.join(path) != dockerfile
         };
-        let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default());
-        let ignore = IgnoreFile::parse(&ignore.unwrap_or_default());
+        let ignore = IgnoreFile::parse(&read_ignore_file(
+            &context,
+            &dockerfile,
+            &DiskFiles::default(),
+        ));
         let files = super::files::list(&context, &ignore).unwrap_or_default();
         let newer = files
             .iter()

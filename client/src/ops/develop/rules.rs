@@ -189,8 +189,6 @@ impl Rule {
             let context = real_path(&directory.join(build.context.as_deref().unwrap_or(".")));
             let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
             let text = crate::build::read_ignore_file(&context, &dockerfile, &DiskFiles::default());
-            // The build reports an ignore file that is not text.
-            let text = text.unwrap_or_default();
             // A path that a rule names is meant, even if builds ignore it.
             filters.extend(
                 Some((context, IgnoreFile::parse(&text)))
