@@ -534,3 +534,13 @@ fn everything_after_the_service_goes_to_the_entrypoint() {
         assert_eq!(machine.shell("cat word").ok(), word);
     }
 }
+
+#[test]
+fn exec_accepts_a_separator_before_its_command() {
+    let machine = Machine::new("exec-separator");
+    machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}");
+    machine.run("up -d").ok();
+    let written = machine.run("exec -T web -- demo echo -- -u");
+    assert_eq!(written.ok(), "-- -u");
+    machine.leaves_nothing();
+}

@@ -56,6 +56,11 @@ pub(crate) struct Args {
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let (service, command) = (&args.words[0], &args.words[1..]);
+    // No program has this name, and `orc exec web -- ls` is a common habit.
+    let command = match command {
+        [first, rest @ ..] if first == "--" && !rest.is_empty() => rest,
+        _ => command,
+    };
     let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
