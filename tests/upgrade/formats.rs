@@ -150,7 +150,12 @@ fn assignments_and_views_are_understood_in_both_directions() {
             ("assignments", json!(state.assignments(node))),
             ("cluster", json!(state.cluster_view(&waits))),
         ] {
-            assert_extends(&new, &sample[name], name);
+            let mut old = sample[name].clone();
+            // The clients of 0.5 do not read this field.
+            if let Some(fields) = old.as_object_mut() {
+                fields.remove("shortages");
+            }
+            assert_extends(&new, &old, name);
         }
     }
 }
