@@ -5,11 +5,10 @@ use std::time::Duration;
 use api::pki::Authority;
 use cluster::problems::Survey;
 use cluster::view::ClusterView;
-use cluster::{CertificatesAction, ChangeKind, ManagersAction, NodeState, Timestamp};
+use cluster::{CertificatesAction, ManagersAction, NodeState, Timestamp};
 
 use crate::client::Client;
 use crate::failure::{Context, Outcome};
-use crate::refusal::refusal_in_one_line;
 
 impl Client {
     /// Sets the life of certificates. Returns the cluster once all connected nodes have a new one, or after ten seconds.
@@ -32,14 +31,7 @@ impl Client {
         action: CertificatesAction,
         doing: &str,
     ) -> Outcome<ClusterView> {
-        let (cluster, action) = (self.cluster().await?, ManagersAction::Certificates(action));
-        // This machine's own engine may be too old to explain that.
-        let nodes = cluster.nodes.iter().map(|view| &view.node);
-        let checked = cluster
-            .version
-            .check_change(&ChangeKind::Managers(action.clone()), nodes);
-        checked
-            .map_err(|refusal| refusal_in_one_line(doing, &api::refusal::to_status(&refusal)))?;
+        let action = ManagersAction::Certificates(action);
         self.set_managers(&action, doing).await?;
         self.wait_for_cluster(|cluster| {
             let mut connected = cluster

@@ -79,13 +79,16 @@ impl Client {
         }
     }
 
-    /// Fails if the engine is newer than this program, whose requests could drop what it does not know.
-    pub async fn refuse_newer_engine(&mut self) -> Outcome {
+    /// Fails if this program must not replace the engine: that is newer, or a cluster node would skip a release.
+    pub async fn check_replaceable(&mut self) -> Outcome {
         // An engine that does not answer fails the caller's own request, with a better message.
         let Ok(engine) = self.version().await else {
             return Ok(());
         };
-        identity::refuse_newer(&engine.program)
+        match self.site.is_node() {
+            true => identity::check_engine(&engine.program),
+            false => identity::refuse_newer(&engine.program),
+        }
     }
 
     /// Restarts the engine if it is another build. Containers keep running.

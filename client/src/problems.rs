@@ -27,6 +27,9 @@ impl Client {
         match reply {
             Ok(reply) => from_json(&reply.get_ref().problems_json, "the problems")
                 .map_err(|status| incompatible_reply(&status)),
+            Err(status) if crate::Kind::of(&status) == crate::Kind::Denied => {
+                Err(crate::refusal("cannot list the problems", &status))
+            }
             Err(_) => self.survey_views().await,
         }
     }

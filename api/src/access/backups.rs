@@ -34,7 +34,6 @@ impl Call {
             JobsCall::ListRepository { repository } => {
                 self.check_target(repository.target.clone()).await?
             }
-
             JobsCall::Read {
                 repository,
                 snapshot,

@@ -267,7 +267,6 @@ pub(super) fn jobs_call(bytes: &Bytes, demand: Demand) -> Demanded {
         Call::List(key) => listing.stack(key.stack.0),
         Call::ListRepository { repository } => listing.repository(&repository),
         Call::AwaitRollback { stack, .. } => listing.named("rollback").stack(stack.0),
-
         Call::Read { repository, .. } => deploy("backup extract").repository(&repository),
         Call::ListFiles { repository, .. } => deploy("backup files").repository(&repository),
         Call::RollBack { plan } => deploy("rollback with data")

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     if !args.no_up {
-        let mut up = Up::prepare_at(site, &mut request, &loaded, &options, output).await?;
+        let mut up = Up::prepare(site, &mut request, &loaded, &options, output).await?;
         up.apply(&request, output).await?;
         // The next change may be the fix for a service that fails.
         if let Err(failure) = up.wait(&up.condition(&request.put, &options), output).await {

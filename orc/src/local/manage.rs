@@ -159,7 +159,7 @@ fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
 
 async fn check_release(dirs: &Dirs) -> Outcome {
     match Site::local(dirs.clone()).running().await? {
-        Some(mut client) => client.refuse_newer_engine().await,
+        Some(mut client) => client.check_replaceable().await,
         None => Ok(()),
     }
 }

@@ -128,7 +128,7 @@ impl Built {
     /// Replaces the containers that have another image.
     pub(super) async fn apply(mut self, context: &Context<'_>) -> Outcome {
         let output = Mistakes::new(context);
-        let mut up = Up::prepare_at(
+        let mut up = Up::prepare(
             &context.client.site,
             &mut self.request,
             &self.loaded,

@@ -1,6 +1,6 @@
-//! Applies a stack. The steps are [`load`], [`Up::prepare_at`], [`Up::apply`] and [`Up::wait`].
+//! Applies a stack. The steps are [`load`], [`Up::prepare`], [`Up::apply`] and [`Up::wait`].
 //!
-//! A front end whose files are not on the disk creates the request itself. In place of `prepare_at`, it calls [`Up::check`],
+//! A front end whose files are not on the disk creates the request itself. In place of `prepare`, it calls [`Up::check`],
 //! builds its images, and calls [`Up::resolve_images`].
 
 mod backups;
@@ -75,7 +75,7 @@ pub struct Up {
 
 impl Up {
     /// Connects to the engine, checks the request, and gets its images. A failure leaves the stack as it is.
-    pub async fn prepare_at(
+    pub async fn prepare(
         site: &Site,
         request: &mut StackRequest,
         loaded: &Loaded,
@@ -138,7 +138,7 @@ impl Up {
         cautions::warn(before.as_ref(), &request.put, output);
         cautions::warn_of_other_project(&mut client, before.as_ref(), &request.put, output).await;
         backups::warn_of_gaps(before.as_ref(), &request.put, output);
-        // `prepare_at` does this once it knows that the targets answer. A commit is not checked that way.
+        // `prepare` does this once it knows that the targets answer. A commit is not checked that way.
         if request.put.note.origin != cluster::RevisionOrigin::Up {
             backups::mention_earlier(&mut client, &request.put, output).await;
         }

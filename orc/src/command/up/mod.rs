@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         options.images.build = BuildPolicy::Always;
     }
     refuse_followed_before_build(&request.put, global).await?;
-    let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
+    let mut up = Up::prepare(global.site()?, &mut request, &loaded, &options, output).await?;
     if global.dry_run {
         let reply = up.client.apply(&request.put, true).await?;
         output.planned(&up.planned_events(&request.put, &reply), plan::text(&reply));

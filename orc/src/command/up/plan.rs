@@ -63,7 +63,7 @@ pub(crate) async fn plan(args: PlanArgs, global: &Global, output: &Output) -> Ou
     let mut options = args.options(true);
     options.images.build = BuildPolicy::Never;
     let (mut request, loaded) = load(&args, &options, global, output).await?;
-    let mut up = Up::prepare_at(global.site()?, &mut request, &loaded, &options, output).await?;
+    let mut up = Up::prepare(global.site()?, &mut request, &loaded, &options, output).await?;
     let reply = up.client.apply(&request.put, true).await?;
     match format {
         Form::Table => output.data(text(&reply)),
