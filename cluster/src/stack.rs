@@ -25,6 +25,7 @@ pub struct StackSpec {
 
 /// The spec of a service. `compose` holds the resolved Compose attributes; the other fields add what Compose leaves
 /// open.
+// `remote` derives inherent functions, which skip `marks`. Only the trait implementations in `packed::marks` call them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ServiceSpec {

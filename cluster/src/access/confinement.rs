@@ -71,7 +71,7 @@ impl State {
             let spec = Arc::make_mut(spec);
             spec.confine(confinement);
             if self.is_preview(stack) {
-                spec.marks.is_preview = true;
+                spec.mark_as_preview();
             }
         }
     }

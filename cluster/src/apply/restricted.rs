@@ -77,7 +77,7 @@ impl State {
             for spec in request.spec.services.values_mut().map(Arc::make_mut) {
                 spec.marks.confinement = Some(crate::HostAccess::new(guest.has(&Permit::host())));
                 if guest.preview().is_some() {
-                    spec.marks.is_preview = true;
+                    spec.mark_as_preview();
                 }
             }
             self.recreate_if_host_access_changes(request);

@@ -48,7 +48,7 @@ impl State {
             for spec in request.spec.services.values_mut() {
                 ServiceSpec::remove_confinement(spec);
                 if is_preview {
-                    std::sync::Arc::make_mut(spec).marks.is_preview = true;
+                    std::sync::Arc::make_mut(spec).mark_as_preview();
                 }
             }
             self.recreate_if_confinement_changed(&rights, request);

@@ -97,6 +97,14 @@ fn take(extensions: &mut Extensions) -> Marks {
     marks
 }
 
+impl ServiceSpec {
+    /// Sets [`Marks::is_preview`], in place of any value that an earlier Compose file gave the attribute.
+    pub(crate) fn mark_as_preview(&mut self) {
+        self.compose.extensions.0.remove(PREVIEW);
+        self.marks.is_preview = true;
+    }
+}
+
 impl Serialize for ServiceSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if crate::is_default(&self.marks) {

@@ -8,5 +8,6 @@ mod image;
 pub(crate) mod marks;
 pub(crate) mod problem;
 mod receiver;
+mod revision_note;
 mod volume;
 mod warnings;

@@ -351,10 +351,10 @@ impl Client {
     ) -> Outcome {
         let history = self.history(&put.spec.name.0).await?.unwrap_or_default();
         let next = before.newest().map_or(1, |newest| newest.number + 1);
-        let message = history.revision(next).map_or("", |new| &new.note.message);
-        let added = message.strip_prefix(&put.note.message).unwrap_or_default();
-        for note in added.split("; ").filter(|note| !note.is_empty()) {
-            output.warning(note);
+        if let Some(new) = history.revision(next) {
+            for note in new.note.added_to(&put.note) {
+                output.warning(note);
+            }
         }
         Ok(())
     }
