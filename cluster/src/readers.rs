@@ -42,7 +42,8 @@ impl ServiceSpec {
     }
 
     /// Returns the hash without the contents of external secrets, which a spec from a file has not looked up yet.
-    pub(crate) fn hash_of_file(&self) -> &str {
+    #[must_use]
+    pub fn hash_of_file(&self) -> &str {
         self.external.as_ref().map_or(&self.hash, |own| &own.hash)
     }
 }

@@ -138,7 +138,9 @@ fn adds_containers(state: &State, request: &ApplyStack) -> bool {
         let Some(service) = state.service(&ServiceKey::new(&request.spec.name, name)) else {
             return true;
         };
-        if service.spec.hash != spec.hash || request.force_recreate.contains(name) {
+        if service.spec.hash_of_file() != spec.hash_of_file()
+            || request.force_recreate.contains(name)
+        {
             return true;
         }
         let replicas = request.scale.get(name).copied();
