@@ -14,6 +14,8 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use super::HostDisk;
 use crate::core::{DataDisk, DataRecord, is_same};
 
+/// Exists in the directory of a volume whose removal has found hidden files.
+const HIDDEN_MARKER: &str = "was-hidden";
 const USE_VISIBLE: &str = "or start a service on the volume to use the files that are there now";
 
 impl HostDisk {
@@ -33,7 +35,11 @@ impl HostDisk {
         let points = mount_points();
         for point in &points {
             let hides_data = match &recorded {
-                _ if *point != path && point.starts_with(&path) => hides_files(point, point),
+                // The files on a disk inside of the volume are the current ones, and those below it are leftovers.
+                _ if *point != path && point.starts_with(&path) => {
+                    self.is_empty(&Location::Host(point.display().to_string()))
+                        && hides_files(point, point)
+                }
                 // Containers have used the visible directory since it was mounted.
                 _ if is_recorded || !path.starts_with(point) => false,
                 Some(recorded) => self.hides_recorded(point, &path, recorded),
@@ -116,7 +122,6 @@ impl HostDisk {
         if points.contains(&path) {
             points = vec![path.clone()];
         }
-        let has_hidden_files = points.iter().any(|point| hides_files(point, point));
         let failed = |doing| {
             let path = path.clone();
             move |source| images::Error::File {
@@ -125,10 +130,15 @@ impl HostDisk {
                 source,
             }
         };
+        // After the unmount, only this file tells a repeated attempt that the files were hidden.
+        let marker = path.with_file_name(HIDDEN_MARKER);
+        if points.iter().any(|point| hides_files(point, point)) {
+            host_ops::file::replace(&marker, b"").map_err(failed("cannot keep the files of"))?;
+        }
         for point in points.iter().rev() {
             device::detach(point).map_err(failed("cannot unmount a disk in"))?;
         }
-        if has_hidden_files {
+        if marker.exists() && path.exists() {
             let mut new_name = format!("hidden-{}-{name}", api::now_ms());
             new_name.truncate(images::limits::VOLUME_NAME_BYTES);
             let kept = self.0.create(&new_name, &Default::default())?;

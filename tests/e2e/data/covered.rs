@@ -74,6 +74,15 @@ fn an_export_refuses_a_disk_that_lacks_the_files_of_the_volume() {
             exports_the_photo(&machine);
         }
     }
+    host(
+        &machine,
+        "mkdir $V/wal; echo old >$V/wal/1; mount -t tmpfs disk $V/wal",
+    )
+    .ok();
+    refuses_to_export(&machine, HIDES);
+    host(&machine, "echo new >$V/wal/2").ok();
+    exports_the_photo(&machine);
+    host(&machine, "umount $V/wal; rm -r $V/wal").ok();
     for copy in ["cp -a", "cp -r"] {
         host(
             &machine,
