@@ -97,13 +97,26 @@ impl Drop for Background {
     }
 }
 
+impl Address {
+    /// Lets the next command find out again which cluster the hosts belong to.
+    pub fn forget_cluster(&self) {
+        if let Some(path) = self.choice_file() {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+
+    fn choice_file(&self) -> Option<PathBuf> {
+        cache_file("hosts", self.to_string().as_bytes())
+    }
+}
+
 impl Remote {
     /// Connects to a host of an address. Several hosts name one cluster, and no host outside of it is used.
     pub(crate) fn open(address: &Address, find_logins: FindLogins) -> Outcome<Self> {
         if let [host] = &address.hosts[..] {
             return Self::open_host(address, host, find_logins);
         }
-        let memory = cache_file("hosts", address.to_string().as_bytes());
+        let memory = address.choice_file();
         let read = |path| serde_json::from_slice(&std::fs::read(path).ok()?).ok();
         let last: Option<Choice> = memory.as_ref().and_then(read);
         let (choice, remote) = choice::choose(address, last.as_ref(), |host| {

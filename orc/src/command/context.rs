@@ -58,6 +58,7 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         Command::Add { name, address } => {
             super::resource::check_name("context", name)?;
             contexts.addresses.insert(name.clone(), address.to_string());
+            address.forget_cluster();
             format!(
                 "added context `{name}`; use it with `orc --context {name}`, or `orc context use {name}`"
             )
