@@ -8,46 +8,45 @@ use api::unix::ConnectError;
 
 use super::Site;
 use crate::Client;
-use crate::engine::dirs::Dirs;
 use crate::engine::identity::{check_engine, is_unsupported};
 use crate::engine::start;
 use crate::failure::{Failure, Outcome};
 use crate::refusal::is_disconnected;
 
 impl Site {
-    /// Connects to the engine, and starts it if needed. Refuses an engine that this release cannot work with, unless it
-    /// can replace that engine.
+    /// Connects to the engine, and starts it if needed. Refuses an engine that this release cannot work with.
     pub async fn connect(&self) -> Outcome<Client> {
         if let Some(mut client) = self.running().await? {
-            let engine = match client.control.version(VersionRequest {}).await {
-                Ok(engine) => Some(engine.into_inner().program),
-                // The engine was exiting.
-                Err(status) if is_disconnected(&status) && self.dirs().is_some() => None,
-                // The caller's own request fails with a better message.
-                Err(_) => return Ok(client),
-            };
-            match (engine, self.dirs()) {
-                // A single machine may skip releases, but a node of a cluster must not.
-                (Some(engine), Some(dirs)) if is_unsupported(&engine) && !self.is_node() => {
-                    start::replace_outdated(dirs)?;
-                    // The system service may have started its own binary again.
-                    let mut client = self.started(dirs).await?;
-                    return check_engine(&client.version().await?.program).map(|()| client);
-                }
-                (Some(engine), _) => return check_engine(&engine).map(|()| client),
-                (None, _) => {}
+            match self.dirs().filter(|dirs| dirs.has_format_1()) {
+                // This program cannot read the answers of that engine.
+                Some(dirs) => start::replace_outdated(dirs)?,
+                None => match client.control.version(VersionRequest {}).await {
+                    Ok(engine) => {
+                        return self
+                            .check_engine(&engine.get_ref().program)
+                            .map(|()| client);
+                    }
+                    // The engine was exiting.
+                    Err(status) if is_disconnected(&status) && self.dirs().is_some() => {}
+                    // The caller's own request fails with a better message.
+                    Err(_) => return Ok(client),
+                },
             }
         }
         let dirs = self.own_dirs()?;
         start::start(dirs)?;
-        self.started(dirs).await
+        let client = self.running().await?;
+        client.ok_or_else(|| start::exited_early(dirs))
     }
 
-    /// Connects to the engine that has just been started.
-    async fn started(&self, dirs: &Dirs) -> Outcome<Client> {
-        self.running()
-            .await?
-            .ok_or_else(|| start::exited_early(dirs))
+    fn check_engine(&self, version: &str) -> Outcome {
+        // A single machine may skip releases, but only when its user asks for that, because it cannot go back.
+        let can_skip = is_unsupported(version) && self.dirs().is_some() && !self.is_node();
+        check_engine(version).map_err(|failure| match can_skip {
+            true => failure
+                .hint("run `orc engine restart` to upgrade the engine; containers keep running"),
+            false => failure,
+        })
     }
 
     /// Connects to the engine, if it is running.

@@ -26,6 +26,10 @@ fn containers_of_each_release_keep_running() {
         let before = machine.pids_of("/tools/demo");
         machine.install(None);
         // The first command meets the old engine.
+        if ![FORMAT_1, VERSION_0_5].contains(&release) {
+            machine.run("ls").exits(1).says("run `orc engine restart`");
+            machine.run("engine restart").ok();
+        }
         check(&machine);
         machine.run("engine stop").ok();
         check(&machine);
@@ -85,30 +89,32 @@ fn upgrade_machine(release: &str, fill: fn(&Machine), check: fn(&Machine)) {
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn routes_jobs_and_backups_of_a_running_0_3_engine_continue() {
-    upgrade_site(VERSION_0_3, "`orc engine restart`");
+    upgrade_site(VERSION_0_3);
 }
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn routes_jobs_and_backups_of_a_running_0_4_engine_continue() {
-    upgrade_site(VERSION_0_4, "This host can run containers");
+    upgrade_site(VERSION_0_4);
 }
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn routes_jobs_and_backups_of_a_running_0_5_engine_continue() {
-    upgrade_site(VERSION_0_5, "This host can run containers");
+    upgrade_site(VERSION_0_5);
 }
 
-/// `diagnosis` is what `orc doctor` says while the release's engine is still running.
-fn upgrade_site(release: &str, diagnosis: &str) {
+fn upgrade_site(release: &str) {
     let machine = Machine::new(&format!("upgrade-site-{release}"));
     prepare(&machine);
     machine.install(Some(&program_of(release)));
     site::fill(&machine);
     let before = machine.pids_of("/tools/demo");
     machine.install(None);
-    machine.run("doctor").exits(0).says(diagnosis);
+    machine
+        .run("doctor")
+        .exits(0)
+        .says("This host can run containers");
     machine.run("engine restart").ok();
     site::check_routes_and_jobs(&machine, "third");
     assert_eq!(machine.pids_of("/tools/demo"), before);
