@@ -24,6 +24,8 @@ const LEAST_FREE_INODES: (u64, u64) = (32, 4_096);
 const HEADROOM_BYTES: u64 = 4 << 20;
 /// The most bytes that it owns for doubling.
 const DOUBLING_BYTES: u64 = 64 << 20;
+/// The bytes that must stay free for containers when the engine claims more space in advance.
+const UNCLAIMED_BYTES: u64 = 8 << 20;
 
 /// Returns whether an operation has failed for lack of blocks or inodes, or because of a quota.
 #[must_use]
@@ -100,6 +102,16 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
+/// Fails if claiming more bytes on the disk of a file would leave too few for containers.
+fn check_claim(file: &File, bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::fstatvfs(file)?;
+    // Some file systems report no size.
+    if bytes > 0 && disk.f_blocks > 0 && disk.f_bavail * disk.f_frsize < bytes + UNCLAIMED_BYTES {
+        return Err(Errno::NOSPC.into());
+    }
+    Ok(())
+}
+
 /// The blocks beyond the end of a database file, into which it can grow on a full disk.
 #[derive(Debug, Default)]
 pub struct Headroom {
@@ -107,14 +119,16 @@ pub struct Headroom {
 }
 
 impl Headroom {
-    /// Allocates the blocks that the file lacks, as far as the disk has them. Call it after opening and before each sync.
+    /// Allocates the blocks that the file lacks, if the disk can spare them. Call it after opening and before each sync.
     pub fn restore(&self, file: &File) {
         if self.is_complete.load(Ordering::Relaxed) {
             return;
         }
         let allocated = file.metadata().and_then(|found| {
             let length = found.len();
-            allocate(file, length + length.min(DOUBLING_BYTES) + HEADROOM_BYTES)
+            let wanted = length + length.min(DOUBLING_BYTES) + HEADROOM_BYTES;
+            check_claim(file, wanted.saturating_sub(found.blocks() * 512))?;
+            allocate(file, wanted)
         });
         self.is_complete.store(allocated.is_ok(), Ordering::Relaxed);
     }

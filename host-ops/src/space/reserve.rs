@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{allocate, is_exhausted, is_full};
+use super::{allocate, check_claim, is_exhausted, is_full};
 
 const FILES: usize = 256;
 const FILE_BYTES: u64 = 16 << 10;
@@ -52,13 +52,18 @@ impl Drop for Loan {
 
 /// Creates the files that the reserve lacks. Returns false if the disk has no room for them, or if they are lent. Blocking.
 pub fn fill(data_dir: &Path) -> bool {
-    match try_fill(&directory(data_dir)) {
+    match try_fill(data_dir) {
         Ok(()) => true,
         Err(error) => !is_exhausted(&error) && error.kind() != io::ErrorKind::WouldBlock,
     }
 }
 
-fn try_fill(directory: &Path) -> io::Result<()> {
+fn try_fill(data_dir: &Path) -> io::Result<()> {
+    let directory = &directory(data_dir);
+    // An existing reserve only takes back what it has lent.
+    if !directory.exists() {
+        check_claim(&File::open(data_dir)?, FILES as u64 * FILE_BYTES)?;
+    }
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(directory)?;
     let lock = File::open(directory)?;

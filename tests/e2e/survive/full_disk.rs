@@ -338,3 +338,18 @@ fn f10_a_cluster_with_full_disks_can_be_freed() {
     });
     n2.run("node set n2 --label accepted=2").ok();
 }
+
+#[test]
+fn the_engine_leaves_the_last_free_space_to_containers() {
+    skip::unless_root();
+    let machine = Machine::new("tight-disk");
+    machine
+        .shell("mkdir -p $ORC_DATA_DIR && mount -t tmpfs -o size=11m,mode=700 none $ORC_DATA_DIR")
+        .ok();
+    machine.run("volume create notes").ok();
+    machine
+        .shell("head -c 5M /dev/zero >$ORC_DATA_DIR/written")
+        .ok();
+    machine.run("engine stop").ok();
+    machine.shell("umount -R $ORC_DATA_DIR").ok();
+}
