@@ -17,6 +17,7 @@ use crate::core::{DataDisk, DataRecord, is_same};
 /// Exists in the directory of a volume whose removal has found hidden files.
 const HIDDEN_MARKER: &str = "was-hidden";
 const USE_VISIBLE: &str = "or start a service on the volume to use the files that are there now";
+const GIVE_UP: &str = "or give that data up with `orc volume forget`, and start its service";
 
 impl HostDisk {
     /// Checks that a location shows the directory that containers have used, or a complete copy of it.
@@ -91,12 +92,12 @@ impl HostDisk {
         let (path, disk) = (real_path(&self.path(location)), &recorded.disk);
         if path.starts_with(disk) && !self.is_mounted(disk) && !points.contains(&disk.into()) {
             return Err(format!(
-                "the data of the volume is on a disk that is not mounted at `{disk}`; mount it, {USE_VISIBLE}"
+                "the data of the volume is on a disk that is not mounted at `{disk}`; mount it, {GIVE_UP}"
             ));
         }
         if self.is_empty(location) {
             return Err(format!(
-                "`{}` had files, and has been replaced by an empty directory; put them back, {USE_VISIBLE}",
+                "`{}` had files, and has been replaced by an empty directory; put them back, {GIVE_UP}",
                 path.display()
             ));
         }
