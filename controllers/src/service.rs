@@ -56,9 +56,10 @@ impl api::control::monitor_server::Monitor for Controllers {
             if !only_settings {
                 return state.routes_overview();
             }
-            let mut overview = cluster::routes::Overview::default();
-            overview.settings = state.routing.settings.clone();
-            overview
+            cluster::routes::Overview {
+                settings: state.routing.settings.clone(),
+                ..Default::default()
+            }
         };
         let overview = self.context.state.read(read).await?;
         let overview_json = api::convert::to_json(&overview);

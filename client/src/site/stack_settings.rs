@@ -185,10 +185,12 @@ impl Client {
         stack: &str,
         images: impl IntoIterator<Item = &String>,
     ) -> Outcome {
-        let mut query = StackQuery::default();
-        query.stack = stack.to_owned();
-        query.images = images.into_iter().cloned().collect();
-        query.is_pull = true;
+        let query = StackQuery {
+            stack: stack.to_owned(),
+            images: images.into_iter().cloned().collect(),
+            is_pull: true,
+            ..StackQuery::default()
+        };
         self.stack_settings(&query).await.map(drop)
     }
 }

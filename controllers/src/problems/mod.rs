@@ -156,21 +156,19 @@ impl Problems {
     }
 
     fn observations(&self) -> Observations {
-        let mut observed = Observations::default();
-        observed.group = self
-            .context
-            .group
-            .as_ref()
-            .map(Group::view)
-            .unwrap_or_default();
-        observed.full_disks = self.context.full_disks.nodes();
-        observed.started_at = self.started_at;
-        observed.sources = self.git.checks();
-        observed.deliveries.clone_from(&self.deliveries.borrow());
+        let group = self.context.group.as_ref().map(Group::view);
+        let (full_disks, sources) = (self.context.full_disks.nodes(), self.git.checks());
+        let deliveries = self.deliveries.borrow().clone();
         let checked = self.checked.borrow();
-        observed.node_checks.clone_from(&checked.nodes);
-        observed.proxies.clone_from(&checked.proxies);
-        observed
+        Observations {
+            group: group.unwrap_or_default(),
+            node_checks: checked.nodes.clone(),
+            full_disks,
+            proxies: checked.proxies.clone(),
+            sources,
+            deliveries,
+            started_at: self.started_at,
+        }
     }
 }
 

@@ -208,9 +208,11 @@ async fn open(
     selection: &Selection,
     wanted: impl Fn(&str, u32) -> bool,
 ) -> Outcome<Lines> {
-    let mut search = Search::default();
-    search.pattern = pattern.to_owned();
-    (search.includes_removed, search.revision) = (args.all, args.revision.clone());
+    let search = Search {
+        pattern: pattern.to_owned(),
+        includes_removed: args.all,
+        revision: args.revision.clone(),
+    };
     // A service or a replica that no longer exists is known by its logs.
     let unknown = std::cell::RefCell::new(selection.services.clone());
     let lines = if args.all || args.revision.is_some() || args.range.grep.is_some() {

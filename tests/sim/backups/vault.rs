@@ -92,8 +92,10 @@ impl Vault {
         let serial = self.serials.entry(repository.clone()).or_default();
         let (next, forgotten) = snapshot.follow(old, save.node.ok_or("no node")?, *serial);
         *serial = next;
-        let mut warnings = BackupWarnings::default();
-        warnings.forgotten_id = forgotten.map(|backup| backup.id.clone());
+        let warnings = BackupWarnings {
+            forgotten_id: forgotten.map(|backup| backup.id.clone()),
+            ..BackupWarnings::default()
+        };
         self.upload(repository, snapshot, files.clone(), save.keep)?;
         Ok(Reply::Saved {
             summary: String::new(),

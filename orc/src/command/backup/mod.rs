@@ -119,8 +119,10 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             services,
         } => {
             let (mut client, stack, overview) = job::open(global, output).await?;
-            let mut options = RunOptions::default();
-            options.accepts_size = *accept_size;
+            let options = RunOptions {
+                accepts_size: *accept_size,
+                ..RunOptions::default()
+            };
             save(
                 &mut client,
                 &select(&overview, &stack, services)?,

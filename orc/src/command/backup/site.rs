@@ -104,8 +104,10 @@ async fn restore_state(
             "the backup does not say which image `{key}` ran, so it starts with the one that its tag points to now"
         ));
     }
-    let mut recovery = Recovery::default();
-    recovery.at = at;
+    let mut recovery = Recovery {
+        at,
+        ..Recovery::default()
+    };
     let others = overview
         .nodes
         .iter()

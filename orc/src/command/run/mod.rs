@@ -180,10 +180,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return start(one_off, &spec, &overrides, args, global, output).await;
     }
     let files = FilesWithOverrides::new(&to_load);
-    let selection = LoadRequest {
-        no_deps: args.no_deps,
-        ..to_load.clone()
-    };
+    let mut selection = to_load.clone();
+    selection.no_deps = args.no_deps;
     let (mut loaded, findings) = site.load_runnable(&selection, &files, &[], output)?;
     project::refuse_errors(&findings)?;
     site.prepare_stack(&loaded, &args.build.options(None), false)
