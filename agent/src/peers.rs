@@ -262,7 +262,7 @@ impl Peers {
             let channel = connect(identity, vec![addresses.control], expected);
             let mut client = api::node_client(channel.clone());
             let find = async {
-                // A name refers to another image on each kind of processor.
+                // A name refers to another image on each CPU architecture.
                 let (plain, wanted) = Variant::split(reference);
                 let processor = wanted.as_deref().unwrap_or(images::ARCHITECTURE);
                 let request = ImageListRequest {

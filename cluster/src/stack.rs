@@ -61,7 +61,7 @@ pub struct ServiceSpec {
     pub marks: Marks,
 }
 
-/// The facts about a service that orc adds to those of its Compose file.
+/// The facts that orc adds to a service's Compose attributes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Marks {
     /// Set if the containers are confined.

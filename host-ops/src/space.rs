@@ -36,7 +36,7 @@ pub fn is_exhausted(error: &io::Error) -> bool {
     )
 }
 
-/// Returns whether the disk of a directory is full for ordinary users, such as those of containers.
+/// Returns whether the disk of a directory is full for ordinary users, which includes most containers.
 #[must_use]
 pub fn is_full(directory: &Path) -> bool {
     static IS_ROOTLESS: LazyLock<bool> = LazyLock::new(|| {

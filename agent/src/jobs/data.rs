@@ -124,7 +124,7 @@ impl Work {
         Ok(mounts)
     }
 
-    /// Refuses to save other files in place of those of a volume, also if its container is stopped.
+    /// Refuses to save other files in place of a volume's data, even if its container is stopped.
     fn check_in_place(&self, source: &Source) -> Done<()> {
         let Some((volume, subpath)) = self.volume_of(source) else {
             return Ok(());

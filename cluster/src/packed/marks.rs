@@ -1,4 +1,4 @@
-//! The [`Marks`] of a spec, as `x-` attributes among those of its Compose file.
+//! The [`Marks`] of a spec, as `x-` attributes beside the user's own.
 
 use std::collections::BTreeMap;
 

@@ -251,7 +251,7 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Allocates the space that removing an image needs: that of an index which includes the journal.
+    /// Allocates the space that removing an image needs, which is enough for the index and its journal.
     fn prepare_spare_index(&self) {
         let index_file = &self.inner.index_file;
         let index_bytes = fs::metadata(index_file).map_or(0, |file| file.len());

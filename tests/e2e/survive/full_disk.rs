@@ -226,7 +226,7 @@ fn f10_a_full_disk_can_be_freed_although_a_writer_takes_every_inode() {
     check_full_disk(Machine::new("writer-of-inodes"), TAKE_INODES, true);
 }
 
-/// A writer takes every free block from a rootless engine, which works as that of root does.
+/// A writer takes every free block from a rootless engine, which keeps working like root's engine.
 #[test]
 #[ignore = "slow"]
 fn f10_a_full_disk_can_be_freed_in_rootless_mode() {
