@@ -1,4 +1,4 @@
-//! Every change to the cluster state. The replicated log consists of them. A decision carries the version of the
+//! Every change to the cluster state. A decision carries the version of the
 //! object that it is based on, and is refused when that object has changed since.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +13,10 @@ use crate::{
     VolumeName, VolumeSpec,
 };
 
-/// One change, with the time at which the leader proposed it.
+/// One change, with its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
-    /// When the leader proposed it.
+    /// When the leader runs it.
     pub at: Timestamp,
     /// The change itself.
     pub kind: ChangeKind,
@@ -252,7 +252,7 @@ pub enum ChangeKind {
     },
     /// Deletes an object from the state after everything that belonged to it was removed. Its addresses become free.
     Forget(Forgotten),
-    /// Raises the version of the cluster. orc 0.1 quotes the stored name when it refuses the log.
+    /// Raises the version of the cluster. The logs of earlier releases have it under this name.
     #[serde(rename = "needs_newer_orc")]
     RaiseVersion(crate::ClusterVersion),
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use compose_spec::MountKind;
 
 use crate::{
-    ApplyStack, Network, Service, ServiceKey, ServiceSpec, SlotOwner, StackName, State, Volume,
-    VolumeName,
+    ApplyStack, ClusterVersion, Network, Service, ServiceKey, ServiceSpec, SlotOwner, StackName,
+    State, Volume, VolumeName,
 };
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
@@ -174,7 +174,7 @@ impl State {
     ) -> impl Iterator<Item = ComposeContainer<'a>> + use<'a> {
         let stack = stack.clone();
         let standalone = self.stacks.get(&StackName::standalone());
-        let standalone = standalone.filter(|_| self.has_one_owner());
+        let standalone = standalone.filter(|_| !self.predates(ClusterVersion::V0_4));
         let services = standalone.into_iter().flat_map(|own| &own.services);
         services.filter_map(move |(name, service)| {
             if service.spec.compose.labels.get(PROJECT_LABEL) != Some(&stack.0) {
@@ -199,11 +199,6 @@ impl State {
 
     /// Returns whether a stack may change and remove a volume.
     pub(crate) fn owns(&self, stack: &StackName, volume: &Volume) -> bool {
-        volume.stack == *stack || self.has_one_owner() && volume.belongs_to(stack)
-    }
-
-    /// Returns whether the rules of [`crate::ClusterVersion::ONE_OWNER`] apply.
-    pub(crate) fn has_one_owner(&self) -> bool {
-        self.cluster_version >= crate::ClusterVersion::ONE_OWNER
+        volume.stack == *stack || !self.predates(ClusterVersion::V0_4) && volume.belongs_to(stack)
     }
 }

@@ -36,7 +36,7 @@ impl NodeTimeout {
     }
 }
 
-/// The settings and the recent past of failure detection. It stays empty below [`crate::ClusterVersion::HOSTS`].
+/// The settings and the recent past of failure detection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Detection {
     pub(crate) timeout: NodeTimeout,

@@ -104,7 +104,7 @@ impl State {
             let stacks = self
                 .stacks
                 .values()
-                .filter(|_| self.tracks_data() && crate::has_template(&name.0));
+                .filter(|_| crate::has_template(&name.0));
             let mut own =
                 stacks.filter(|stack| stack.services.values().any(|other| other.spec == *spec));
             own.find_map(|stack| stack.volumes.values().find(|volume| volume.name == *name))
@@ -122,11 +122,8 @@ impl State {
         if self.is_on_lan(service) && can_move() {
             return true;
         }
-        let shares_path = self.tracks_data() && spec.writes_to(crate::PathKind::Shared);
-        let size = match self.cluster_version >= crate::ClusterVersion::EXISTING_REPLICAS {
-            true => service.size_without_gaps(),
-            false => service.replicas,
-        };
+        let shares_path = spec.writes_to(crate::PathKind::Shared);
+        let size = service.size_without_gaps();
         size == 1
             && (shares_path
                 || volumes.any(|volume| volume.is_remote() && spec.writes_to_volume(&volume.name)))

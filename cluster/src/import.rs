@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClusterVersion, History, Home, Network, NetworkName, Stack, StackName, State, Task, TaskId,
-    Volume, VolumeName,
+    History, Home, Network, NetworkName, Stack, StackName, State, Task, TaskId, Volume, VolumeName,
 };
 
 /// The stacks of a machine with everything that belongs to them.
@@ -70,83 +69,6 @@ impl State {
 }
 
 impl Import {
-    /// Returns the version that a cluster needs to take these stacks.
-    pub(crate) fn needed_version(&self) -> ClusterVersion {
-        let services = || {
-            self.stacks
-                .values()
-                .flat_map(|stack| stack.services.values())
-        };
-        let declared = self
-            .stacks
-            .values()
-            .flat_map(|stack| stack.networks.values());
-        let existing = self.networks.values().map(|network| &network.spec);
-        if declared.chain(existing).any(crate::NetworkSpec::is_lan) {
-            return ClusterVersion::LAN_NETWORKS;
-        }
-        let needed = services()
-            .map(|service| service.spec.needed_version())
-            .max();
-        if let Some(version) = needed.filter(|version| *version >= ClusterVersion::BOUNDARIES) {
-            return version;
-        }
-        if services().any(|service| service.spec.follows_load()) {
-            return ClusterVersion::LOAD;
-        }
-        let standalone = self.stacks.get(&StackName::standalone());
-        if standalone
-            .is_some_and(|stack| !stack.services.is_empty() || !stack.docker_grants.is_empty())
-        {
-            return ClusterVersion::DOCKER_API;
-        }
-        if self
-            .networks
-            .values()
-            .any(|network| network.spec.is_encrypted())
-        {
-            return ClusterVersion::ENCRYPTION;
-        }
-        match self
-            .homes
-            .values()
-            .flatten()
-            .all(|home| home.place.is_on_host())
-        {
-            true => ClusterVersion::FIRST,
-            false => ClusterVersion::DATA,
-        }
-    }
-
-    /// Drops the fields that managers before [`ClusterVersion::DATA`] do not read.
-    pub(crate) fn drop_tracking(&mut self) {
-        self.homes.clear();
-        for volume in self.volumes.values_mut() {
-            volume.tracking = Default::default();
-        }
-        for task in self.tasks.values_mut() {
-            task.status.drop_tracking();
-            task.warning = None;
-        }
-    }
-
-    /// Drops the fields that managers before [`ClusterVersion::SUPERVISION`] do not read.
-    pub(crate) fn drop_supervision(&mut self) {
-        for history in self.histories.values_mut() {
-            history.assessment = Default::default();
-            if let Some(guard) = &mut history.guard {
-                guard.pause = None;
-            }
-        }
-        for stack in self.stacks.values_mut() {
-            stack.migrations.clear();
-            for service in stack.services.values_mut() {
-                service.has_migrated = false;
-                (service.slots.values_mut()).for_each(|slot| slot.moved_version = None);
-            }
-        }
-    }
-
     /// Returns the digests of the secrets and configs that the stacks use.
     pub fn digests(&self) -> impl Iterator<Item = &str> {
         let services = self

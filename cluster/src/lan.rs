@@ -2,9 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-use crate::{
-    ClusterVersion, HostNeed, NetworkName, NetworkSpec, Service, ServiceSpec, StackName, State,
-};
+use crate::{HostNeed, NetworkName, NetworkSpec, Service, ServiceSpec, StackName, State};
 
 /// The option that names the interface of the host.
 pub const PARENT: &str = "parent";
@@ -239,15 +237,6 @@ impl NetworkSpec {
     #[must_use]
     pub fn lan(&self) -> Option<Lan> {
         parse(&self.compose).ok().flatten()
-    }
-
-    /// Returns the oldest cluster version whose nodes can create the network.
-    pub(crate) fn needed_version(&self) -> ClusterVersion {
-        match (self.is_lan(), self.is_encrypted()) {
-            (true, _) => ClusterVersion::LAN_NETWORKS,
-            (false, true) => ClusterVersion::ENCRYPTION,
-            (false, false) => ClusterVersion::FIRST,
-        }
     }
 }
 

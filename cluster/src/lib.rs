@@ -1,16 +1,15 @@
 //! The state of the whole cluster as one value, and the only function that changes it.
 //!
 //! Invariant: the crate is pure. It uses no clock, files, threads, randomness or hash maps. The same changes in the
-//! same order give the same state on every manager.
+//! same order give the same state.
 //!
 //! Invariant: each field has one writer. Users write specs, the scheduler writes `desired`, `gate` and allocations, and
-//! agents write statuses. There are three exceptions for specs. An automatic rollback restores an old spec. A task's
-//! copy of the spec gains the stack's confinement and loses completed `pre_start` steps. Up to cluster version 0.4,
-//! `confine_restricted` marks the specs of a restricted source.
+//! agents write statuses. There are two exceptions for specs. An automatic rollback restores an old spec. A task's
+//! copy of the spec gains the stack's confinement and loses completed `pre_start` steps.
 //!
-//! The log and the [`rows`] store these types as JSON.
+//! The [`rows`] store these types as JSON.
 //!
-//! The state leaves the manager as incremental updates for agents (`feed`), and as one row per object on disk (`rows`).
+//! The state leaves the manager as incremental updates for agents (`feed`), and as one row per object for the log (`rows`).
 //! In both cases, the cost is proportional to the size of the change, not to the size of the state. Incrementally
 //! updated data always equals what a full computation would give, which tests check for the lookup tables and for each
 //! node's assignments.
@@ -26,11 +25,12 @@
 //! - **Assignments:** Everything that the manager sends to one agent, such as its tasks and networks.
 //! - **Blob:** Content that managers store outside the Raft log and address by digest, such as a secret.
 //! - **Bundle:** A mounted file or directory that managers store as blobs. It is unrelated to `orc bundle`.
-//! - **Change:** One entry of the Raft log, which `State::apply` applies to the state.
+//! - **Change:** A request, report or decision, which the leader runs with `State::apply`.
 //! - **Converge:** To reach the state that a spec describes, which is what `orc up` waits for.
 //! - **Core:** The pure decision-making part of the manager, the agent or a controller.
 //! - **Desired state:** What the manager wants a task to do: run, stop or be removed.
 //! - **Diagnostic:** An error or warning about a Compose file or Dockerfile, with its file, line and column.
+//! - **Draft:** The leader's copy of the state, which also has the changes that are not committed yet.
 //! - **Endpoint:** A task's interface in a network, with its IP addresses.
 //! - **Epoch:** A number that rises with each recovery or restore of a cluster. Nodes refuse managers with a lower one.
 //! - **Followed stack:** A Git-managed stack.
@@ -48,7 +48,7 @@
 //! - **Reader:** A read-only client.
 //! - **Reconcile:** To compare desired state and status once, and act on the difference.
 //! - **Roster:** The list of managers that the leader sends to every node.
-//! - **Row:** The stored form of one object in the state. A Raft snapshot consists of all rows.
+//! - **Row:** The stored form of one object in the state. A log entry has the changed rows, and a snapshot has all.
 //! - **Run:** One execution of a scheduled job, backup, restore or backup test.
 //! - **Session:** The gRPC stream between an agent and a manager, which carries assignments and reports.
 //! - **Shim:** The process that starts one container, writes its log and records its exit. It outlives the engine.
@@ -57,7 +57,7 @@
 //! - **Spec:** What a user declared, fully resolved: `StackSpec`, `ServiceSpec` or `NetworkSpec`.
 //! - **Status:** What an agent observes and reports about a task.
 //! - **Successor:** The new task that takes over the slot of an outdated task.
-//! - **Version:** The log index of an object's last change. A change that is based on an older version is *stale*.
+//! - **Version:** The number of an object's last change. A change that is based on an older version is *stale*.
 //! - **Weight:** A task's share of new connections, relative to the service's other replicas.
 
 pub mod access;
@@ -90,6 +90,7 @@ mod import;
 mod index;
 pub mod jobs;
 pub mod lan;
+mod legacy;
 pub mod limits;
 pub mod load;
 mod managers;

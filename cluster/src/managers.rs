@@ -1,6 +1,6 @@
 //! The managers of a cluster: their member numbers and their settings. The replicated log decides which of them vote.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,6 @@ pub struct Managers {
     pub election_ms: u64,
     /// When a manager last appeared at a new address. Nodes may need `orc join ADDRESS` to find it.
     pub moved_at: Option<Timestamp>,
-    /// The ids of the latest requests that had an effect, oldest first. See [`crate::ChangeKind::Once`].
-    pub requests: VecDeque<u64>,
     /// How the managers issue certificates.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub certificates: Certificates,
@@ -59,7 +57,7 @@ impl Default for Managers {
             issued: 0,
             election_ms: ELECTION_MS,
             moved_at: None,
-            requests: VecDeque::new(),
+
             certificates: Certificates::default(),
         }
     }
@@ -121,7 +119,6 @@ impl State {
     /// Returns whether the request with this id has had its effect already.
     #[must_use]
     pub fn has_applied(&self, request: u64) -> bool {
-        self.managers()
-            .is_some_and(|all| all.requests.contains(&request))
+        self.requests.values().any(|id| *id == request)
     }
 }

@@ -103,7 +103,7 @@ impl State {
 
     /// Returns the image of the oldest current container of a service that has no image id yet.
     fn first_image(&self, key: &ServiceKey) -> Option<&String> {
-        if self.cluster.is_some() || self.cluster_version < ClusterVersion::DEPLOYED_IMAGES {
+        if self.cluster.is_some() || self.predates(ClusterVersion::V0_5) {
             return None;
         }
         let service = self

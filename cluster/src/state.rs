@@ -5,18 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::index::Index;
 use crate::rows::Table;
 use crate::{
-    Cluster, ClusterVersion, History, Network, NetworkName, Node, NodeId, Service, ServiceKey,
-    Source, Stack, StackName, StoredFile, Task, TaskId, Version, Volume, VolumeName,
+    Cluster, ClusterVersion, Event, History, Network, NetworkName, Node, NodeId, Service,
+    ServiceKey, Source, Stack, StackName, StoredFile, Task, TaskId, Timestamp, Version, Volume,
+    VolumeName,
 };
 
-/// The state that all managers agree on. Only [`State::apply`] changes it.
+/// The state that all managers agree on. The leader changes a copy with [`State::apply`], and all managers read the
+/// resulting [`crate::rows`].
 ///
 /// Equality ignores `touched` and the lookup tables.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     /// The number of applied changes. Versions of objects come from it.
     pub index: Version,
-    /// The release whose fields and rules apply. A single machine has one, too, because it applies its log again after an upgrade.
+    /// The time of the last change that had an effect.
+    pub changed_at: Timestamp,
+    /// The oldest release that nodes may run.
     pub cluster_version: ClusterVersion,
     /// Distinguishes clusters, so that their task ids and subnets differ.
     pub salt: u64,
@@ -30,7 +34,7 @@ pub struct State {
     pub sources: Table<String, Source>,
     /// All tasks that agents have not removed completely.
     pub tasks: Table<TaskId, Task>,
-    /// The recent past of the tasks that have one. See [`State::has_facts`].
+    /// The recent past of the tasks that have one.
     pub(crate) facts: Table<TaskId, crate::health::Facts>,
     /// The cluster; `None` on a single machine.
     pub cluster: Option<Cluster>,
@@ -38,6 +42,9 @@ pub struct State {
     pub(crate) detection: crate::detection::Detection,
     /// The labels that tokens give to their nodes, by the id of the token.
     pub token_labels: Table<String, BTreeMap<String, String>>,
+    /// The ids of the latest requests that had an effect, by the version that they led to. See
+    /// [`crate::ChangeKind::Once`].
+    pub requests: Table<Version, u64>,
     /// The nodes of the cluster.
     pub nodes: Table<NodeId, Node>,
     /// The disks of the nodes that have something to report.
@@ -80,6 +87,7 @@ pub struct State {
     pub(crate) audit_log: Table<u64, crate::access::AuditEntry>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
+    pub(crate) earlier_judge: Option<&'static crate::rollout::progress::EarlierJudge>,
     /// Lookup tables for frequent queries.
     pub(crate) lookup: Index,
 }
@@ -114,7 +122,9 @@ impl PartialEq for State {
             && self.histories == other.histories
             && self.sources == other.sources
             && self.tasks == other.tasks
-            && (!self.has_facts() || self.facts == other.facts)
+            && self.facts == other.facts
+            && self.changed_at == other.changed_at
+            && self.requests == other.requests
             && self.cluster == other.cluster
             && self.detection == other.detection
             && self.token_labels == other.token_labels
@@ -156,6 +166,17 @@ impl Touched {
         }
     }
 
+    /// Adds the objects of another set.
+    pub fn merge(&mut self, mut other: Self) {
+        self.services.append(&mut other.services);
+        self.networks.append(&mut other.networks);
+        self.volumes.append(&mut other.volumes);
+        self.stacks.append(&mut other.stacks);
+        self.nodes.append(&mut other.nodes);
+        self.capacity_freed |= other.capacity_freed;
+        self.nodes_changed |= other.nodes_changed;
+    }
+
     /// Returns whether there is nothing to check.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -176,12 +197,42 @@ impl State {
     /// Creates an empty state.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        Self {
+            cluster_version: ClusterVersion::CURRENT,
+            ..Self::default()
+        }
     }
 
     /// Returns the objects that were touched since the last call, for the scheduler to check.
     pub fn take_touched(&mut self) -> Touched {
         std::mem::take(&mut self.touched)
+    }
+
+    /// Touches the services whose reasons for waiting an event may have changed. A follower needs this, because it
+    /// does not run the rules that touch objects.
+    pub fn touch_for(&mut self, event: &Event) {
+        let mut services = Vec::new();
+        match event {
+            Event::Task(_, key)
+            | Event::TaskGone(_, key)
+            | Event::Service(key)
+            | Event::ServiceGone(key) => {
+                services.push(key.clone());
+                services.extend(self.lookup.dependents_of(key).cloned());
+            }
+            Event::Stack(name) => {
+                let names = self.stacks.get(name).into_iter();
+                let names = names.flat_map(|stack| stack.services.keys());
+                services.extend(names.map(|service| ServiceKey::new(name, service)));
+            }
+            Event::Network(name) => services.extend(self.services_in(name).cloned()),
+            Event::Node(node) => {
+                services.extend(self.tasks_on(*node).map(|task| task.service.clone()));
+                self.touched.nodes_changed = true;
+            }
+            _ => {}
+        }
+        self.touched.services.extend(services);
     }
 
     /// Returns a service by its key.

@@ -82,10 +82,7 @@ impl api::control::monitor_server::Monitor for Controllers {
         request: Request<AwaitCopiesRequest>,
     ) -> Result<Response<AwaitCopiesReply>, Status> {
         let stack = cluster::StackName(request.into_inner().stack);
-        let settled = move |state: &cluster::State| match state.cluster_version {
-            version if version < cluster::ClusterVersion::LOST_NODES => Some(Vec::new()),
-            _ => scheduler::Images::of(state).settled(&stack),
-        };
+        let settled = move |state: &cluster::State| scheduler::Images::of(state).settled(&stack);
         let problems = drive::wait_for(&self.context.state, settled).await?;
         Ok(Response::new(AwaitCopiesReply { problems }))
     }

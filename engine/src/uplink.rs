@@ -4,7 +4,7 @@
 //! fail, and the node tries the managers in random order.
 //!
 //! The roster also carries the cluster version, which the leader raises once every node has reported a binary that
-//! supports it. A node refuses a leader whose cluster version it does not know.
+//! supports it. A node refuses a leader whose cluster version it does not know or no longer supports.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
@@ -201,10 +201,8 @@ impl Uplink {
         loop {
             let roster = Roster::from(rosters.message().await?.ok_or_else(silent)?);
             // The agent must not act on assignments that it could misread.
-            let is_known = roster.cluster_version.check_known();
-            is_known.map_err(|newer| {
-                Status::failed_precondition(format!("the cluster was upgraded: {newer}"))
-            })?;
+            let is_supported = roster.cluster_version.check_supported();
+            is_supported.map_err(Status::failed_precondition)?;
             if let Some(channel) = channel.take() {
                 self.route.send_modify(|route| *route = Ok(channel));
             }

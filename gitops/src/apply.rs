@@ -5,7 +5,7 @@ use std::path::Path;
 use client::failure::{Failure, Outcome};
 use client::ops::up::{MovedTags, Up};
 use client::report::Messages;
-use cluster::{ClusterVersion, FailedBuild, SourceAction, StackName, State, SyncStep};
+use cluster::{FailedBuild, SourceAction, StackName, State, SyncStep};
 use tonic::Status;
 
 use crate::limits::PREVIEW_BUILD_TIMEOUT;
@@ -23,22 +23,19 @@ impl Follower {
                 };
                 let (stack, inputs, reason) =
                     (stack.clone(), inputs.clone(), failure.in_one_line());
-                let version = self.0.sources.read(|state| state.cluster_version).await?;
-                Some(
-                    match build.filter(|_| version >= ClusterVersion::PREVIEW_TOOLS) {
-                        Some(build) => SourceAction::RejectBuild {
-                            stack,
-                            inputs,
-                            reason,
-                            build,
-                        },
-                        None => SourceAction::Reject {
-                            stack,
-                            inputs,
-                            reason,
-                        },
+                Some(match build {
+                    Some(build) => SourceAction::RejectBuild {
+                        stack,
+                        inputs,
+                        reason,
+                        build,
                     },
-                )
+                    None => SourceAction::Reject {
+                        stack,
+                        inputs,
+                        reason,
+                    },
+                })
             }
             other => other.action(),
         };

@@ -30,15 +30,9 @@ pub(crate) struct HostFiles {
 
 impl HostFiles {
     pub(crate) fn of(state: &State, source: &Source, follower: Follower) -> Self {
-        let access = match (source.settings.restricted, state.tracks_data()) {
-            (true, _) => {
-                Err("it is outside the repository, and the source is restricted".to_owned())
-            }
-            (_, false) => Err(format!(
-                "files of the host need orc {} on all nodes",
-                cluster::ClusterVersion::DATA
-            )),
-            _ => Ok(follower),
+        let access = match source.settings.restricted {
+            true => Err("it is outside the repository, and the source is restricted".to_owned()),
+            false => Ok(follower),
         };
         let nodes = state.nodes.values();
         let managers =

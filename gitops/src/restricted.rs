@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
 
 use api::node::Restriction;
 use client::Client;
@@ -10,7 +9,7 @@ use client::failure::{Failure, Outcome};
 use cluster::attributes::permitted::without_permitted;
 use cluster::attributes::user_namespace::obstacles;
 use cluster::compose_spec::{Code, Diagnostic, Loaded};
-use cluster::{ClusterVersion, Permit, Refusal, StackSpec, State};
+use cluster::{Permit, Refusal, StackSpec, State};
 
 use crate::Follower;
 use crate::prepare::Prepared;
@@ -24,23 +23,14 @@ impl Follower {
         client: &mut Client,
     ) -> Outcome {
         let (source, spec) = (source.to_owned(), prepared.request.put.spec.clone());
-        let found = self.0.sources.read(move |state| {
-            let is_mapped = state
-                .sources
-                .get(&source)
-                .is_some_and(|source| source.has_user_namespaces);
-            // From this version on, the state confines the tasks itself.
-            let confines_specs = is_mapped && state.cluster_version < ClusterVersion::STACK_RIGHTS;
-            (restriction(state, source, &spec), confines_specs)
-        });
-        let (found, confines_specs) = found
+        let found = self
+            .0
+            .sources
+            .read(move |state| restriction(state, source, &spec));
+        let found = found
             .await
             .map_err(|status| Failure::new(status.message()))?;
         let found = found.map_err(|refusal| Failure::new(refusal.with_hint()))?;
-        let services = prepared.request.put.spec.services.values_mut();
-        for spec in services.filter(|_| confines_specs) {
-            Arc::make_mut(spec).request_user_namespace();
-        }
         let Some((mut restriction, images)) = found else {
             return Ok(());
         };

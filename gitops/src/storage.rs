@@ -36,12 +36,6 @@ impl Storage {
                 add([&stack.0, &home.service, &home.target], home.place.clone());
             }
         }
-        for (key, service) in state.services().take_while(|_| !state.tracks_data()) {
-            service
-                .spec
-                .places()
-                .for_each(|(mount, place)| add([&key.stack.0, &key.service, &mount.target], place));
-        }
         let volumes = state
             .volumes
             .values()

@@ -120,12 +120,10 @@ impl Admission for AdmissionService {
         });
         let removed = || Status::aborted("the node was removed while it joined");
         let (cluster, admitted) = admitted.await?.ok_or_else(removed)?;
-        let limits =
-            (version >= ClusterVersion::BOUNDARIES).then(|| limits_of(&admitted, brings_services));
         let warnings = warning
             .into_iter()
             .chain(overlap)
-            .chain(limits.into_iter().flatten());
+            .chain(limits_of(&admitted, brings_services));
         let warning = Vec::from_iter(warnings).join("; ");
         Ok(Response::new(AdmitReply {
             // A new manager starts as a worker, and changes its role like a node that was promoted.
@@ -175,15 +173,19 @@ fn overlapping_route(
     })
 }
 
-/// Refuses a node whose program is older than the cluster. A newer one behaves like the cluster's version.
-fn check_program(name: &str, program: &str, version: ClusterVersion) -> Result<(), Status> {
+/// Refuses a node whose program is older than the cluster's version, which is at least the previous release.
+pub(crate) fn check_program(
+    name: &str,
+    program: &str,
+    version: ClusterVersion,
+) -> Result<(), Status> {
     if ClusterVersion::parse(program) >= Some(version) {
         return Ok(());
     }
     Err(refusal::status(
         Code::FailedPrecondition,
         &format!("the cluster needs orc {version} or later, and {name} runs orc {program}"),
-        Some(&format!("update `orc` on {name}")),
+        Some(&format!("upgrade orc on {name}")),
     ))
 }
 

@@ -90,11 +90,10 @@ impl Backup {
             rest = after;
             rest.split_off(..usize::try_from(u64::from_le_bytes(*length)).ok()?)
         });
-        let state = State::from_rows(&Rows(parts.next().unwrap_or_default().to_vec()));
+        let rows = Rows(parts.next().unwrap_or_default().to_vec());
+        let state = State::migrate(&rows, std::iter::empty(), api::now());
         Ok(Self {
-            state: state
-                .map_err(|error| BackupError::State(error.to_string()))?
-                .0,
+            state: state.map_err(|error| BackupError::State(error.to_string()))?,
             blobs: parts.map(<[u8]>::to_vec).collect(),
         })
     }

@@ -1,14 +1,13 @@
 //! Stores the contents of secrets and configs as encrypted files. They are kept outside the log to keep it small.
 //!
-//! A file's name is its digest in disguise, because the digest of a short password would give it away. orc 0.1 needs the plain
-//! digest, so that is the name until the cluster has left its version behind.
+//! A file's name is its digest in disguise, because the digest of a short password would give it away. The files of orc 0.1
+//! have the plain digest as their name until [`Blobs::remove_unused`] renames them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,7 @@ use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
 pub(crate) struct Blobs {
     directory: PathBuf,
     cipher: Arc<Cipher>,
-    disguises: Arc<AtomicBool>,
+
     /// Recently stored blobs, by digest. Their service may not be part of the state yet.
     recent: Arc<Mutex<BTreeMap<String, RecentBlob>>>,
 }
@@ -59,14 +58,9 @@ impl Blobs {
         Ok(Self {
             directory,
             cipher: Arc::new(cipher),
-            disguises: Arc::default(),
+
             recent: Arc::default(),
         })
-    }
-
-    /// Disguises the names of new files, and lets [`Blobs::remove_unused`] rename the others. Returns whether that is new.
-    pub(crate) fn start_disguising(&self) -> bool {
-        !self.disguises.swap(true, Ordering::SeqCst)
     }
 
     /// Stores a blob durably and returns its digest.
@@ -136,10 +130,7 @@ impl Blobs {
                 spread,
             },
         );
-        let path = match self.disguises.load(Ordering::SeqCst) {
-            true => self.directory.join(self.cipher.disguise(&digest)),
-            false => self.directory.join(&digest),
-        };
+        let path = self.directory.join(self.cipher.disguise(&digest));
         if let Ok(Some(_)) = self.get(&digest) {
             return Ok(digest);
         }
@@ -234,7 +225,7 @@ impl Blobs {
             };
             if !used.contains(stem) && !disguised.contains(stem) && !is_recent() {
                 fs::remove_file(entry.path())?;
-            } else if is_digest(&name) && self.disguises.load(Ordering::SeqCst) {
+            } else if is_digest(&name) {
                 fs::rename(
                     entry.path(),
                     self.directory.join(self.cipher.disguise(&name)),
@@ -300,12 +291,12 @@ mod tests {
             )
         };
         let old = open().put(b"old").unwrap();
+        std::fs::rename(
+            directory.path().join(&names()[0]),
+            directory.path().join(&old),
+        )
+        .unwrap();
         let blobs = open();
-        blobs
-            .remove_unused(&[old.clone()].into(), Instant::now())
-            .unwrap();
-        assert_eq!(names(), [old.as_str()]);
-        blobs.start_disguising();
         let used = BTreeSet::from([old.clone(), blobs.put(b"new").unwrap()]);
         blobs.remove_unused(&used, Instant::now()).unwrap();
         assert!(

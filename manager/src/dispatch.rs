@@ -21,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::admission::check_program;
 use crate::ask::read;
 use crate::blobs::Blobs;
 use crate::core::{Report, SessionId};
@@ -247,12 +248,16 @@ async fn forward_reports(
     }
 }
 
-/// Refuses a report about another node or its tasks.
+/// Refuses a report about another node or its tasks, and a node with too old a program.
 async fn check_report(
     caller: NodeId,
     report: &Report,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), Status> {
+    if let Some(machine) = &report.description {
+        let version = read(events, |state| state.cluster_version).await?;
+        check_program(&machine.name, &machine.program, version)?;
+    }
     let tasks: Vec<_> = report.statuses.iter().map(|(id, _)| *id).collect();
     let mut other = Some(report.node()).filter(|node| *node != caller);
     if other.is_none() && !tasks.is_empty() {

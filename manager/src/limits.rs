@@ -2,24 +2,20 @@
 
 use std::time::Duration;
 
-/// Changes in one log entry. Further changes go into the next entry.
+/// Changes in one batch, and the rows after which it ends earlier. Further changes go into the next log entry.
 pub(crate) const MAX_BATCH_CHANGES: usize = 2_048;
-/// Bytes in one log entry, unless it has a single change.
+/// Bytes of requests after which a batch ends.
 pub(crate) const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Queued requests and reports. Further requests are refused.
 pub(crate) const MAX_QUEUE: usize = 16_384;
 /// Log entries after which the changed rows are saved. A row that changes often is then written once.
 pub(crate) const SAVE_AFTER_ENTRIES: u64 = 100;
-/// Changed rows after which they are saved earlier, so that the main loop never spends long on them.
-pub(crate) const SAVE_AFTER_ROWS: usize = 256;
 /// Bytes of log entries after which the changed rows are saved earlier.
 pub(crate) const SAVE_AFTER_BYTES: usize = 1024 * 1024;
 /// Entries that stay in memory for followers that are behind, and their bytes. Other followers need a snapshot.
 pub(crate) const KEPT_ENTRIES: (usize, u64) = (1_000, 16 * 1024 * 1024);
 /// The same while a follower receives a snapshot, because it needs all later entries.
 pub(crate) const KEPT_ENTRIES_FOR_SNAPSHOT: (usize, u64) = (100_000, 64 * 1024 * 1024);
-/// Entries after which the managers compare the checksums of their rows.
-pub(crate) const COMPARE_AFTER_ENTRIES: u64 = 1_000;
 /// Milliseconds between the heartbeats of a node.
 pub(crate) const HEARTBEAT_MS: u64 = 1_000;
 /// Heartbeats of all nodes in that time. In larger clusters, they come less often.

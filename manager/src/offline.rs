@@ -18,8 +18,6 @@ use crate::manager::ManagerError;
 pub fn read_state(directory: &Path) -> Result<State, ManagerError> {
     let (_, stored) = Disk::open(directory, None)?;
     let core = ManagerCore::new(stored.member, stored.member, &stored)?;
-    let (state, _) = core
-        .newest_state()
-        .map_err(|error| ManagerError::Ended(format!("cannot read the log: {error}")))?;
-    Ok(state)
+    core.newest_state(api::now())
+        .map_err(|error| ManagerError::Ended(format!("cannot read the log: {error}")))
 }

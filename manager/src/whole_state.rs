@@ -1,6 +1,6 @@
 //! Reads and replaces the whole state of a manager: for joining a cluster, for backups and for recovery.
 
-use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, State, Timestamp};
+use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, State};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -28,10 +28,12 @@ impl WholeState {
         read(&self.events, State::export).await
     }
 
-    /// Returns the state after the whole log, and the time of its last change if that is known.
-    pub async fn newest(&self) -> Result<(State, Timestamp), Status> {
+    /// Returns the state after the whole log.
+    pub async fn newest(&self) -> Result<State, Status> {
         let newest = ask(&self.events, |answer| {
-            Event::Read(Box::new(move |core| drop(answer.send(core.newest_state()))))
+            Event::Read(Box::new(move |core| {
+                drop(answer.send(core.newest_state(api::now())))
+            }))
         });
         newest
             .await?
@@ -40,7 +42,7 @@ impl WholeState {
 
     /// Returns the state with all blobs that it refers to. Needs no leader.
     pub async fn backup(&self) -> Result<Backup, Status> {
-        let (state, _) = self.newest().await?;
+        let state = self.newest().await?;
         let mut blobs = Vec::new();
         for digest in referenced_digests(&state) {
             if let Some(group) = &self.group {
@@ -54,7 +56,7 @@ impl WholeState {
 
     /// Makes this manager the only one of its cluster. Returns the new epoch.
     pub async fn recover(&self) -> Result<u64, Status> {
-        let (state, _) = self.newest().await?;
+        let state = self.newest().await?;
         self.restart_alone(
             state,
             ManagersAction::Recover(NodeId::of_member(self.number)),
@@ -85,11 +87,9 @@ impl WholeState {
         self.replace(state).await
     }
 
-    /// The original may still be running, so retention on this site must leave its backups alone. Nodes of 0.3 may
-    /// rejoin an older state, and could not read the new series.
+    /// The original may still be running, so retention on this site must leave its backups alone.
     fn begin_series(&self, state: &mut State) {
-        let can_record = state.cluster_version >= cluster::ClusterVersion::CHECKED_BACKUPS;
-        if can_record && !state.targets.is_empty() {
+        if !state.targets.is_empty() {
             state.begin_series(self.number ^ api::now().0);
         }
     }

@@ -113,7 +113,7 @@ impl Node {
             data_dir: directory.path().join("data"),
             engine_id: "00000007".into(),
             node: NodeId(7),
-            program: "0.1.0".into(),
+            program: env!("CARGO_PKG_VERSION").into(),
             build_id: "test".into(),
             group: None,
         };
@@ -241,7 +241,7 @@ impl Node {
             public_key: key.public_key(),
             candidate_json: to_json(&candidate),
             sent_at_ms: now_ms(),
-            program: "0.1.0".into(),
+            program: env!("CARGO_PKG_VERSION").into(),
         };
         change(&mut request);
         let mut admission = api::admission_client(contact.unwrap().channel);
@@ -331,7 +331,10 @@ async fn tokens_admit_one_machine_that_fits() {
     let old = old.await.unwrap_err();
     assert_eq!(
         old.message(),
-        "the cluster needs orc 0.1 or later, and n2 runs orc 0.0.9"
+        format!(
+            "the cluster needs orc {} or later, and n2 runs orc 0.0.9",
+            cluster::ClusterVersion::CURRENT
+        )
     );
     let late = node.admit(&token, &key, |request| request.sent_at_ms = 0);
     let late = late.await.unwrap_err();

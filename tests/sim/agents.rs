@@ -137,6 +137,15 @@ impl World {
     }
 
     pub(crate) fn assign(&mut self, host: usize, mut update: Received) {
+        let version = match &update {
+            Received::Complete(all) => all.version,
+            Received::Delta(delta) => delta.version,
+        };
+        if version > self.checks.version {
+            self.require(Err(format!(
+                "host {host} has got a version that is not committed"
+            )));
+        }
         sabotage::corrupt_assignments(&mut update, self.setup.sabotage);
         match (update.clone(), &mut self.agents[host].stored) {
             (Received::Complete(all), stored) => *stored = Some(all),

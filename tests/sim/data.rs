@@ -111,13 +111,7 @@ impl World {
     }
 
     fn run_with_data(&mut self) -> Result<(), Violation> {
-        self.converge(REQUEST_MS, |world| {
-            world
-                .leader_state()?
-                .tracks_data()
-                .then_some(())
-                .ok_or("the version is low".to_owned())
-        })?;
+        self.converge(REQUEST_MS, |world| world.leader_state().map(drop))?;
         self.faults = true;
         self.create_secrets();
         self.later(2_000, crate::faults::inject_at_random);

@@ -56,7 +56,9 @@ impl World {
         let (via, id) = (request.via, FIRST_FORWARDED + number as u64);
         let leader = self.managers[via].core.as_ref();
         let leader = leader.and_then(|core| core.leader()).map(host_of);
-        if let Some(leader) = leader.filter(|leader| self.reaches(via, *leader)) {
+        if let Some(leader) = leader
+            .filter(|leader| self.reaches(via, *leader) && self.is_old(via) == self.is_old(*leader))
+        {
             let kind = ChangeKind::Once(id, Box::new(request.kind.clone()));
             let id = RequestId(id);
             self.within(10, move |world| {
@@ -90,7 +92,7 @@ impl World {
             self.followers.effective.insert(kind);
         }
         let single = self.checks.single.as_ref().expect("it starts first");
-        single.check_answer(id, &request.kind, &result)?;
+        single.check_answer(id, self.managers[leader].recorder.run_of(id), &result)?;
         match result {
             Err(refusal) if kind == Kind::Rollback => {
                 Err(format!("a rollback is refused: {refusal}"))

@@ -20,11 +20,16 @@ mod managers;
 mod mix;
 mod phases;
 mod previews;
+#[path = "../upgrade/relabel.rs"]
+mod relabel;
+mod replication;
 mod rng;
+mod rules;
 mod runs;
 mod sabotage;
 mod sessions;
 mod stores;
+mod upgrade;
 mod user;
 mod world;
 

@@ -9,7 +9,6 @@ use manager::core::{
 };
 use serde_json::json;
 
-use crate::mix::SPARE_HOST;
 use crate::sabotage::{self, Sabotage};
 use crate::sessions::description;
 use crate::user::DISK_HOSTS;
@@ -18,9 +17,6 @@ use crate::world::{Setup, World, host_of, node_of};
 const TICK_MS: u64 = 50;
 /// The longest duration of a write to a working disk.
 const DISK_MS: u64 = 15;
-/// The log begins here, so that each run reaches a comparison of checksums.
-const FIRST_INDEX: u64 = 800;
-
 /// A node that may run a manager.
 #[derive(Default)]
 pub(crate) struct ManagerHost {
@@ -40,6 +36,7 @@ pub(crate) struct ManagerHost {
     /// The number of stops. Events from before a stop are ignored.
     pub(crate) stops: u64,
     pub(crate) wake: Option<Timestamp>,
+    pub(crate) recorder: crate::rules::Recorder,
 }
 
 impl ManagerHost {
@@ -62,7 +59,7 @@ pub(crate) fn create(setup: Setup) -> Vec<ManagerHost> {
         let mut disk = Stored::joining(number);
         if number == 1 || number == 2 && setup.sabotage == Some(Sabotage::TwoGroups) {
             disk = Stored::first(&[number]);
-            (disk.snapshot.index, disk.vote.committed) = (FIRST_INDEX, FIRST_INDEX);
+
             disk.snapshot.rows = state.clone().into_rows();
         }
         ManagerHost {
@@ -81,10 +78,7 @@ fn first_state(setup: Setup) -> State {
     let mut cluster: cluster::Cluster = serde_json::from_value(cluster).expect("a cluster");
     let mut state = State::new();
     for (host, overlay) in (0..setup.nodes).zip(cluster.node_subnet.hosts()) {
-        let (node, mut description) = (node_of(host), description(host));
-        if host == SPARE_HOST && setup.sabotage == Some(Sabotage::OldRules) {
-            description.program = "0.2.0".to_owned();
-        }
+        let (node, description) = (node_of(host), description(host, setup.starts_old));
         state
             .apply(Change {
                 at: World::START,
@@ -102,6 +96,9 @@ fn first_state(setup: Setup) -> State {
         }
     }
     state.cluster = Some(cluster);
+    if setup.starts_old {
+        state.cluster_version = cluster::ClusterVersion::PREVIOUS;
+    }
     state
 }
 
@@ -176,6 +173,8 @@ impl World {
             (Some(disk), _) if manager.core.is_none() => {
                 match ManagerCore::new(disk.member, disk.member, disk) {
                     Ok(core) => {
+                        manager.recorder = Default::default();
+                        let core = core.with_rules(manager.recorder.rules(host, self.setup));
                         let outputs = manager.core.insert(core).start(now);
                         self.perform(host, outputs);
                     }
@@ -268,15 +267,8 @@ impl World {
     }
 
     fn write(&mut self, host: usize, persist: Persist) {
-        if self.managers[host].as_leader().is_some() {
-            for entry in &persist.entries {
-                self.log(format_args!(
-                    "n{} proposes {}",
-                    host + 1,
-                    String::from_utf8_lossy(&entry.data)
-                ));
-                self.add_to_trace(&entry.data);
-            }
+        for entry in &persist.entries {
+            self.record_proposal(host, entry);
         }
         let (manager, sequence) = (&mut self.managers[host], persist.sequence);
         manager.writing.push_back(persist);
@@ -285,6 +277,11 @@ impl World {
             .max(self.now)
             .plus_ms(self.rng.range(0, DISK_MS));
         let ms = manager.busy_until.ms_since(self.now);
+        if self.has(Sabotage::EarlyCommits) {
+            self.later_in_manager(host, 0, move |world| {
+                world.step_manager(host, Input::Persisted(sequence))
+            });
+        }
         self.later_in_manager(host, ms, move |world| {
             let (is_honest, manager) =
                 (!world.has(Sabotage::LyingDisks), &mut world.managers[host]);
@@ -306,8 +303,15 @@ impl World {
     /// Sends a message. It may get lost, arrive twice, or arrive after later ones.
     fn send(&mut self, mut message: PeerMessage) {
         let (from, to) = (host_of(message.from), host_of(message.to));
+        let is_old = self.is_old(from);
+        if is_old != self.is_old(to) && !is_old && self.reaches(from, to) {
+            let node = node_of(to);
+            self.later_in_manager(from, 5, move |world| {
+                world.step_manager(from, Input::OtherRelease(node))
+            });
+        }
         let is_troubled = self.faults && self.rng.percent(self.setup.trouble_percent);
-        let copies = match self.reaches(from, to) {
+        let copies = match self.reaches(from, to) && is_old == self.is_old(to) {
             false => 0,
             true if is_troubled => self.rng.range(0, 3),
             true => 1,
@@ -335,7 +339,9 @@ impl World {
         sabotage::corrupt_message(&mut message, self.setup.sabotage);
         for message in std::iter::repeat_n(message, copies as usize) {
             self.within(if is_troubled { 1_500 } else { 10 }, move |world| {
-                world.step_manager(to, Input::Peer(message))
+                if world.is_old(to) == is_old {
+                    world.step_manager(to, Input::Peer(message));
+                }
             });
         }
     }

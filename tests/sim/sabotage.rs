@@ -17,6 +17,10 @@ pub(crate) enum Sabotage {
     LyingDisks,
     /// Requests count as acknowledged when they are sent.
     EarlyAnswers,
+    /// Agents get their assignments from the leader's draft.
+    EarlyAssignments,
+    /// Managers confirm their writes to the leader before they have finished.
+    EarlyCommits,
     /// Requests have no id.
     NoRequestIds,
     /// One manager receives other entries than the rest.
@@ -49,8 +53,8 @@ pub(crate) enum Sabotage {
     MovesWithoutCopy,
     /// Each task gets new anonymous volumes.
     RenewedVolumes,
-    /// An old node keeps the cluster at the rules of orc 0.2, which do not see a forwarded change of a followed stack.
-    OldRules,
+    /// The leader ignores a forwarded `scale`, but not one that it gets directly.
+    RulesSeeWrappers,
     /// A rollback keeps the number of replicas of global services, too.
     RollbacksScaleAll,
     /// The list of problems is always empty.
@@ -90,9 +94,9 @@ pub(crate) fn corrupt_message(message: &mut PeerMessage, sabotage: Option<Sabota
     match sabotage {
         Some(Sabotage::ChangedEntries) if message.to == 2 => {
             for entry in &mut message.entries {
-                entry.data = String::from_utf8_lossy(&entry.data)
-                    .replace("content", "damaged")
-                    .into();
+                if let Some(position) = entry.data.windows(7).position(|word| word == b"content") {
+                    entry.data[position] = b'C';
+                }
             }
         }
         Some(Sabotage::ChangedMembers) => message
@@ -165,10 +169,18 @@ pub(crate) fn skipped_action(action: &Action, sabotage: Option<Sabotage>) -> Opt
 fn every_sabotage_is_caught() {
     for (sabotage, expect) in [
         (Sabotage::TwoGroups, "has two leaders"),
-        (Sabotage::LyingDisks, "is not on the disk"),
+        (Sabotage::LyingDisks, "the disk"),
+        (
+            Sabotage::EarlyAssignments,
+            "has got a version that is not committed",
+        ),
+        (
+            Sabotage::EarlyCommits,
+            "is visible before it is on the disk",
+        ),
         (Sabotage::EarlyAnswers, "was lost"),
         (Sabotage::NoRequestIds, "was applied twice"),
-        (Sabotage::ChangedEntries, "the states differ"),
+        (Sabotage::ChangedEntries, "an entry does not fit the state"),
         (Sabotage::ChangedMembers, "the members differ"),
         (Sabotage::OpenGates, "started before"),
         (Sabotage::OneAddress, "is used by"),

@@ -41,7 +41,7 @@ impl Uplink {
     }
 }
 
-pub(crate) fn description(host: usize) -> NodeDescription {
+pub(crate) fn description(host: usize, is_old: bool) -> NodeDescription {
     let address = [198, 18, 0, 1 + host as u8];
     NodeDescription {
         name: format!("n{}", host + 1),
@@ -51,7 +51,10 @@ pub(crate) fn description(host: usize) -> NodeDescription {
         architecture: "amd64".to_owned(),
         control: Some((address, 7946).into()),
         data: Some((address, 4790).into()),
-        program: env!("CARGO_PKG_VERSION").to_owned(),
+        program: match is_old {
+            true => format!("{}.0", cluster::ClusterVersion::PREVIOUS),
+            false => env!("CARGO_PKG_VERSION").to_owned(),
+        },
         ..NodeDescription::default()
     }
 }
@@ -98,7 +101,7 @@ impl World {
         self.send_report(
             host,
             Report {
-                description: Some(description(host)),
+                description: Some(description(host, self.is_old(host))),
                 store: Some(self.agents[host].store.clone()),
                 ..Report::default()
             },

@@ -30,6 +30,10 @@ pub(crate) struct Setup {
     pub(crate) loses_disks: bool,
     /// Whether services have routes. A proxy on each of many nodes would take most of the time.
     pub(crate) has_routes: bool,
+    /// Whether all nodes run the previous release at first.
+    pub(crate) starts_old: bool,
+    /// Whether the first manager has another rule for new secrets than the others.
+    pub(crate) has_changed_rule: bool,
     pub(crate) sabotage: Option<Sabotage>,
 }
 
@@ -41,6 +45,8 @@ impl Setup {
         trouble_percent: 0,
         loses_disks: false,
         has_routes: false,
+        starts_old: false,
+        has_changed_rule: false,
         sabotage: None,
     };
 
@@ -51,8 +57,7 @@ impl Setup {
             nodes: 50,
             trouble_percent: rng.range(0, 50).saturating_sub(19),
             loses_disks: rng.percent(40),
-            has_routes: false,
-            sabotage: None,
+            ..Self::SMALL
         }
     }
 }
@@ -73,6 +78,11 @@ pub(crate) struct World {
     pub(crate) agents: Vec<AgentHost>,
     /// The directions in which messages are lost, as pairs of hosts.
     pub(crate) cuts: BTreeSet<(usize, usize)>,
+    /// The hosts that run the previous release.
+    pub(crate) old_hosts: BTreeSet<usize>,
+    /// Whether a manager with this release has won an election.
+    pub(crate) has_had_new_leader: bool,
+    pub(crate) proposals: crate::rules::Proposals,
     pub(crate) user: User,
     pub(crate) followers: Followers,
     /// The answers to the requests of controllers, until their driver collects them.
@@ -109,6 +119,9 @@ impl World {
             managers: managers::create(setup),
             agents: (0..setup.nodes).map(|_| AgentHost::default()).collect(),
             cuts: BTreeSet::new(),
+            old_hosts: (0..setup.nodes).filter(|_| setup.starts_old).collect(),
+            has_had_new_leader: false,
+            proposals: BTreeMap::new(),
             user: User::default(),
             followers: Followers::default(),
             controller_answers: BTreeMap::new(),
@@ -177,6 +190,10 @@ impl World {
 
     pub(crate) fn are_connected(&self, one: usize, other: usize) -> bool {
         self.reaches(one, other) && self.reaches(other, one)
+    }
+
+    pub(crate) fn is_old(&self, host: usize) -> bool {
+        self.old_hosts.contains(&host)
     }
 
     pub(crate) fn has(&self, sabotage: Sabotage) -> bool {

@@ -32,9 +32,9 @@ fn few_files_depend_on_the_operating_system() {
 
 /// The places that may read a container's exit code, restart count and health. All others use `cluster::health`.
 const RAW_STATUS: [&str; 18] = [
-    // The one verdict, and that of released cluster versions.
+    // The one verdict, and the one for the logs of earlier releases.
     "cluster/src/health/",
-    "cluster/src/rollout/released.rs",
+    "cluster/src/legacy/health.rs",
     "cluster/src/task.rs",
     // They produce the status.
     "agent/",
@@ -70,4 +70,53 @@ fn only_the_health_module_judges_containers() {
         }
     }
     assert_empty("raw statuses", findings);
+}
+
+/// The rules that still differ for the log of an earlier release, or depend on a version in another way. Each file is
+/// listed once for each such place. A new rule replaces the old one instead of adding a place.
+const VERSION_TESTS: [&str; 0] = [];
+const MAX_VERSION_TESTS: usize = 30;
+
+#[test]
+fn few_rules_ask_which_release_wrote_their_data() {
+    let test = regex::Regex::new(
+        r"\.predates\(|\.earlier_judge|(cluster_version|\.release\(\)\??) *([<>]|[=!]=)|([<>]=?|[=!]=) +[\w.]*cluster_version\b",
+    );
+    let test = test.expect("a pattern");
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        if source.path != "cluster/src/upgrade.rs"
+            && !source.path.starts_with("cluster/src/legacy/")
+        {
+            let tests = source
+                .code()
+                .flat_map(|(_, code)| test.find_iter(&code).map(drop).collect::<Vec<()>>());
+            found.extend(tests.map(|()| source.path.clone()));
+        }
+    }
+    found.sort();
+    assert_eq!(found, VERSION_TESTS);
+    assert!(found.len() <= MAX_VERSION_TESTS);
+}
+
+#[test]
+fn only_the_upgrade_uses_the_legacy_module() {
+    let uses_legacy = |source: &Source| {
+        source.path.starts_with("cluster/")
+            && source
+                .code()
+                .any(|(_, code)| contains_word(&code, "legacy"))
+    };
+    let found = BTreeSet::from_iter(
+        sources()
+            .into_iter()
+            .filter(uses_legacy)
+            .map(|source| source.path),
+    );
+    assert_eq!(
+        found,
+        ["cluster/src/lib.rs", "cluster/src/upgrade.rs"]
+            .map(str::to_owned)
+            .into()
+    );
 }

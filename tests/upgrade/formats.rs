@@ -1,4 +1,7 @@
-//! Fails if this program would store, send or decide something else than the earlier releases. See `README.md` beside it.
+//! Fails if this program would misread what the earlier releases have stored or sent. See `README.md` beside it.
+
+mod objects;
+mod relabel;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,22 +13,28 @@ use cluster::compose_spec::{LoadRequest, MemoryFiles, load};
 use cluster::feed::{Publisher, Reader};
 use cluster::rows::Rows;
 use cluster::view::ClusterView;
-use cluster::{Change, ClusterVersion, NodeId, StackSpec, State};
+use cluster::{ClusterVersion, NodeId, StackSpec, State, Timestamp};
 use lzma_rust2::XzReader;
 use regex::Regex;
 use serde_json::{Value, from_value, json};
 
-const KEEP_RULES: &str = "Managers of the last release would get another state. Leave a new field out of the JSON while it is \
-    unset, and let a new rule wait for `State::cluster_version`; see tests/upgrade/README.md. Do not record the samples again.";
+const KEEP_DATA: &str = "The data of an earlier release would open with other objects. Correct its replay in \
+    cluster/src/legacy; see tests/upgrade/README.md. Do not record the samples again.";
 const KEEP_HASH: &str = "The first `up` after an upgrade would replace containers. Let only attributes that the last release \
     refused change the hash; see tests/upgrade/README.md.";
 const KEEP_MESSAGES: &str = "Nodes of the last release would misread this message. Only add fields that have a default; see \
     tests/upgrade/README.md.";
 
-static SAMPLES: LazyLock<Vec<Value>> = LazyLock::new(|| {
+/// The samples, each with the minor version of its release.
+static SAMPLES: LazyLock<Vec<(usize, Value)>> = LazyLock::new(|| {
     // The first release has another format, and `engine` tests its migration.
-    let releases = include_str!("releases.txt").lines().skip(1);
-    releases.flat_map(samples_of).collect()
+    let releases = include_str!("releases.txt").lines().enumerate().skip(1);
+    let samples = releases.flat_map(|(minor, commit)| {
+        samples_of(commit)
+            .into_iter()
+            .map(move |sample| (minor, sample))
+    });
+    samples.collect()
 });
 
 fn samples_of(release: &str) -> Vec<Value> {
@@ -49,12 +58,40 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().expect("a list")
 }
 
-fn stored_state(sample: &Value) -> State {
+fn stored_rows(sample: &Value) -> Rows {
     let mut rows = Rows::default();
     for row in list(&sample["rows"]) {
         rows.push(text(&row[0]).as_bytes(), text(&row[1]).as_bytes());
     }
-    State::from_rows(&rows).expect(KEEP_RULES).0
+    rows
+}
+
+/// Splits a list of changes into entries as a manager forms them: decisions come first, and all have the same time.
+fn entries(log: &str) -> Vec<String> {
+    const DECISIONS: [&str; 13] = [
+        "put_network",
+        "grow_network",
+        "allocate",
+        "create_task",
+        "assign_slots",
+        "update",
+        "finish_rollout",
+        "fail_rollout",
+        "supervise",
+        "open_gate",
+        "set_outdated",
+        "set_desired",
+        "forget",
+    ];
+    let changes: Vec<Value> = serde_json::from_str(log).expect("JSON");
+    let is_decision = |change: &Value| {
+        DECISIONS
+            .iter()
+            .any(|kind| change["kind"].get(kind).is_some())
+    };
+    let entries = changes
+        .chunk_by(|one, next| one["at"] == next["at"] && (is_decision(one) || !is_decision(next)));
+    entries.map(|entry| json!(entry).to_string()).collect()
 }
 
 /// Checks that a message has all fields of an earlier one, with their values.
@@ -72,28 +109,22 @@ fn assert_extends(new: &Value, old: &Value, path: &str) {
 }
 
 #[test]
-fn logs_of_earlier_releases_lead_to_the_same_rows_and_checksum() {
-    for sample in &*SAMPLES {
-        let changes: Vec<Change> = serde_json::from_str(text(&sample["log"])).expect(KEEP_RULES);
-        assert!(
-            serde_json::to_string(&changes).unwrap() == text(&sample["log"]),
-            "{KEEP_RULES}"
-        );
-        let mut replayed = State::new();
-        changes
-            .into_iter()
-            .for_each(|change| drop(replayed.apply(change)));
-        for state in [replayed, stored_state(sample)] {
-            // The last row has the checksum of all others.
-            for ((key, value), old) in state.into_rows().iter().zip(list(&sample["rows"])) {
-                assert_eq!(
-                    json!([key, value].map(String::from_utf8_lossy)),
-                    *old,
-                    "{KEEP_RULES}"
-                );
-            }
-        }
+fn logs_of_earlier_releases_lead_to_the_same_objects() {
+    let empty = relabel::with_release(&State::new().into_rows(), ClusterVersion::FIRST);
+    let mut differences = Vec::new();
+    for (number, (minor, sample)) in SAMPLES.iter().enumerate() {
+        let entries = entries(text(&sample["log"]));
+        let entries = entries.iter().map(String::as_bytes);
+        let state = State::migrate(&empty, entries, Timestamp::default()).expect(KEEP_DATA);
+        let recorded = from_value::<Vec<_>>(sample["rows"].clone()).expect("rows");
+        let found = objects::differences(state, *minor, &recorded.into_iter().collect());
+        differences.extend(found.iter().map(|one| format!("0.{minor}/{number}: {one}")));
     }
+    assert!(
+        differences.is_empty(),
+        "{}\n{KEEP_DATA}",
+        differences.join("\n")
+    );
 }
 
 #[test]
@@ -102,7 +133,10 @@ fn services_keep_their_hash() {
         working_dir: "/work".into(),
         ..LoadRequest::default()
     };
-    for file in SAMPLES.iter().flat_map(|sample| list(&sample["files"])) {
+    for file in SAMPLES
+        .iter()
+        .flat_map(|(_, sample)| list(&sample["files"]))
+    {
         let project = load(
             &request,
             &MemoryFiles::fixture(&request.working_dir, text(&file[0])),
@@ -130,8 +164,16 @@ fn assignments_and_views_are_understood_in_both_directions() {
             .flatten()
             .collect()
     };
-    for sample in &*SAMPLES {
-        let (state, node, waits) = (stored_state(sample), NodeId(1), Default::default());
+    let previous = SAMPLES
+        .iter()
+        .filter(|(minor, _)| *minor == ClusterVersion::PREVIOUS.1 as usize);
+    for (_, sample) in previous {
+        let state = State::migrate(
+            &stored_rows(sample),
+            std::iter::empty(),
+            Timestamp::default(),
+        );
+        let (state, node, waits) = (state.expect(KEEP_DATA), NodeId(1), Default::default());
         let old_feed = text(&sample["feed"]).as_bytes();
         assert!(Reader::default().read(old_feed).is_ok(), "{KEEP_MESSAGES}");
         from_value::<Vec<cluster::view::StackView>>(sample["stacks"].clone()).expect(KEEP_MESSAGES);

@@ -3,24 +3,17 @@
 #[macro_use]
 extern crate skip;
 
-use std::collections::{BTreeMap, BTreeSet};
+mod objects;
+
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-use cluster::{ClusterVersion, State};
 use lzma_rust2::XzReader;
-use serde_json::{Value, json};
-
-/// Rows that describe the storage, and not what is stored. Specs are compared as part of the objects that use them.
-const BOOKKEEPING: [&str; 4] = ["head", "counters", "needs_newer_orc", "spec"];
-/// A migration may add rows of other tables, but none of these objects.
-const OBJECTS: [&str; 11] = [
-    "stack", "service", "history", "task", "volume", "network", "file", "user", "source", "job",
-    "target",
-];
+use serde_json::Value;
 
 /// Changes that must be among the unapplied entries of each release from this minor version on.
 const WORKLOAD: &[(usize, &str, &str)] = &[
@@ -88,102 +81,30 @@ fn changes(recording: &Value) -> &[Value] {
     recording["changes"].as_array().expect("a list")
 }
 
-fn recorded_rows(recording: &Value) -> BTreeMap<String, String> {
+fn recorded_rows(recording: &Value) -> objects::TextRows {
     serde_json::from_value(recording["rows"].clone()).expect("rows")
-}
-
-fn rows_of(state: State) -> BTreeMap<String, String> {
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let rows = state.into_rows();
-    rows.iter()
-        .map(|(key, value)| (text(key), text(value)))
-        .collect()
-}
-
-/// Returns the table of a row, whose key is either `"TABLE"` or `{"TABLE":NAME}`.
-fn table_of(key: &str) -> &str {
-    key.split('"').nth(1).expect("a key")
-}
-
-/// Returns the stored objects by their keys. They contain their specs instead of hashes, and have no version counters.
-fn objects(rows: &BTreeMap<String, String>) -> BTreeMap<&str, Value> {
-    let mut objects = BTreeMap::new();
-    for (key, row) in rows {
-        if !BOOKKEEPING.contains(&table_of(key)) {
-            let mut object = serde_json::from_str(row).expect("JSON");
-            normalize(&mut object, rows);
-            objects.insert(key.as_str(), object);
-        }
-    }
-    objects
-}
-
-fn normalize(value: &mut Value, rows: &BTreeMap<String, String>) {
-    match value {
-        Value::String(hash) => {
-            if let Some(spec) = rows.get(&format!(r#"{{"spec":"{hash}"}}"#)) {
-                *value = serde_json::from_str(spec).expect("JSON");
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(|item| normalize(item, rows)),
-        Value::Object(fields) => {
-            fields.remove("version");
-            fields.values_mut().for_each(|field| normalize(field, rows));
-        }
-        _ => {}
-    }
-}
-
-/// Checks that a value is the recorded one, except for added fields.
-fn assert_kept(new: &Value, old: &Value, path: &str) {
-    match (new, old) {
-        (Value::Object(_), Value::Object(fields)) => {
-            for (name, old) in fields {
-                assert_kept(&new[name], old, &format!("{path}/{name}"));
-            }
-        }
-        (Value::Array(new), Value::Array(old)) if new.len() == old.len() => {
-            for (index, (new, old)) in new.iter().zip(old).enumerate() {
-                assert_kept(new, old, &format!("{path}/{index}"));
-            }
-        }
-        _ => assert_eq!(new, old, "{path} has changed"),
-    }
-}
-
-fn assert_opens_whole(directory: &Path, recording: &Value, name: &str) {
-    let state = manager::read_state(directory).expect(name);
-    let version = state.cluster_version;
-    let (old_rows, new_rows) = (recorded_rows(recording), rows_of(state));
-    let (old, new) = (objects(&old_rows), objects(&new_rows));
-    for (key, object) in &old {
-        let found = new.get(key).unwrap_or(&Value::Null);
-        assert_kept(found, object, &format!("{name}: {key}"));
-    }
-    for key in new.keys().filter(|key| !old.contains_key(*key)) {
-        assert!(!OBJECTS.contains(&table_of(key)), "{name}: {key} is new");
-    }
-    for (digest, content) in recording["secrets"].as_object().expect("a map") {
-        let found = manager::read_blob(directory, digest).expect(name);
-        assert_eq!(found, text(content).as_bytes(), "{name}: secret {digest}");
-    }
-    // Until the cluster version rises, managers of two releases compare the checksums of their rows.
-    if version < ClusterVersion::CURRENT {
-        assert_eq!(json!(new_rows), json!(old_rows), "{name}: the checksum");
-    }
 }
 
 #[test]
 fn each_directory_opens_with_the_state_that_its_release_read() {
     skip::unless_installed(&["xz"]);
-    std::thread::scope(|scope| {
-        for release in &*RELEASES {
-            scope.spawn(|| open_all(release));
-        }
+    let differences = std::thread::scope(|scope| {
+        let threads = Vec::from_iter(
+            RELEASES
+                .iter()
+                .map(|release| scope.spawn(|| open_all(release))),
+        );
+        Vec::from_iter(
+            threads
+                .into_iter()
+                .flat_map(|thread| thread.join().expect("no panic")),
+        )
     });
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-fn open_all(release: &Release) {
+/// Returns the differences between the recorded states of a release and what this program opens.
+fn open_all(release: &Release) -> Vec<String> {
     let unpacked = tempfile::tempdir().expect("a temporary directory");
     let tar = Command::new("tar")
         .args(["--wildcards", "*/manager", "-xf"])
@@ -191,11 +112,26 @@ fn open_all(release: &Release) {
         .current_dir(&unpacked)
         .status();
     assert!(tar.expect("tar is installed").success());
+    let mut differences = Vec::new();
     for recording in &release.recordings {
-        let name = text(&recording["name"]);
-        let directory = unpacked.path().join(name).join("manager");
-        assert_opens_whole(&directory, recording, &format!("{}/{name}", release.commit));
+        let directory = unpacked
+            .path()
+            .join(text(&recording["name"]))
+            .join("manager");
+        let name = format!("{}/{}", release.commit, text(&recording["name"]));
+        let state = manager::read_state(&directory).expect(&name);
+        let found = objects::differences(state, release.minor, &recorded_rows(recording));
+        differences.extend(
+            found
+                .iter()
+                .map(|difference| format!("{name}: {difference}")),
+        );
+        for (digest, content) in recording["secrets"].as_object().expect("a map") {
+            let found = manager::read_blob(&directory, digest).expect(&name);
+            assert_eq!(found, text(content).as_bytes(), "{name}: secret {digest}");
+        }
     }
+    differences
 }
 
 #[test]

@@ -6,8 +6,11 @@ pub struct Batch {
     /// at which the sender answers
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    #[prost(message, repeated, tag = "3")]
+    #[prost(message, repeated, tag = "4")]
     pub messages: ::prost::alloc::vec::Vec<RaftMessage>,
+    /// cluster::ClusterVersion of the sender's program; empty from orc 0.5
+    #[prost(string, tag = "5")]
+    pub release: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delivered {
@@ -16,9 +19,12 @@ pub struct Delivered {
     /// at which the receiver answers
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// why the receiver cannot write its log; empty if it can
+    /// why the receiver takes no part in the sender's decisions; empty if it does
     #[prost(string, tag = "3")]
     pub problem: ::prost::alloc::string::String,
+    /// as in Batch
+    #[prost(string, tag = "4")]
+    pub release: ::prost::alloc::string::String,
 }
 /// The fields have the meaning of those in the `raft` crate's `Message`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -52,20 +58,6 @@ pub struct RaftMessage {
     pub snapshot: ::core::option::Option<RaftSnapshot>,
     #[prost(uint64, tag = "14")]
     pub request_snapshot: u64,
-    /// the sender's latest
-    #[prost(message, optional, tag = "15")]
-    pub own_checksum: ::core::option::Option<Checksum>,
-    /// the latest that most voters have
-    #[prost(message, optional, tag = "16")]
-    pub agreed_checksum: ::core::option::Option<Checksum>,
-}
-/// The checksum of all rows after an entry.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Checksum {
-    #[prost(uint64, tag = "1")]
-    pub index: u64,
-    #[prost(fixed64, tag = "2")]
-    pub sum: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -95,8 +87,11 @@ pub struct SnapshotPart {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
     /// without the rows
-    #[prost(message, optional, tag = "2")]
+    #[prost(message, optional, tag = "6")]
     pub message: ::core::option::Option<RaftMessage>,
+    /// as in Batch
+    #[prost(string, tag = "7")]
+    pub release: ::prost::alloc::string::String,
     #[prost(bool, tag = "3")]
     pub is_last: bool,
     #[prost(uint64, tag = "4")]
@@ -110,8 +105,12 @@ pub struct PartReceived {}
 pub struct Proposal {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
+    /// Option<cluster::ChangeKind>
     #[prost(bytes = "vec", tag = "2")]
     pub change_json: ::prost::alloc::vec::Vec<u8>,
+    /// as in Batch
+    #[prost(string, tag = "3")]
+    pub release: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposalResult {
@@ -144,10 +143,9 @@ pub struct RosterReply {
     /// between the heartbeats of a node, rounded up
     #[prost(uint32, tag = "5")]
     pub heartbeat_seconds: u32,
-    /// (cluster::ClusterVersion, cluster::Generation); empty from orc 0.1
+    /// (cluster::ClusterVersion, cluster::Generation)
     #[prost(bytes = "vec", tag = "6")]
     pub settings_json: ::prost::alloc::vec::Vec<u8>,
-    /// 0 before orc 0.5
     #[prost(uint64, tag = "7")]
     pub node_timeout_ms: u64,
 }
@@ -251,7 +249,8 @@ pub mod replication_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Served by managers to other managers. A request of another epoch is refused.
+    /// Served by managers to other managers. A request of another epoch is refused. Managers of different releases
+    /// exchange only pings and blobs. orc 0.5 does not check that, so messages have field numbers that it ignores.
     #[derive(Debug, Clone)]
     pub struct ReplicationClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -456,7 +455,8 @@ pub mod replication_server {
             request: tonic::Request<super::Blob>,
         ) -> std::result::Result<tonic::Response<super::Blob>, tonic::Status>;
     }
-    /// Served by managers to other managers. A request of another epoch is refused.
+    /// Served by managers to other managers. A request of another epoch is refused. Managers of different releases
+    /// exchange only pings and blobs. orc 0.5 does not check that, so messages have field numbers that it ignores.
     #[derive(Debug)]
     pub struct ReplicationServer<T> {
         inner: Arc<T>,

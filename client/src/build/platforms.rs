@@ -4,7 +4,7 @@
 //! architecture (`cluster::pinned`).
 
 use api::node::BuildStep;
-use cluster::{Availability, ClusterVersion, Node, NodeState, Role};
+use cluster::{Availability, Node, NodeState, Role};
 use compose_spec::Files;
 
 use super::{BuildEvent, BuildOptions, Finished};
@@ -137,7 +137,6 @@ impl BuildOptions {
         nodes.retain(|node| {
             node.state == NodeState::Ready
                 && node.member.availability != Availability::Drained
-                && node.release() >= ClusterVersion::PLATFORMS
                 && (node.member.role == Role::Manager || is_for_workers)
         });
         nodes.sort_by_key(|node| node.member.role != Role::Manager);

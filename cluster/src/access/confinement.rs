@@ -106,13 +106,7 @@ impl State {
     #[must_use]
     pub fn confinement_change(&self, task: &Task) -> Option<&'static str> {
         let wanted = self.rights_of(&task.service.stack.original()).confinement();
-        match (
-            task.spec
-                .marks
-                .confinement
-                .filter(|_| self.has_stack_rights())?,
-            wanted,
-        ) {
+        match (task.spec.marks.confinement?, wanted) {
             (_, None) => Some("confinement lifted"),
             (HostAccess::Denied, Some(HostAccess::Granted)) => Some("access to the host granted"),
             (HostAccess::Granted, Some(HostAccess::Denied)) => Some("access to the host revoked"),

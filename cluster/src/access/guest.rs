@@ -9,8 +9,8 @@ use crate::data::SlotOwner;
 use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
 use crate::view::{PortChoice, host_names, port_choice};
 use crate::{
-    ClusterVersion, NetworkName, Permit, Preview, Refusal, ServiceKey, ServiceSpec, Source,
-    StackName, StackSpec, State, VolumeName, VolumeSpec,
+    NetworkName, Permit, Preview, Refusal, ServiceKey, ServiceSpec, Source, StackName, StackSpec,
+    State, VolumeName, VolumeSpec,
 };
 
 /// An owner of stacks, who must get nothing else.
@@ -177,9 +177,6 @@ impl<'a> Guest<'a> {
     }
 
     fn needs_of_ports(&self, spec: &ServiceSpec) -> Vec<Permit> {
-        if self.state.cluster_version < ClusterVersion::ROLES {
-            return Vec::new();
-        }
         let ranges = spec
             .compose
             .ports
@@ -244,9 +241,7 @@ impl<'a> Guest<'a> {
             .get(stack)
             .into_iter()
             .flat_map(|own| own.volumes.values());
-        if state.cluster_version < ClusterVersion::ROLES
-            || declared.any(|volume| volume.name == *name)
-        {
+        if declared.any(|volume| volume.name == *name) {
             return false;
         }
         if let Some(found) = state.volumes.get(name) {
@@ -274,9 +269,8 @@ impl<'a> Guest<'a> {
     fn contested_names(&self, key: &ServiceKey, spec: &ServiceSpec) -> BTreeSet<String> {
         let mut contested = BTreeSet::new();
         // Other stacks cannot resolve the short names of a preview.
-        let is_hidden =
-            |stack: &StackName| self.state.has_stack_rights() && self.state.is_preview(stack);
-        if is_hidden(&key.stack) || self.state.has_stack_rights() && self.preview().is_some() {
+        let is_hidden = |stack: &StackName| self.state.is_preview(stack);
+        if is_hidden(&key.stack) || self.preview().is_some() {
             return contested;
         }
         let networks = spec.networks.keys().filter(|name| !name.is_shared());

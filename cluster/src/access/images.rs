@@ -87,7 +87,7 @@ impl State {
         };
         let is_guarded = settings.is_confined || caller.limited().is_some();
         let mut reserved = BTreeSet::new();
-        for image in query.images.iter().filter(|_| self.has_stack_rights()) {
+        for image in &query.images {
             let name = Permit::for_build(image);
             let owner = self.owner_of_image(&name);
             let private = private_name(&stack, image);
@@ -175,23 +175,17 @@ impl State {
         let name = Permit::for_build(image);
         let owner = self.stack_of_build(user, &name);
         if owner.is_none() && !user.has(&name) {
-            return Err(match self.has_stack_rights() {
-                true => conflict_with_hint(
-                    format!(
-                        "image `{}` is not named after a stack of user `{}`",
-                        name.name, caller.name
-                    ),
-                    &format!(
-                        "use `orc up --build`, start the name with the stack name and `-`, or ask an admin for `orc access grant {} {}`",
-                        caller.name,
-                        name.for_shell()
-                    ),
+            return Err(conflict_with_hint(
+                format!(
+                    "image `{}` is not named after a stack of user `{}`",
+                    name.name, caller.name
                 ),
-                false => caller.lacks(
-                    &format!("a permission to build image `{}`", name.name),
-                    &name.for_shell(),
+                &format!(
+                    "use `orc up --build`, start the name with the stack name and `-`, or ask an admin for `orc access grant {} {}`",
+                    caller.name,
+                    name.for_shell()
                 ),
-            });
+            ));
         }
         let running = self
             .specs_running(&name)
@@ -214,16 +208,6 @@ impl State {
             rights.keep((owner.as_ref() == Some(stack)).then(|| name.clone()));
             changes.extend(self.admission_change(stack, &rights, std::iter::empty()));
         }
-        if !self.has_stack_rights() && !user.has(&name) {
-            let rights = User {
-                permits: [name].into(),
-                ..User::default()
-            };
-            changes.push(Action::Grant {
-                user: caller.name.clone(),
-                rights,
-            });
-        }
         Ok(changes)
     }
 
@@ -244,11 +228,7 @@ impl State {
         image: &str,
     ) -> bool {
         let is_main = service.compose.image.as_deref() == Some(image);
-        let Some(ids) = service
-            .image_id
-            .as_ref()
-            .filter(|_| is_main && self.has_stack_rights())
-        else {
+        let Some(ids) = service.image_id.as_ref().filter(|_| is_main) else {
             return false;
         };
         let known = self.known_image_ids(stack);
@@ -261,7 +241,7 @@ impl State {
         spec: &StackSpec,
         is_confined: bool,
     ) -> Result<(), Refusal> {
-        if !self.has_stack_rights() || self.users.is_empty() && self.rights.is_empty() {
+        if self.users.is_empty() && self.rights.is_empty() {
             return Ok(());
         }
         let stack = &spec.name;

@@ -127,7 +127,7 @@ impl State {
     /// Records the stack of a volume that a node has found, if a restore has left it. The volume then stays the stack's
     /// when `down -v` removes the restored one.
     pub(crate) fn mark_replaced_data(&mut self, volume: &Volume) {
-        let Some(name) = volume.restored_name().filter(|_| self.has_stack_rights()) else {
+        let Some(name) = volume.restored_name() else {
             return;
         };
         // The restore of a dump names the volume after the service.
@@ -292,7 +292,7 @@ impl State {
     pub fn grant_command(&self, caller: &Caller) -> String {
         let roles = caller.limited().into_iter().flat_map(|user| &user.roles);
         match Vec::from_iter(roles.filter(|(_, role)| **role == Role::Deploy))[..] {
-            [(stack, _)] if !stack.contains('*') && self.has_stack_rights() => {
+            [(stack, _)] if !stack.contains('*') => {
                 format!("orc access grant --stack {stack}")
             }
             _ => format!("orc access grant {}", caller.name),

@@ -112,10 +112,7 @@ impl Privilege {
 impl State {
     /// Returns the part of a service that the attribute table decides on.
     pub(crate) fn unpermitted<'a>(&self, spec: &'a ServiceSpec) -> Cow<'a, compose_spec::Service> {
-        match self.has_stack_rights() {
-            true => Cow::Owned(permitted::without_permitted(&spec.compose)),
-            false => Cow::Borrowed(&spec.compose),
-        }
+        Cow::Owned(permitted::without_permitted(&spec.compose))
     }
 
     /// Returns what makes control over a service as good as root.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Caller;
 use crate::source::permit::Kind;
-use crate::{ClusterVersion, Permit, StackName, State, Timestamp};
+use crate::{Permit, StackName, State, Timestamp};
 
 /// Whether the containers of a stack are confined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,11 +112,6 @@ impl RightsView {
 }
 
 impl State {
-    /// Returns whether the rules of [`ClusterVersion::STACK_RIGHTS`] apply.
-    pub(crate) fn has_stack_rights(&self) -> bool {
-        self.cluster_version >= ClusterVersion::STACK_RIGHTS
-    }
-
     pub(crate) fn rights_of(&self, stack: &StackName) -> &StackRights {
         static NONE: StackRights = StackRights {
             confinement: Confinement::Off,

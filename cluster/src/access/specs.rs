@@ -75,13 +75,7 @@ impl State {
                 && !self.is_confined(&stack)
                 && self.is_revision(&request.spec)
         });
-        if !self.has_stack_rights() {
-            let has_host_access = user.has(&Permit::host());
-            for spec in request.spec.services.values_mut() {
-                Arc::make_mut(spec).confine(crate::HostAccess::new(has_host_access));
-            }
-            self.recreate_if_host_access_changes(request);
-        }
+
         // An admin may make the stack privileged before the request arrives in the log.
         let version = self.stacks.get(&stack).map(|stack| stack.version);
         request.expected.get_or_insert(version.unwrap_or_default());
@@ -108,7 +102,7 @@ impl State {
     ) -> Option<Action> {
         let old = self.rights_of(stack);
         let recreated = self.exposed_services(stack, new_specs);
-        let is_needed = self.has_stack_rights() && (old != rights || !recreated.is_empty());
+        let is_needed = old != rights || !recreated.is_empty();
         let permits = rights.kept.difference(&old.kept).cloned().collect();
         let change = StackChange::Admit { permits, recreated };
         is_needed.then(|| Action::Stack {
@@ -138,10 +132,7 @@ impl State {
             .values()
             .all(|spec| spec.joined_services().next().is_none());
         change.take_if(|_| joins_nothing && !self.is_confined(&key.stack));
-        let has_host_access = match self.has_stack_rights() {
-            true => rights.has(&Permit::host()),
-            false => user.has(&Permit::host()),
-        };
+        let has_host_access = rights.has(&Permit::host());
         for spec in alone.services.values_mut() {
             Arc::make_mut(spec).confine(crate::HostAccess::new(has_host_access));
         }

@@ -8,10 +8,13 @@ use crate::access::{
     check_pattern, check_user_name, dashboard_service,
 };
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::{ApplyStack, Event, Permit, Refusal, RevisionOrigin, StackName, StopOptions, limits};
+use crate::{
+    ApplyStack, ClusterVersion, Event, Permit, Refusal, RevisionOrigin, StackName, StopOptions,
+    limits,
+};
 
 impl Step<'_> {
-    pub(super) fn change_access(&mut self, action: Action) -> Result<(), Refusal> {
+    pub(crate) fn change_access(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
             Action::Grant { user, rights } => self.grant(user, rights)?,
             Action::Revoke { user, rights } => self.revoke(&user, rights)?,
@@ -27,7 +30,7 @@ impl Step<'_> {
     }
 
     /// Adds an entry to the audit log, if that is kept.
-    pub(super) fn audit(&mut self, entry: AuditEntry) {
+    pub(crate) fn audit(&mut self, entry: AuditEntry) {
         if self.state.is_audited() {
             self.state.add_audit_entry(AuditEntry {
                 at: self.at,
@@ -38,7 +41,7 @@ impl Step<'_> {
     }
 
     /// Records the result of a stack's newest revision.
-    pub(super) fn audit_rollout(&mut self, stack: &StackName, result: AuditResult) {
+    pub(crate) fn audit_rollout(&mut self, stack: &StackName, result: AuditResult) {
         let newest = self
             .state
             .histories
@@ -57,7 +60,7 @@ impl Step<'_> {
     }
 
     /// Records what a source has done to one of its stacks.
-    pub(super) fn audit_source(
+    pub(crate) fn audit_source(
         &mut self,
         source: &str,
         action: &str,
@@ -120,7 +123,7 @@ impl Step<'_> {
             return Err(conflict(format!("there can be at most {limit} {what}")));
         }
         self.state.users.insert(name, user.clone());
-        if self.state.has_stack_rights() && user.highest_role() != Some(Role::Admin) {
+        if !self.state.predates(ClusterVersion::V0_5) && user.highest_role() != Some(Role::Admin) {
             self.return_borrowed_objects(&before, &user);
             let stacks = self
                 .state
@@ -293,7 +296,7 @@ impl Step<'_> {
     }
 
     /// Creates or updates the dashboard's stack, if it is enabled.
-    pub(super) fn update_dashboard(&mut self) {
+    pub(crate) fn update_dashboard(&mut self) {
         // The settings were checked with the same function.
         let spec = self
             .state

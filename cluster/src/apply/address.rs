@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Refuses a fixed address that is not in its network's subnets, or that another container keeps.
-pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
+pub(crate) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
     for (service, spec) in request
         .spec
         .services
@@ -33,7 +33,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
 }
 
 /// Refuses more than one replica for a service with a fixed address.
-pub(super) fn check_replicas(
+pub(crate) fn check_replicas(
     key: &ServiceKey,
     spec: &ServiceSpec,
     replicas: u32,
@@ -107,7 +107,7 @@ fn keeps(
     let Some(service) = state.service(owner) else {
         return false;
     };
-    if is_unaffected(state, owner, service, request) {
+    if is_unaffected(owner, service, request) {
         return true;
     }
     let new = request

@@ -9,7 +9,7 @@ use crate::apply::{Step, check_version, conflict};
 use crate::{Addresses, NetworkName, Refusal, Service, ServiceKey, State, Version};
 
 impl Step<'_> {
-    pub(super) fn grow_network(
+    pub(crate) fn grow_network(
         &mut self,
         name: &NetworkName,
         subnet: ipnet::Ipv4Net,
@@ -35,7 +35,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn allocate(
+    pub(crate) fn allocate(
         &mut self,
         key: &ServiceKey,
         version: Version,

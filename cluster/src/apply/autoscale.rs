@@ -5,7 +5,7 @@ use crate::{Refusal, RunState, Service, ServiceKey, ServiceSpec};
 
 impl Step<'_> {
     /// Unlike `orc scale`, this starts nothing that a user has stopped, and is allowed for followed stacks.
-    pub(super) fn autoscale(
+    pub(crate) fn autoscale(
         &mut self,
         key: &ServiceKey,
         from: u32,
@@ -29,7 +29,7 @@ impl Step<'_> {
 }
 
 /// Refuses a user's number that `x-autoscale` would undo at once. It leaves a service with 0 replicas alone.
-pub(super) fn check_range(
+pub(crate) fn check_range(
     key: &ServiceKey,
     spec: &ServiceSpec,
     replicas: u32,

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{BACKUP, JobKey, NoBackup, Snapshot, Target, WaitingUpdate};
 use crate::{
-    ApplyStack, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey, StackName, State,
-    StopOptions, Timestamp, Version, limits,
+    ApplyStack, ClusterVersion, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey,
+    StackName, State, StopOptions, Timestamp, Version, limits,
 };
 
 impl State {
     /// Refuses a backup without its target, and too many jobs.
-    pub(super) fn check_jobs(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_jobs(&self, request: &ApplyStack) -> Result<(), Refusal> {
         let services = request.spec.services.iter();
         let own = Vec::from_iter(
             services.filter(|(name, spec)| spec.has_jobs() && request.selects(name)),
@@ -50,12 +50,8 @@ impl State {
     /// Checks that a target with this name can be stored.
     ///
     /// # Errors
-    /// The name is invalid, there are too many targets, or some nodes are too old.
+    /// The name is invalid, or there are too many targets.
     pub fn check_target(&self, name: &str) -> Result<(), Refusal> {
-        let action = crate::jobs::Action::Target(name.to_owned(), None);
-        self.check_change(&crate::ChangeKind::SetResource(
-            crate::ResourceAction::Jobs(Box::new(action)),
-        ))?;
         if !compose_spec::is_job_name(name) {
             return Err(conflict(
                 "the name of a target has 1 to 40 lower-case letters, digits, `-` and `_`"
@@ -102,7 +98,7 @@ impl State {
 }
 
 impl Step<'_> {
-    pub(super) fn set_target(
+    pub(crate) fn set_target(
         &mut self,
         name: String,
         target: Option<Target>,
@@ -134,7 +130,7 @@ impl Step<'_> {
     }
 
     /// Notes where a backup job has just saved its data, and makes the target's copy of the state follow.
-    pub(super) fn record_backup(&mut self, key: &JobKey) {
+    pub(crate) fn record_backup(&mut self, key: &JobKey) {
         let Some(crate::jobs::Work::Backup(rule)) = self.state.work_of(key) else {
             return;
         };
@@ -142,15 +138,13 @@ impl Step<'_> {
             of_state.is_outdated = true;
         }
         let location = self.state.repository_location(&key.service);
-        if self.state.cluster_version >= crate::ClusterVersion::CHECKED_BACKUPS
-            && let Some(job) = self.state.jobs.get_mut(key)
-        {
+        if let Some(job) = self.state.jobs.get_mut(key) {
             job.saved_to = location;
         }
     }
 
     /// Returns the update that a request begins, if its stack has a backup that may have to come first.
-    pub(super) fn update_of_request(&self, request: &ApplyStack) -> Option<WaitingUpdate> {
+    pub(crate) fn update_of_request(&self, request: &ApplyStack) -> Option<WaitingUpdate> {
         let (state, stack) = (&*self.state, &request.spec.name);
         let revision = state.histories.get(stack)?.newest()?.number;
         let mut specs = request.spec.services.values();
@@ -176,16 +170,12 @@ impl Step<'_> {
 
     /// Makes an update wait for each backup with `before_update`. Any service may migrate the data of another.
     /// Returns whether that changes something.
-    pub(super) fn await_backups(&mut self, request: &ApplyStack, update: &WaitingUpdate) -> bool {
+    pub(crate) fn await_backups(&mut self, request: &ApplyStack, update: &WaitingUpdate) -> bool {
         let (stack, mut changed) = (&request.spec.name, false);
         for (name, rule) in self.state.backups_of(stack) {
             let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
             let obstacle = self.state.source_before_update(&key.service).err();
-            let is_possible = !self.state.is_drill()
-                && match self.reports_skipped_backups() {
-                    true => obstacle.is_none(),
-                    false => self.is_possible_in_0_4(&key.service),
-                };
+            let is_possible = !self.state.is_drill() && obstacle.is_none();
             let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
                 continue;
             };
@@ -204,7 +194,7 @@ impl Step<'_> {
             let is_new = job.update != old;
             if job.update.is_none()
                 && let Some(reason) = obstacle
-                && self.reports_skipped_backups()
+                && !self.state.is_drill()
                 && self.is_new_release_for(&name, request, update)
             {
                 self.record_skipped_backup(&key, reason.to_string());
@@ -213,16 +203,6 @@ impl Step<'_> {
             changed |= is_new;
         }
         changed
-    }
-
-    fn reports_skipped_backups(&self) -> bool {
-        self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS && !self.state.is_drill()
-    }
-
-    /// Returns whether release 0.4 makes an update wait for the backup of a service.
-    fn is_possible_in_0_4(&self, key: &ServiceKey) -> bool {
-        let task = self.state.task_with_data(key);
-        task.is_ok_and(|task| task.has_run() && (task.is_alive() || !self.state.has_dumps(key)))
     }
 
     /// Returns whether an update brings other code to data that a service may have written. After `orc down`, all
@@ -245,8 +225,8 @@ impl Step<'_> {
 
     /// Lets an update continue if its backup has become impossible, and only another update could change that. Returns
     /// whether it did.
-    pub(super) fn skip_impossible_backup(&mut self, key: &JobKey) -> bool {
-        if self.reports_skipped_backups()
+    pub(crate) fn skip_impossible_backup(&mut self, key: &JobKey) -> bool {
+        if !self.state.is_drill()
             && let Err(reason @ (NoBackup::NoContainer | NoBackup::AnonymousVolumes)) =
                 self.state.source_before_update(&key.service)
             && let Some(job) = self.state.jobs.get_mut(key)
@@ -261,7 +241,9 @@ impl Step<'_> {
     }
 
     fn record_skipped_backup(&mut self, key: &JobKey, detail: String) {
-        if let Some(job) = self.state.jobs.get_mut(key) {
+        if !self.state.predates(ClusterVersion::V0_5)
+            && let Some(job) = self.state.jobs.get_mut(key)
+        {
             let run = job.next_run(crate::jobs::Cause::Update, self.at);
             job.record_skipped(run, detail);
             self.events.insert(Event::Jobs);
@@ -269,10 +251,9 @@ impl Step<'_> {
     }
 
     /// Repeats a service's failed backup that an update waits for, because a restart may fix the cause.
-    pub(super) fn retry_awaited_backup(&mut self, service: &ServiceKey) {
+    pub(crate) fn retry_awaited_backup(&mut self, service: &ServiceKey) {
         let key = JobKey::new(service, BACKUP);
-        if self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS
-            && let Some(job) = self.state.jobs.get_mut(&key)
+        if let Some(job) = self.state.jobs.get_mut(&key)
             && let Some(update) = job.update.as_mut().filter(|update| update.has_failed)
         {
             update.has_failed = false;
@@ -282,14 +263,14 @@ impl Step<'_> {
     }
 
     /// Makes the scheduler look at a stack again, if the wait for one of its backups has changed.
-    pub(super) fn release_update(&mut self, key: &JobKey, has_changed: bool) {
+    pub(crate) fn release_update(&mut self, key: &JobKey, has_changed: bool) {
         if has_changed && self.state.stacks.contains_key(&key.service.stack) {
             self.touch_services_of(&key.service.stack);
             self.touch_stack(&key.service.stack);
         }
     }
 
-    pub(super) fn start_again(&mut self, key: &ServiceKey) {
+    pub(crate) fn start_again(&mut self, key: &ServiceKey) {
         let is_stopped = |own: &Service| !own.removing && matches!(own.run, RunState::Stopped(_));
         if self.state.service(key).is_some_and(is_stopped) {
             self.set_service_run(key, RunState::Started);
@@ -298,7 +279,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn start_copy(
+    pub(crate) fn start_copy(
         &mut self,
         stack: &StackName,
         backups: &BTreeMap<String, Snapshot>,
@@ -331,7 +312,7 @@ impl Step<'_> {
     }
 
     /// Removes the copy of a stack with all its data, also if only its volumes exist.
-    pub(super) fn remove_copy(&mut self, copy: &StackName) {
+    pub(crate) fn remove_copy(&mut self, copy: &StackName) {
         let prefix = format!("{copy}_");
         for (_, volume) in self
             .state

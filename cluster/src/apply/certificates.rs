@@ -5,7 +5,7 @@ use crate::limits::{CERTIFICATE_LIFE_RANGE_MS, FORMER_AUTHORITIES};
 use crate::{Authority, CertificatesAction, Event, Generation, Node, Refusal, age, node_names};
 
 impl Step<'_> {
-    pub(super) fn change_certificates(
+    pub(crate) fn change_certificates(
         &mut self,
         action: CertificatesAction,
     ) -> Result<(), Refusal> {

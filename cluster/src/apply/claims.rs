@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Container names and host ports that only one service can have.
-pub(super) struct Claims {
+pub(crate) struct Claims {
     /// Whether services can run on different nodes.
     on_cluster: bool,
     names: BTreeMap<String, ServiceKey>,
@@ -27,13 +27,13 @@ struct Claim {
 
 impl State {
     /// Returns whether services can run on different nodes.
-    pub(super) fn has_several_nodes(&self) -> bool {
+    pub(crate) fn has_several_nodes(&self) -> bool {
         self.cluster.is_some() && self.nodes.len() > 1
     }
 
     /// Returns whether a service has no containers, and will get none without another request. It then claims nothing.
-    pub(super) fn is_without_containers(&self, key: &ServiceKey, service: &Service) -> bool {
-        self.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+    pub(crate) fn is_without_containers(&self, key: &ServiceKey, service: &Service) -> bool {
+        !self.predates(ClusterVersion::V0_5)
             && (service.run == RunState::Absent || service.replicas == 0)
             && !service.spec.has_jobs()
             && self.tasks_of(key).next().is_none()
@@ -41,7 +41,7 @@ impl State {
 }
 
 impl Claims {
-    pub(super) fn new(on_cluster: bool) -> Self {
+    pub(crate) fn new(on_cluster: bool) -> Self {
         Self {
             on_cluster,
             names: BTreeMap::new(),
@@ -50,7 +50,7 @@ impl Claims {
     }
 
     /// Returns the host ports that the file fixes.
-    pub(super) fn fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
+    pub(crate) fn fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = PublishedPort> {
         spec.compose
             .ports
             .iter()
@@ -61,7 +61,7 @@ impl Claims {
     }
 
     /// Adds the name and the ports of a service. Refuses those that another service of the request has.
-    pub(super) fn add(&mut self, key: ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
+    pub(crate) fn add(&mut self, key: ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
         if let Some(name) = &spec.compose.container_name
             && let Some(other) = self.names.insert(name.clone(), key.clone())
         {
@@ -96,7 +96,7 @@ impl Claims {
     }
 
     /// Refuses the request if `service`, which the request leaves as it is, already has one of the names or ports.
-    pub(super) fn check_against(
+    pub(crate) fn check_against(
         &self,
         key: &ServiceKey,
         service: &Service,
@@ -134,7 +134,7 @@ impl Claims {
 
 /// Returns whether a service leaves a port to others on some nodes of a cluster. Two such services can publish the same
 /// port, because the scheduler puts them on different nodes.
-pub(super) fn is_shareable(spec: &ServiceSpec, port: &PublishedPort) -> bool {
+pub(crate) fn is_shareable(spec: &ServiceSpec, port: &PublishedPort) -> bool {
     let runs_everywhere =
         spec.is_global() && spec.constraints().is_ok_and(|limits| limits.is_empty());
     spec.is_host_mode(port) && !runs_everywhere

@@ -3,16 +3,16 @@
 mod subnets;
 mod volumes;
 
-pub(super) use self::subnets::{check_subnets, node_conflict};
+pub(crate) use self::subnets::{check_subnets, node_conflict};
 use crate::apply::claims::Claims;
 use crate::apply::{address, check_version, conflict, conflict_with_hint, lan};
 use crate::{
-    ApplyStack, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec, StackSpec, State,
-    Version, limits,
+    ApplyStack, ClusterVersion, Network, NetworkSpec, Refusal, Service, ServiceKey, ServiceSpec,
+    StackSpec, State, Version, limits,
 };
 
 /// Checks a whole request. Nothing is changed before all checks have passed.
-pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
+pub(crate) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
     let name = &request.spec.name;
     if let Some(expected) = request.expected {
         let found = state
@@ -29,13 +29,13 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
     state.check_jobs(request)?;
     for (key, service) in state
         .services()
-        .filter(|(key, service)| is_unaffected(state, key, service, request))
+        .filter(|(key, service)| is_unaffected(key, service, request))
         .filter(|(key, service)| !state.is_without_containers(key, service))
         .filter(|(key, _)| !key.is_proxy() || state.has_routes_after(request))
     {
         claims.check_against(&key, service, request)?;
     }
-    if state.has_boundaries() {
+    if !state.predates(ClusterVersion::V0_3) {
         state.check_not_planted(request)?;
     }
     for spec in request.spec.networks.values() {
@@ -102,7 +102,7 @@ fn check_alone(request: &ApplyStack, mut claims: Claims) -> (Claims, Vec<Refusal
 
 /// Checks services that hold no names and ports yet, but are about to start: one-offs, and services that were stopped
 /// or had no replicas.
-pub(super) fn check_services(
+pub(crate) fn check_services(
     state: &State,
     new_services: &[(&ServiceKey, &ServiceSpec)],
 ) -> Result<(), Refusal> {
@@ -136,7 +136,7 @@ pub(super) fn check_services(
             && service.replicas > 0
             && !state.is_without_containers(&other, service);
         // Docker Compose replaces a stack's container with a standalone one that has the same name.
-        if state.has_one_owner() && name.is_standalone() && service.run == crate::RunState::Absent {
+        if name.is_standalone() && service.run == crate::RunState::Absent {
             continue;
         }
         if has_ports && new_services.iter().all(|(key, _)| **key != other) {
@@ -147,7 +147,7 @@ pub(super) fn check_services(
 }
 
 /// Checks the number of replicas of a service.
-pub(super) fn check_replicas(
+pub(crate) fn check_replicas(
     key: &ServiceKey,
     spec: &ServiceSpec,
     replicas: u32,
@@ -217,12 +217,7 @@ fn check_attachments(
 }
 
 /// Returns whether the request leaves an existing service as it is: neither updated nor removed.
-pub(super) fn is_unaffected(
-    state: &State,
-    key: &ServiceKey,
-    service: &Service,
-    request: &ApplyStack,
-) -> bool {
+pub(crate) fn is_unaffected(key: &ServiceKey, service: &Service, request: &ApplyStack) -> bool {
     let is_updated = key.stack == request.spec.name
         && request.spec.services.contains_key(&key.service)
         && request.selects(&key.service);
@@ -231,11 +226,11 @@ pub(super) fn is_unaffected(
         && !request.partial
         && request.services.is_empty()
         && service.spec.one_off.is_none();
-    let is_displaced = state.has_one_owner() && super::take_over::displaces(request, service);
+    let is_displaced = super::take_over::displaces(request, service);
     !service.removing && !is_updated && !is_removed && !is_displaced
 }
 
-pub(super) fn describe(key: &ServiceKey, request: &ApplyStack) -> String {
+pub(crate) fn describe(key: &ServiceKey, request: &ApplyStack) -> String {
     if key.stack == request.spec.name && !key.stack.is_standalone() {
         format!("service `{}`", key.service)
     } else {
@@ -262,12 +257,10 @@ fn check_network(state: &State, request: &ApplyStack, spec: &NetworkSpec) -> Res
                 "remove `external: true`, or run `orc down` first",
             ))
         }
-        Some(found) if state.has_boundaries() && stays_in_clear(state, request, found, spec) => {
-            Err(conflict_with_hint(
-                format!("network `{name}` asks for encryption, but exists without it"),
-                "give it another `name`, or encrypt all networks with `orc cluster set --encrypted`",
-            ))
-        }
+        Some(found) if stays_in_clear(state, request, found, spec) => Err(conflict_with_hint(
+            format!("network `{name}` asks for encryption, but exists without it"),
+            "give it another `name`, or encrypt all networks with `orc cluster set --encrypted`",
+        )),
         // Otherwise the containers would be on the LAN, outside the host's firewall, without the file asking for it.
         Some(found)
             if found.stack != request.spec.name

@@ -12,7 +12,7 @@ use crate::{Attachment, NetworkName, Refusal, Service, ServiceKey, TaskId};
 
 impl Step<'_> {
     /// Adds an interface to a task, or without `attachment` removes one that was added this way.
-    pub(super) fn connect_task(
+    pub(crate) fn connect_task(
         &mut self,
         id: TaskId,
         network: NetworkName,
@@ -74,7 +74,7 @@ impl Step<'_> {
     }
 
     /// Forgets the connections of a task that no longer exists.
-    pub(super) fn end_connections(&mut self, key: &ServiceKey, id: TaskId) {
+    pub(crate) fn end_connections(&mut self, key: &ServiceKey, id: TaskId) {
         let service = self.state.service(key);
         if service.is_some_and(|service| service.connections.contains_key(&id)) {
             self.change_connections(key, |service| _ = service.connections.remove(&id));

@@ -13,7 +13,7 @@ use crate::{
 
 impl Step<'_> {
     /// Records the consent for the starts that a request has just caused. `None` stands for an unattended request.
-    pub(super) fn set_consent(&mut self, key: &ServiceKey, consent: Option<Consent>) {
+    pub(crate) fn set_consent(&mut self, key: &ServiceKey, consent: Option<Consent>) {
         let state = &*self.state;
         let Some(service) = state.service(key) else {
             return;
@@ -33,7 +33,7 @@ impl Step<'_> {
     }
 
     /// Records the consent of `orc start` or `orc restart`.
-    pub(super) fn consent_to_run(&mut self, key: &ServiceKey, action: &RunAction) {
+    pub(crate) fn consent_to_run(&mut self, key: &ServiceKey, action: &RunAction) {
         // `create` followed by `start` is the same as `up`.
         let is_new = |task: &Task| !task.has_run() && task.lost_place().is_none();
         let is_first_start = self.state.tasks_of(key).all(is_new);
@@ -45,7 +45,7 @@ impl Step<'_> {
     }
 
     /// Ends the consent once the containers have started.
-    pub(super) fn expire_consent(&mut self, key: &ServiceKey) {
+    pub(crate) fn expire_consent(&mut self, key: &ServiceKey) {
         let service = self.state.service(key);
         if let Some(consent) = service.and_then(|service| service.data_check.consent.clone()) {
             self.set_consent(key, Some(consent));
@@ -53,7 +53,7 @@ impl Step<'_> {
     }
 
     /// Lets the services that wait for the data in a place start without it. Returns whether there are any.
-    pub(super) fn give_up_lost_data(&mut self, place: &Place) -> bool {
+    pub(crate) fn give_up_lost_data(&mut self, place: &Place) -> bool {
         let state = &*self.state;
         let waiting = state.tasks.values().filter(|task| {
             let should_run = state
@@ -73,7 +73,7 @@ impl Step<'_> {
     }
 
     /// Lets the stopped services that mount a place start without its data later.
-    pub(super) fn give_up_for_stopped(&mut self, place: &Place) {
+    pub(crate) fn give_up_for_stopped(&mut self, place: &Place) {
         let stopped = self.state.services().filter(|(_, service)| {
             let volumes = service.spec.volumes.values().cloned().map(Place::Volume);
             let mut mounted = service.spec.places().map(|(_, place)| place).chain(volumes);
@@ -85,13 +85,13 @@ impl Step<'_> {
     }
 
     /// Starts the waiting tasks of a service without the data in a place.
-    pub(super) fn start_without(&mut self, key: &ServiceKey, place: &Place) {
+    pub(crate) fn start_without(&mut self, key: &ServiceKey, place: &Place) {
         self.request_start(key);
         self.set_consent(key, Some(Consent::Forget(place.clone())));
     }
 
     /// Records the directory that a task has found at a host path.
-    pub(super) fn record_shared(
+    pub(crate) fn record_shared(
         &mut self,
         node: NodeId,
         (id, path, directory): &(TaskId, String, Directory),

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use crate::apply::Step;
 use crate::apply::decision::service_mut;
 use crate::jobs::Snapshot;
-use crate::{ClusterVersion, Place, Refusal, RunState, ServiceKey, Task};
+use crate::{Place, Refusal, RunState, ServiceKey, Task};
 
 impl Step<'_> {
     /// Starts the migrations that a backup lacks, and returns them.
-    pub(super) fn migrate_restored(
+    pub(crate) fn migrate_restored(
         &mut self,
         key: &ServiceKey,
         snapshot: &Snapshot,
@@ -41,7 +41,7 @@ impl Step<'_> {
     }
 
     /// Forgets the data in a place, and migrates the empty storage that waiting services get instead.
-    pub(super) fn give_up_data(&mut self, place: &Place) -> Result<(), Refusal> {
+    pub(crate) fn give_up_data(&mut self, place: &Place) -> Result<(), Refusal> {
         let migrations = self.state.migrations_of_awaited(place);
         self.forget_place(place)?;
         for migration in &migrations {
@@ -51,9 +51,8 @@ impl Step<'_> {
     }
 
     /// Records the revisions whose migrations a service's data lacks. Returns the previous ones.
-    pub(super) fn set_undone(&mut self, key: &ServiceKey, undone: BTreeSet<u64>) -> BTreeSet<u64> {
-        let is_recorded = self.state.cluster_version >= ClusterVersion::DATA_CHECKS;
-        let Some(service) = service_mut(self.state, key).filter(|_| is_recorded) else {
+    pub(crate) fn set_undone(&mut self, key: &ServiceKey, undone: BTreeSet<u64>) -> BTreeSet<u64> {
+        let Some(service) = service_mut(self.state, key) else {
             return BTreeSet::new();
         };
         let previous = std::mem::replace(&mut service.undone_revisions, undone);

@@ -7,7 +7,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn put_network(&mut self, mut network: Network) -> Result<(), Refusal> {
+    pub(crate) fn put_network(&mut self, mut network: Network) -> Result<(), Refusal> {
         let name = network.spec.name.clone();
         let mut stacks = self.state.stacks.iter().filter(|(stack, value)| {
             !value.removing && (**stack == network.stack || name.is_shared())
@@ -76,7 +76,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn open_gate(&mut self, id: TaskId, version: Version) -> Result<(), Refusal> {
+    pub(crate) fn open_gate(&mut self, id: TaskId, version: Version) -> Result<(), Refusal> {
         let task = find_task(self.state, id, version)?;
         if task.gate == Gate::Held {
             task.gate = Gate::Open;
@@ -86,7 +86,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn set_desired(
+    pub(crate) fn set_desired(
         &mut self,
         id: TaskId,
         version: Version,
@@ -121,7 +121,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn mark_task_changed(&mut self, id: TaskId) {
+    pub(crate) fn mark_task_changed(&mut self, id: TaskId) {
         let Some(task) = self.state.tasks.get_mut(&id) else {
             return;
         };
@@ -155,13 +155,13 @@ impl TaskId {
     }
 }
 
-pub(super) fn find_service<'a>(state: &'a State, key: &ServiceKey) -> Result<&'a Service, Refusal> {
+pub(crate) fn find_service<'a>(state: &'a State, key: &ServiceKey) -> Result<&'a Service, Refusal> {
     state.service(key).ok_or_else(|| Refusal::NotFound {
         object: format!("service {key}"),
     })
 }
 
-pub(super) fn find_task(
+pub(crate) fn find_task(
     state: &mut State,
     id: TaskId,
     version: Version,
@@ -173,7 +173,7 @@ pub(super) fn find_task(
     Ok(task)
 }
 
-pub(super) fn service_mut<'a>(state: &'a mut State, key: &ServiceKey) -> Option<&'a mut Service> {
+pub(crate) fn service_mut<'a>(state: &'a mut State, key: &ServiceKey) -> Option<&'a mut Service> {
     state
         .stacks
         .get_mut(&key.stack)?

@@ -3,10 +3,10 @@
 use crate::apply::{Step, conflict};
 use crate::detection::{FormerTimeout, NodeTimeout, Outage};
 use crate::limits::{FLAPPING_OUTAGES, NODE_TIMEOUT_RANGE_MS};
-use crate::{ClusterVersion, NodeId, NodeState, Refusal};
+use crate::{NodeId, NodeState, Refusal};
 
 impl Step<'_> {
-    pub(super) fn set_node_timeout(&mut self, timeout: NodeTimeout) -> Result<(), Refusal> {
+    pub(crate) fn set_node_timeout(&mut self, timeout: NodeTimeout) -> Result<(), Refusal> {
         if !NODE_TIMEOUT_RANGE_MS.contains(&timeout.0) {
             let (least, most) = NODE_TIMEOUT_RANGE_MS.into_inner();
             let range = format!("between {}s and {}s", least / 1_000, most / 1_000);
@@ -29,7 +29,7 @@ impl Step<'_> {
     }
 
     /// Records the outage of a node that is about to become ready.
-    pub(super) fn record_return(&mut self, id: NodeId) {
+    pub(crate) fn record_return(&mut self, id: NodeId) {
         let Some(node) = self.state.nodes.get(&id) else {
             return;
         };
@@ -37,7 +37,6 @@ impl Step<'_> {
         if let NodeState::Down { since } = node.state
             && since != node.member.joined_at
             && self.state.cluster.is_some()
-            && self.state.cluster_version >= ClusterVersion::HOSTS
         {
             let outages = self.state.detection.outages.entry(id).or_default();
             if outages.len() >= FLAPPING_OUTAGES {

@@ -9,7 +9,7 @@ use crate::{ContainerStatus, Event, NodeId, StackName, Task, TaskId, Timestamp};
 
 impl Step<'_> {
     /// Records what a task's new status shows. Returns the start of a new downtime.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         id: TaskId,
         old: Option<&ContainerStatus>,
@@ -24,7 +24,7 @@ impl Step<'_> {
     }
 
     /// Excuses the faults around a time that the outages in their stack explain. Either may be reported first.
-    pub(super) fn excuse_faults(&mut self, stack: &StackName, around: Timestamp) {
+    pub(crate) fn excuse_faults(&mut self, stack: &StackName, around: Timestamp) {
         let state = &*self.state;
         let from = Timestamp(around.0.saturating_sub(EXCUSE_MS));
         let services = state.services_of_revision(stack);
@@ -54,7 +54,7 @@ impl Step<'_> {
     }
 
     /// Excuses the faults that the silence or loss of a node explains.
-    pub(super) fn excuse_faults_beside(&mut self, node: NodeId) {
+    pub(crate) fn excuse_faults_beside(&mut self, node: NodeId) {
         let stacks = self
             .state
             .tasks_on(node)
@@ -65,7 +65,7 @@ impl Step<'_> {
     }
 
     /// Notes that a new task of a supervised rollout or a failover must open a port, because its predecessor has.
-    pub(super) fn expect_listener(&mut self, task: &Task) {
+    pub(crate) fn expect_listener(&mut self, task: &Task) {
         let state = &*self.state;
         let has_listened = state.tasks_in_slot(&task.service, task.slot).any(|old| {
             state
@@ -80,7 +80,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn confirm_listener(&mut self, id: TaskId, node: NodeId) {
+    pub(crate) fn confirm_listener(&mut self, id: TaskId, node: NodeId) {
         let task = self.state.tasks.get(&id);
         if let Some(task) = task.filter(|task| task.node == node && self.state.awaits_listener(id))
         {

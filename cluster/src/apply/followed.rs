@@ -8,29 +8,13 @@ use compose_spec::manifest::ManualCommand;
 
 use crate::access::{AuditResult, Deployer};
 use crate::apply::{Step, conflict};
+use crate::source::sync::Status;
 use crate::{
-    AppliedCommit, ApplyStack, ChangeKind, ClusterVersion, Event, Followed, Refusal,
-    RevisionOrigin, RunAction, ServiceKey, StackName, State, SyncState,
+    AppliedCommit, ApplyStack, ChangeKind, Event, Followed, Refusal, RevisionOrigin, RunAction,
+    ServiceKey, Source, StackName, State, SyncState, Timestamp,
 };
 
 impl State {
-    /// Checks a request before it enters the log of a cluster that is being upgraded. Until all managers can agree on the
-    /// new rule, [`State::apply`] does not protect followed stacks from a [`ChangeKind::Once`].
-    ///
-    /// # Errors
-    /// The request would make a followed stack differ from its commit without a suspension.
-    pub fn check_forwarded(&self, kind: &ChangeKind) -> Result<(), Refusal> {
-        match kind {
-            ChangeKind::Once(id, kind)
-                if self.cluster_version < ClusterVersion::FORWARDED_REQUESTS
-                    && !self.has_applied(*id) =>
-            {
-                self.check_manual_change(kind).map(drop)
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Returns the suspended stacks that a request makes differ from their commit, with their sources.
     fn check_manual_change(&self, kind: &ChangeKind) -> Result<Vec<(String, StackName)>, Refusal> {
         let (stacks, command) = manual_change(self, kind);
@@ -57,11 +41,33 @@ impl State {
         Ok(changed)
     }
 
+    /// Returns the stack of a source's request, if `status` says that it is still due with the same inputs.
+    pub(crate) fn due_stack(
+        &self,
+        source: &str,
+        request: &ApplyStack,
+        now: Timestamp,
+        status: fn(&Self, &Source, &StackName, &Followed, Timestamp) -> Status,
+    ) -> Result<&Followed, Refusal> {
+        let name = &request.spec.name;
+        let due = self.sources.get(source).and_then(|source| {
+            let stack = source.stacks.get(name)?;
+            let is_due = stack.definition.inputs == request.inputs
+                && status(self, source, name, stack, now).state == SyncState::Applying;
+            is_due.then_some(stack)
+        });
+        due.ok_or_else(|| {
+            conflict(format!(
+                "stack `{name}` of source `{source}` has changed during the sync"
+            ))
+        })
+    }
+
     /// Returns whether a sync would only bring back the release that was rolled back, although nobody has asked for it.
     /// The inputs of a stack also change with variables and settings that do not affect its spec.
     fn repeats_rolled_back(&self, source: &str, stack: &Followed, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
-        let history = self.histories.get(name).filter(|_| self.has_facts());
+        let history = self.histories.get(name);
         let applied = stack.applied.as_ref().filter(|_| !stack.is_outdated);
         let Some((history, applied)) = history.zip(applied) else {
             return false;
@@ -87,7 +93,7 @@ impl State {
 
 impl Step<'_> {
     /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
-    pub(super) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+    pub(crate) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         let changed = self.state.check_manual_change(&kind)?;
         self.apply_kind(kind)?;
         for (source, name) in changed {
@@ -98,27 +104,14 @@ impl Step<'_> {
 
     /// Applies a request for a stack. If it comes from a source, "this commit is applied" is part of the same change:
     /// with two changes, a crash in between would apply the commit twice or never.
-    pub(super) fn apply_request(&mut self, mut request: ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn apply_request(&mut self, request: ApplyStack) -> Result<(), Refusal> {
         let RevisionOrigin::Source { source, commit } = request.note.origin.clone() else {
             return self.apply_stack(request, Deployer::Admin);
         };
         let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
-        let due = self.state.sources.get(&source).and_then(|source| {
-            let stack = source
-                .stacks
-                .get(&name)
-                .filter(|stack| stack.definition.inputs == inputs)?;
-            let status = self.state.sync_status(source, &name, stack, self.at);
-            (status.state == SyncState::Applying).then_some(stack)
-        });
-        let stack = due.ok_or_else(|| {
-            conflict(format!(
-                "stack `{name}` of source `{source}` has changed during the sync"
-            ))
-        })?;
-        if !self.state.has_stack_rights() {
-            self.state.confine_restricted(&source, &mut request)?;
-        }
+        let stack = self
+            .state
+            .due_stack(&source, &request, self.at, State::sync_status)?;
         if self.state.repeats_rolled_back(&source, stack, &request) {
             self.change_followed(source, &name, |stack| {
                 stack.rejection = None;
@@ -128,7 +121,25 @@ impl Step<'_> {
             });
             return Ok(());
         }
-        self.complete_request(&mut request, stack);
+        self.apply_commit(request, source, commit)
+    }
+
+    /// Applies the request of a source whose stack is due, and records its commit as applied.
+    pub(crate) fn apply_commit(
+        &mut self,
+        mut request: ApplyStack,
+        source: String,
+        commit: String,
+    ) -> Result<(), Refusal> {
+        let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
+        if let Some(stack) = self
+            .state
+            .sources
+            .get(&source)
+            .and_then(|source| source.stacks.get(&name))
+        {
+            self.complete_request(&mut request, stack);
+        }
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request, Deployer::Source(&source))?;
         self.audit_source(&source, "up", &name, AuditResult::Accepted);
@@ -168,10 +179,7 @@ impl Step<'_> {
             .tasks
             .values()
             .filter(|task| task.service.stack == *name && !task.survives_reboots);
-        let adopted: Vec<_> = adopted
-            .filter(|_| self.state.tracks_data())
-            .map(|task| task.id)
-            .collect();
+        let adopted: Vec<_> = adopted.map(|task| task.id).collect();
         for id in adopted {
             if let Some(task) = self.state.tasks.get_mut(&id) {
                 task.survives_reboots = true;
@@ -204,7 +212,7 @@ impl Step<'_> {
 
     /// Makes sources apply their commits again. An earlier release may have ignored keys that this one knows, and unchanged
     /// services keep their containers.
-    pub(super) fn reload_followed_stacks(&mut self) {
+    pub(crate) fn reload_followed_stacks(&mut self) {
         let mut stacks = Vec::new();
         for (source_name, source) in &self.state.sources {
             for (name, stack) in source.stacks.iter().filter(|(_, stack)| stack.is_owned) {
@@ -220,7 +228,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn change_followed(
+    pub(crate) fn change_followed(
         &mut self,
         source: String,
         name: &StackName,

@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn forget(&mut self, what: Forgotten) -> Result<(), Refusal> {
+    pub(crate) fn forget(&mut self, what: Forgotten) -> Result<(), Refusal> {
         match what {
             Forgotten::Task(id) => self.forget_task(id),
             Forgotten::Slot(key, slot) => self.forget_slot(&key, slot),
@@ -63,7 +63,7 @@ impl Step<'_> {
     }
 
     /// Drops a slot's addresses in networks that neither the service nor a task of the slot uses any longer.
-    pub(super) fn drop_former_addresses(&mut self, key: &ServiceKey, slot: u32) {
+    pub(crate) fn drop_former_addresses(&mut self, key: &ServiceKey, slot: u32) {
         let endpoints = self
             .state
             .tasks_in_slot(key, slot)
@@ -207,10 +207,7 @@ impl State {
     /// Returns whether a node of the cluster has the data of a volume. A node that left keeps its data.
     #[must_use]
     pub fn has_data(&self, volume: &Volume) -> bool {
-        let mut nodes = volume
-            .nodes()
-            .filter(|node| self.tracks_data() || volume.node == Some(*node));
-        nodes.any(|node| self.nodes.contains_key(&node))
+        volume.nodes().any(|node| self.nodes.contains_key(&node))
     }
 
     /// Returns whether no service uses a network and no reachable node still has a bridge for it.

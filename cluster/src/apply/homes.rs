@@ -5,22 +5,20 @@ use std::sync::Arc;
 use crate::apply::decision::service_mut;
 use crate::apply::{Step, conflict_with_hint};
 use crate::{
-    ApplyStack, ClusterVersion, Event, Gate, Home, NodeId, Place, Refusal, RevisionOrigin, Service,
-    ServiceKey, ServiceSpec, StackName, TaskId, hidden_homes, limits,
+    ApplyStack, Event, Gate, Home, NodeId, Place, Refusal, RevisionOrigin, Service, ServiceKey,
+    ServiceSpec, StackName, TaskId, hidden_homes, limits,
 };
 
 impl Step<'_> {
     /// Records where a task finds the files of its mounts, unless it still waits beside the old version.
-    pub(super) fn record_homes(&mut self, id: TaskId) {
+    pub(crate) fn record_homes(&mut self, id: TaskId) {
         let task = self
             .state
             .tasks
             .get(&id)
             .filter(|task| task.replaces.is_none() || task.gate == Gate::Open);
         let Some(task) = task.filter(|task| {
-            self.state.tracks_data()
-                && !task.spec.compose.volumes.is_empty()
-                && task.spec.standalone().is_none()
+            !task.spec.compose.volumes.is_empty() && task.spec.standalone().is_none()
         }) else {
             return;
         };
@@ -107,7 +105,7 @@ impl Step<'_> {
     }
 
     /// Forgets some homes, and frees their services. Returns whether there were any.
-    pub(super) fn forget_homes(&mut self, select: impl Fn(&StackName, &Home) -> bool) -> bool {
+    pub(crate) fn forget_homes(&mut self, select: impl Fn(&StackName, &Home) -> bool) -> bool {
         let stacks = self
             .state
             .homes
@@ -136,7 +134,7 @@ impl Step<'_> {
         !stacks.is_empty()
     }
 
-    pub(super) fn forget_place(&mut self, place: &Place) -> Result<(), Refusal> {
+    pub(crate) fn forget_place(&mut self, place: &Place) -> Result<(), Refusal> {
         if self.give_up_lost_data(place) {
             return Ok(());
         }
@@ -146,17 +144,7 @@ impl Step<'_> {
             if self.give_up_missing_volume(name) {
                 return Ok(());
             }
-            let volume = self.volume(name)?;
-            // Since 0.5, a commit waits for this before it leaves any anonymous volume.
-            if self.state.cluster_version < ClusterVersion::DATA_CHECKS
-                && volume.tracking.owner.is_some()
-                && !self.state.holds_anonymous_database(volume)
-            {
-                return Err(conflict_with_hint(
-                    format!("volume `{name}` is anonymous"),
-                    "the label `orc.per-node` lets its service run anywhere",
-                ));
-            }
+            self.volume(name)?;
             is_known = true;
             // Nodes that still have the volume report its id again.
             self.state.volume_ids.remove(name);
@@ -193,7 +181,7 @@ impl Step<'_> {
     }
 
     /// Makes services keep their writable copies when the committed files change, and their data in a rollback.
-    pub(super) fn keep_places(&self, request: &mut ApplyStack) {
+    pub(crate) fn keep_places(&self, request: &mut ApplyStack) {
         let is_rollback = request.note.origin == RevisionOrigin::Rollback;
         for home in self
             .state
@@ -217,7 +205,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn check_homes(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_homes(&self, request: &ApplyStack) -> Result<(), Refusal> {
         let Some(homes) = self.state.homes.get(&request.spec.name) else {
             return Ok(());
         };
@@ -293,7 +281,7 @@ impl Step<'_> {
     }
 
     /// Marks the tasks that must move to the only node that can run the service. Returns whether there are any.
-    pub(super) fn move_home(&mut self, key: &ServiceKey, home: NodeId) -> bool {
+    pub(crate) fn move_home(&mut self, key: &ServiceKey, home: NodeId) -> bool {
         self.change_tasks(key, |task| {
             task.node != home && !std::mem::replace(&mut task.outdated, true)
         })
@@ -301,7 +289,7 @@ impl Step<'_> {
 
     /// Returns the node that a service is bound to by the host paths that it mounts. It stays with its data. Without any,
     /// paths relative to the file are on the node where `orc up` ran.
-    pub(super) fn home_of(
+    pub(crate) fn home_of(
         &self,
         key: &ServiceKey,
         old: Option<&Service>,
@@ -337,26 +325,5 @@ impl Step<'_> {
                 .origin
                 .filter(|_| spec.relative_paths && !request.no_recreate))
             .or(old)
-    }
-
-    /// Records the homes of all services, when the cluster reaches the version that has homes.
-    pub(super) fn start_tracking(&mut self) {
-        let mut tasks: Vec<_> = self
-            .state
-            .tasks
-            .values()
-            .map(|task| (task.is_wanted(), task.has_run(), task.id))
-            .collect();
-        tasks.sort_unstable();
-        tasks.into_iter().for_each(|(.., id)| self.record_homes(id));
-        let free = self.state.services().filter(|(_, service)| {
-            service.home.is_some() && !self.state.keeps_paths(&service.spec)
-        });
-        for key in free.map(|(key, _)| key).collect::<Vec<_>>() {
-            service_mut(self.state, &key)
-                .into_iter()
-                .for_each(|service| service.home = None);
-            self.touch_service(&key);
-        }
     }
 }

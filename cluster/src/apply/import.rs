@@ -10,17 +10,11 @@ use crate::apply::{Step, conflict_with_hint};
 use crate::import::Import;
 use crate::index::Index;
 use crate::view::PublishedPort;
-use crate::{
-    Candidate, Event, Node, NodeId, Refusal, Role, Service, StackName, State, Task, Timestamp,
-    Touched, Version,
-};
+use crate::{Candidate, Event, NodeId, Refusal, Role, Service, StackName, State, Task, Touched};
 
 impl Step<'_> {
     /// Adds the stacks of a node to the state. The caller has checked them with [`check_import`].
-    pub(super) fn import_of_node(&mut self, mut import: Import, (node, role): (NodeId, Role)) {
-        if !self.state.has_boundaries() {
-            return self.import(import);
-        }
+    pub(crate) fn import_of_node(&mut self, mut import: Import, (node, role): (NodeId, Role)) {
         if role == Role::Worker {
             worker::confine(&mut import, node);
         }
@@ -38,7 +32,7 @@ impl Step<'_> {
             without_history.map(|(name, stack)| (name.clone(), stack.config_files.clone())),
         );
         let stacks = import.stacks.keys().filter(|name| !name.is_standalone());
-        let stacks = Vec::from_iter(stacks.filter(|_| self.state.has_stack_rights()).cloned());
+        let stacks = Vec::from_iter(stacks.cloned());
         self.import(import);
         stacks.iter().for_each(|name| self.adopt_confinement(name));
         for (name, config_files) in without_history {
@@ -46,13 +40,7 @@ impl Step<'_> {
         }
     }
 
-    fn import(&mut self, mut import: Import) {
-        if !self.state.tracks_data() {
-            import.drop_tracking();
-        }
-        if !self.state.supervises() {
-            import.drop_supervision();
-        }
+    pub(crate) fn import(&mut self, mut import: Import) {
         // Most machines bring nothing, and then the lookup tables can stay.
         if import == Import::default() {
             return;
@@ -115,42 +103,9 @@ impl Step<'_> {
     }
 }
 
-impl State {
-    /// Creates the state of a single machine with these stacks. Each of them gets a revision for what it runs.
-    #[must_use]
-    pub fn with_stacks(node: Node, mut import: Import, now: Timestamp) -> Self {
-        let mut state = Self::with_salt(node.id.0);
-        state.index = Version(1);
-        let stacks = import.stacks.iter().filter(|(_, stack)| !stack.removing);
-        let stacks: Vec<_> = stacks
-            .map(|(name, stack)| (name.clone(), stack.config_files.clone()))
-            .collect();
-        let id = node.id;
-        state.nodes.insert(id, node);
-        for stack in import.stacks.values_mut() {
-            stack.origin = Some(id);
-            for service in stack.services.values_mut() {
-                service.home = service.spec.keeps_paths().then_some(id);
-            }
-        }
-        let mut step = Step {
-            version: state.index,
-            state: &mut state,
-            at: now,
-            events: Default::default(),
-        };
-        step.touch_member(id);
-        step.import(import);
-        for (name, config_files) in stacks {
-            step.start_history(&name, config_files);
-        }
-        state
-    }
-}
-
 /// Refuses stacks that conflict with those of the cluster, or that belong to another node. The message lists all
 /// conflicts.
-pub(super) fn check_import(
+pub(crate) fn check_import(
     state: &State,
     (node, role): (NodeId, Role),
     import: &Import,
@@ -203,7 +158,7 @@ pub(super) fn check_import(
     if import.tasks.keys().any(|id| state.tasks.contains_key(id)) {
         conflicts.push("a container has the same id as one there".to_owned());
     }
-    if conflicts.is_empty() && role == Role::Worker && state.has_boundaries() {
+    if conflicts.is_empty() && role == Role::Worker {
         conflicts = worker::conflicts(state, node, import);
     }
     if conflicts.is_empty() {
@@ -216,8 +171,8 @@ pub(super) fn check_import(
 }
 
 /// Refuses a machine whose address the nodes would route to containers instead.
-pub(super) fn check_address(state: &State, candidate: &Candidate) -> Result<(), Refusal> {
-    let Some(cluster) = state.cluster.as_ref().filter(|_| state.supervises()) else {
+pub(crate) fn check_address(state: &State, candidate: &Candidate) -> Result<(), Refusal> {
+    let Some(cluster) = state.cluster.as_ref() else {
         return Ok(());
     };
     let description = &candidate.description;

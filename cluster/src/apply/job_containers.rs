@@ -7,7 +7,7 @@ use crate::jobs::{JobKey, Run, Verdict, Work};
 use crate::{Marks, OneOff, Refusal, Service, ServiceKey, ServiceSpec, TaskId};
 
 impl Step<'_> {
-    pub(super) fn create_run_container(
+    pub(crate) fn create_run_container(
         &mut self,
         key: &JobKey,
         number: u64,
@@ -31,13 +31,12 @@ impl Step<'_> {
 
     /// Skips the runs whose containers have not started, because their service has another version now. They may be waiting
     /// for the migration of a release that has failed.
-    pub(super) fn skip_waiting_runs(&mut self, service: &ServiceKey) {
+    pub(crate) fn skip_waiting_runs(&mut self, service: &ServiceKey) {
         let state = &*self.state;
         let is_waiting = |key: &JobKey, run: &Run| {
             let container = key.container(run.number);
             let mut tasks = state.tasks_of(&container);
-            state.cluster_version >= crate::ClusterVersion::DATA_CHECKS
-                && matches!(state.work_of(key), Some(Work::Command(_)))
+            matches!(state.work_of(key), Some(Work::Command(_)))
                 && state.service(&container).is_some()
                 && tasks.all(|task| task.gate == crate::Gate::Held && !task.has_run())
         };
@@ -51,7 +50,7 @@ impl Step<'_> {
     }
 
     /// Records the task of a run's container.
-    pub(super) fn place_run(&mut self, id: TaskId) {
+    pub(crate) fn place_run(&mut self, id: TaskId) {
         let Some(task) = self.state.tasks.get(&id) else {
             return;
         };
@@ -64,7 +63,7 @@ impl Step<'_> {
 }
 
 /// Returns whether a change gives a service another version or image.
-pub(super) fn has_other_code(old: &Service, new: &Service) -> bool {
+pub(crate) fn has_other_code(old: &Service, new: &Service) -> bool {
     let images = old.spec.image_id.as_ref().zip(new.spec.image_id.as_ref());
     old.spec.hash != new.spec.hash
         || old.force_update != new.force_update

@@ -7,7 +7,7 @@ use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, Verdict, Wor
 use crate::{Event, Refusal, RunState, Service, ServiceKey, Timestamp, limits};
 
 impl Step<'_> {
-    pub(super) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
+    pub(crate) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
             Action::Begin(key, schedule, due) => {
                 let job = self.job(&key)?;
@@ -86,7 +86,7 @@ impl Step<'_> {
             .ok_or(Refusal::NotFound { object })
     }
 
-    pub(super) fn running(&mut self, key: &JobKey, number: u64) -> Result<&mut Run, Refusal> {
+    pub(crate) fn running(&mut self, key: &JobKey, number: u64) -> Result<&mut Run, Refusal> {
         let run = self
             .job(key)?
             .running
@@ -96,7 +96,7 @@ impl Step<'_> {
     }
 
     /// Makes the records of a service or a target match its declarations.
-    pub(super) fn sync_jobs(&mut self, key: &ServiceKey) {
+    pub(crate) fn sync_jobs(&mut self, key: &ServiceKey) {
         let mut declared = self.state.declared_jobs(key);
         let known = self
             .state
@@ -132,7 +132,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn start_run(&mut self, key: &JobKey, mut cause: Cause) -> Result<(), Refusal> {
+    pub(crate) fn start_run(&mut self, key: &JobKey, mut cause: Cause) -> Result<(), Refusal> {
         let missing = || Refusal::NotFound {
             object: format!("job `{key}`"),
         };
@@ -182,7 +182,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
+    pub(crate) fn finish_run(&mut self, key: &JobKey, verdict: Verdict, detail: String) {
         let Some(job) = self.state.jobs.get_mut(key) else {
             return;
         };
@@ -210,7 +210,7 @@ impl Step<'_> {
     }
 
     /// Prepares the jobs of a state from a backup. The due times since then may have had their runs.
-    pub(super) fn distrust_jobs(&mut self) {
+    pub(crate) fn distrust_jobs(&mut self) {
         for key in Vec::from_iter(self.state.jobs.keys().cloned()) {
             self.finish_run(
                 &key,
@@ -244,13 +244,9 @@ impl Step<'_> {
         }
         self.record_rollback_restore(key, run);
         self.clean_up_restore(key, run);
-        let has_switched = match self.state.cluster_version >= crate::ClusterVersion::DATA_ROLLBACK
-        {
-            true => run.may_have_switched(),
-            false => run.has_switched,
-        };
+
         let has_no_dump = matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
-            && has_switched
+            && run.may_have_switched()
             && run.verdict() != Some(Verdict::Succeeded);
         match has_no_dump {
             // The services were started already, and a user may have stopped them since.
@@ -274,7 +270,7 @@ impl Step<'_> {
 }
 
 impl Job {
-    pub(super) fn next_run(&mut self, cause: Cause, began_at: Timestamp) -> Run {
+    pub(crate) fn next_run(&mut self, cause: Cause, began_at: Timestamp) -> Run {
         self.count += 1;
         Run {
             number: self.count,
@@ -292,7 +288,7 @@ impl Job {
         }
     }
 
-    pub(super) fn record_skipped(&mut self, run: Run, detail: String) {
+    pub(crate) fn record_skipped(&mut self, run: Run, detail: String) {
         self.record(Run {
             end: Some((Verdict::Skipped, run.began_at)),
             detail,

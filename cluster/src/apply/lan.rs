@@ -7,7 +7,7 @@ use crate::lan::{Driver, is_lan_only};
 use crate::{ApplyStack, NetworkSpec, Refusal, ServiceSpec, StackSpec, State};
 
 /// Refuses invalid options, and a parent interface that another network uses in a way that excludes this one.
-pub(super) fn check_network<'a>(
+pub(crate) fn check_network<'a>(
     spec: &NetworkSpec,
     others: impl Iterator<Item = &'a NetworkSpec>,
 ) -> Result<(), Refusal> {
@@ -42,7 +42,7 @@ pub(super) fn check_network<'a>(
 }
 
 /// Checks the networks of a request against each other, and refuses routes and MAC addresses that cannot work.
-pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
+pub(crate) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
     let stack = &request.spec;
     for spec in stack.networks.values() {
         check_network(spec, stack.networks.values())?;
@@ -78,7 +78,7 @@ pub(super) fn check_stack(state: &State, request: &ApplyStack) -> Result<(), Ref
 }
 
 /// Drops the published ports of services that the host cannot reach. As in Docker, they must not occupy host ports.
-pub(super) fn drop_unreachable_ports(state: &State, stack: &mut StackSpec) {
+pub(crate) fn drop_unreachable_ports(state: &State, stack: &mut StackSpec) {
     let unreachable = stack.services.iter().filter(|(_, spec)| {
         let networks = || networks_of(state, stack, spec).into_iter();
         !spec.compose.ports.is_empty() && is_lan_only(networks().map(|network| &network.compose))
@@ -92,7 +92,7 @@ pub(super) fn drop_unreachable_ports(state: &State, stack: &mut StackSpec) {
 
 /// Drops the ports that [`drop_unreachable_ports`] would drop if all external networks were LANs. Without the state, a
 /// conflict between such ports is not certain.
-pub(super) fn drop_uncertain_ports(stack: &mut StackSpec) {
+pub(crate) fn drop_uncertain_ports(stack: &mut StackSpec) {
     let mut assumed = stack.clone();
     for network in assumed.networks.values_mut() {
         if std::mem::take(&mut network.compose.external) {

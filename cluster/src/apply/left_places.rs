@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Returns whether a volume has the only copy of data that a service has left behind.
-    pub(super) fn has_left_data(&self, stack: &StackName, volume: &VolumeName) -> bool {
+    pub(crate) fn has_left_data(&self, stack: &StackName, volume: &VolumeName) -> bool {
         let (history, whole) = (self.histories.get(stack), Place::Volume(volume.clone()));
         let mut left = history.into_iter().flat_map(|history| &history.left_places);
         left.any(|left| !left.is_outdated && whole.contains(&left.place))
@@ -243,11 +243,11 @@ fn declare_volumes(request: &mut ApplyStack, history: &History) {
 impl Step<'_> {
     fn history_with_places(&self, stack: &StackName) -> Option<&History> {
         let history = self.state.histories.get(stack);
-        history.filter(|_| self.state.cluster_version >= ClusterVersion::DATA_CHECKS)
+        history.filter(|_| !self.state.predates(ClusterVersion::V0_5))
     }
 
     /// Makes a rollback keep services on the newest copy of their data. Its message says what has moved.
-    pub(super) fn stay_with_data(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn stay_with_data(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
         let stack = request.spec.name.clone();
         let history = self.history_with_places(&stack);
         let Some(history) = history.filter(|_| request.note.origin == RevisionOrigin::Rollback)
@@ -297,7 +297,7 @@ impl Step<'_> {
     }
 
     /// Does the same for a service whose update is rolled back, and records its moves. Returns notes for the user.
-    pub(super) fn stay_in_update(
+    pub(crate) fn stay_in_update(
         &mut self,
         key: &ServiceKey,
         failed: &Arc<ServiceSpec>,
@@ -316,7 +316,7 @@ impl Step<'_> {
     }
 
     /// Records the places that a request leaves, before it becomes a revision.
-    pub(super) fn record_left_places(&mut self, request: &ApplyStack) {
+    pub(crate) fn record_left_places(&mut self, request: &ApplyStack) {
         let Some(history) = self.history_with_places(&request.spec.name) else {
             return;
         };
@@ -348,7 +348,7 @@ impl Step<'_> {
     }
 
     /// Records that an import or a restore has put data into a place. The places that led to it are outdated now.
-    pub(super) fn record_filled(&mut self, place: &Place) {
+    pub(crate) fn record_filled(&mut self, place: &Place) {
         let is_affected = |left: &LeftPlace| place.contains(&left.place) || left.leads_to(place);
         let histories = &mut self.state.histories;
         for (_, history) in
@@ -364,7 +364,7 @@ impl Step<'_> {
     }
 
     /// Lets services return to the places that they have left for one whose data the user has given up.
-    pub(super) fn allow_return_from(&mut self, place: &Place) {
+    pub(crate) fn allow_return_from(&mut self, place: &Place) {
         let is_affected = |own: &History| own.left_places.iter().any(|left| left.leads_to(place));
         for (_, history) in self.state.histories.select_mut(is_affected) {
             history.left_places.retain(|left| !left.leads_to(place));

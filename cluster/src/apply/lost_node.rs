@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict_with_hint};
-use crate::{
-    ClusterVersion, FoundVolume, Node, NodeId, NodeState, Place, Presence, Refusal, VolumeName,
-};
+use crate::{FoundVolume, Node, NodeId, NodeState, Place, Presence, Refusal, VolumeName};
 
 impl Step<'_> {
     /// Records that a node has got the data of a volume. It takes over from a node that is down or has left, in the same
     /// change, so that no service starts on empty storage in between.
-    pub(super) fn add_imported(&mut self, name: &VolumeName, node: NodeId) {
+    pub(crate) fn add_imported(&mut self, name: &VolumeName, node: NodeId) {
         let state = &*self.state;
         let known = state.volumes.get(name);
-        let known = known.filter(|_| state.cluster_version >= ClusterVersion::LOST_NODES);
         let lost = known.and_then(|volume| match volume.spec.is_working_directory() {
             false => volume.node.filter(|home| {
                 *home != node && state.waits_for(volume, *home) && !state.is_up(*home)
@@ -53,7 +50,7 @@ impl Step<'_> {
     }
 
     /// Returns the volumes that have their data on a node, with their services, or `None` if there are none.
-    pub(super) fn volumes_on(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn volumes_on(&self, node: NodeId) -> Option<String> {
         let users = |name: &VolumeName| {
             let services = self.state.services();
             let users = services.filter(|(_, s)| s.spec.volumes.values().any(|used| used == name));
@@ -71,7 +68,7 @@ impl Step<'_> {
         (!list.is_empty()).then(|| list.join(", "))
     }
 
-    pub(super) fn remove_node(
+    pub(crate) fn remove_node(
         &mut self,
         id: NodeId,
         lose_volumes: bool,
@@ -92,23 +89,15 @@ impl Step<'_> {
             self.check_lease_ended(id)?;
         }
         // Tasks keep waiting for their data: the node may join again, or a backup may take its place.
-        let waits =
-            leaving || !lose_volumes && self.state.cluster_version >= ClusterVersion::LOST_NODES;
+        let waits = leaving || !lose_volumes;
         let volumes = self.state.volumes.iter().filter(|_| !waits);
         let volumes: Vec<_> = volumes
             .filter(|(_, volume)| {
                 // An anonymous volume may turn out to hold a database when its stack is started again.
-                let has_ids = self.state.cluster_version >= ClusterVersion::VOLUME_IDS;
-                volume.holds_up(id) || has_ids && volume.node == Some(id)
+                volume.holds_up(id) || volume.node == Some(id)
             })
             .map(|(name, _)| name.clone())
             .collect();
-        if let Some(list) = self.volumes_on(id).filter(|_| !waits && !lose_volumes) {
-            return Err(conflict_with_hint(
-                format!("node {name} has the data of {list}"),
-                "`--lose-volumes` gives up this data",
-            ));
-        }
         for name in volumes {
             if let Some(volume) = self.state.volumes.get_mut(&name) {
                 volume.node.take_if(|node| *node == id);
@@ -126,7 +115,7 @@ impl Step<'_> {
     }
 
     /// Removes a node and its part in networks. Its tasks count as lost.
-    pub(super) fn forget_node(&mut self, id: NodeId) {
+    pub(crate) fn forget_node(&mut self, id: NodeId) {
         self.touch_tasks_on(id);
         if let Some(node) = self.state.nodes.remove(&id) {
             self.remember_name(&node);
@@ -155,10 +144,11 @@ impl Step<'_> {
         let services = revisions.flat_map(|revision| revision.services.values());
         let mut named = BTreeSet::from_iter(services.filter_map(|service| service.image.clone()));
         // A revision learns of an image that the engine has pulled only when its rollout ends.
-        if state.cluster_version >= ClusterVersion::DEPLOYED_IMAGES {
-            let services = state.services();
-            named.extend(services.filter_map(|(_, service)| service.spec.image_id.clone()));
-        }
+        named.extend(
+            state
+                .services()
+                .filter_map(|(_, service)| service.spec.image_id.clone()),
+        );
         for node in former {
             let mut store = state.stores.remove(&node).unwrap_or_default();
             store.is_full = false;

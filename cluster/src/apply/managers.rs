@@ -3,26 +3,27 @@
 use crate::apply::membership::new_node;
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS};
-use crate::{Candidate, ClusterVersion, Event, ManagersAction, NodeId, NodeState, Refusal, Role};
+use crate::{Candidate, Event, ManagersAction, NodeId, NodeState, Refusal, Role};
 
 /// The task ids that a recovery skips. Nodes may run tasks that the recovered state lacks.
 const SKIPPED_TASK_IDS: u64 = 1 << 24;
 
 impl Step<'_> {
     /// Records the id of a request that had an effect, so that a repetition has none.
-    pub(super) fn remember_request(&mut self, id: Option<u64>) {
-        if let Some((id, cluster)) = id.zip(self.state.cluster.as_mut())
-            && !self.events.is_empty()
-        {
-            let requests = &mut cluster.managers.requests;
-            if requests.len() >= REMEMBERED_REQUESTS {
-                requests.pop_front();
-            }
-            requests.push_back(id);
+    pub(crate) fn remember_request(&mut self, id: u64) {
+        if self.state.cluster.is_none() || self.events.is_empty() {
+            return;
         }
+        let requests = &mut self.state.requests;
+        if requests.len() >= REMEMBERED_REQUESTS
+            && let Some(oldest) = requests.keys().next().copied()
+        {
+            requests.remove(&oldest);
+        }
+        requests.insert(self.version, id);
     }
 
-    pub(super) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {
+    pub(crate) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {
         let wanted = self.state.wanted_members();
         let managers = &mut self.cluster()?.managers;
         match action {
@@ -66,7 +67,7 @@ impl Step<'_> {
     }
 
     /// Records that a node has a new address, if it is a manager.
-    pub(super) fn record_move(&mut self, node: NodeId) {
+    pub(crate) fn record_move(&mut self, node: NodeId) {
         if let Some(cluster) = &mut self.state.cluster
             && cluster.managers.numbers.contains_key(&node)
         {
@@ -99,12 +100,11 @@ impl Step<'_> {
             self.forget_node(former);
         }
         // No node is connected to this machine, whatever the backup says.
-        let is_tracked = self.state.cluster_version >= ClusterVersion::LOST_NODES;
         let ready = self
             .state
             .nodes
             .values()
-            .filter(|node| is_tracked && node.state == NodeState::Ready);
+            .filter(|node| node.state == NodeState::Ready);
         for (id, lease) in Vec::from_iter(ready.map(|node| (node.id, node.lease))) {
             let (since, port_answers) = (self.at, false);
             self.set_liveness(

@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn change_membership(&mut self, action: MembershipAction) -> Result<(), Refusal> {
+    pub(crate) fn change_membership(&mut self, action: MembershipAction) -> Result<(), Refusal> {
         match action {
             MembershipAction::Create {
                 cluster,
@@ -87,9 +87,7 @@ impl Step<'_> {
         };
         self.node(id)?.member = member;
         self.state.cluster = Some(cluster);
-        if self.state.cluster_version >= crate::ClusterVersion::HOSTS {
-            self.set_node_timeout(crate::NodeTimeout(crate::limits::NEW_NODE_TIMEOUT_MS))?;
-        }
+        self.set_node_timeout(crate::NodeTimeout(crate::limits::NEW_NODE_TIMEOUT_MS))?;
         self.touch_member(id);
         Ok(())
     }
@@ -120,7 +118,7 @@ impl Step<'_> {
         let former = self.former_node(&candidate, is_replaceable)?;
         let replaced = former.filter(|former| *former != candidate.node);
         replaced.map_or(Ok(()), |node| self.check_lease_ended(node))?;
-        if replaced.is_some() && token.role == Role::Worker && self.state.has_boundaries() {
+        if replaced.is_some() && token.role == Role::Worker {
             self.check_name_attracts_nothing(&candidate.name)?;
         }
         let overlay = self.overlay_address(former)?;
@@ -135,7 +133,7 @@ impl Step<'_> {
         }
         let mut node = new_node(candidate, token.role, overlay, (now, self.version));
         let member = &mut node.member;
-        if token.role == Role::Worker && self.state.has_boundaries() {
+        if token.role == Role::Worker {
             // Its agent keeps reporting them.
             node.description.labels.append(&mut member.labels);
         }
@@ -151,7 +149,7 @@ impl Step<'_> {
     }
 
     /// Returns the node that a candidate replaces: it has the same id, or the same name and is down.
-    pub(super) fn former_node(
+    pub(crate) fn former_node(
         &self,
         candidate: &Candidate,
         is_replaceable: impl Fn(&Node) -> bool,
@@ -226,7 +224,7 @@ impl Step<'_> {
     }
 
     /// Records that a node joined, changed or left. Every other node needs its addresses.
-    pub(super) fn touch_member(&mut self, id: NodeId) {
+    pub(crate) fn touch_member(&mut self, id: NodeId) {
         if let Some(node) = self.state.nodes.get_mut(&id) {
             node.version = self.version;
         }
@@ -235,7 +233,7 @@ impl Step<'_> {
         self.events.insert(Event::Membership);
     }
 
-    pub(super) fn cluster(&mut self) -> Result<&mut Cluster, Refusal> {
+    pub(crate) fn cluster(&mut self) -> Result<&mut Cluster, Refusal> {
         let missing = || {
             conflict_with_hint(
                 "this machine does not belong to a cluster".to_owned(),
@@ -245,7 +243,7 @@ impl Step<'_> {
         self.state.cluster.as_mut().ok_or_else(missing)
     }
 
-    pub(super) fn node(&mut self, id: NodeId) -> Result<&mut Node, Refusal> {
+    pub(crate) fn node(&mut self, id: NodeId) -> Result<&mut Node, Refusal> {
         let node = self.state.nodes.get_mut(&id);
         node.ok_or_else(|| Refusal::NotFound {
             object: format!("node {id}"),
@@ -253,7 +251,7 @@ impl Step<'_> {
     }
 }
 
-pub(super) fn new_node(
+pub(crate) fn new_node(
     candidate: Candidate,
     role: Role,
     overlay: Ipv4Addr,

@@ -63,9 +63,10 @@ mod writers;
 
 use std::collections::BTreeSet;
 
+pub(crate) use self::decision::service_mut;
 use crate::{
-    Change, ChangeKind, ClusterVersion, Event, NetworkName, Refusal, Service, ServiceKey, State,
-    Task, TaskId, Timestamp, Version,
+    Change, ChangeKind, Event, NetworkName, Refusal, Service, ServiceKey, State, Task, TaskId,
+    Timestamp, Version,
 };
 
 impl State {
@@ -74,43 +75,32 @@ impl State {
     /// # Errors
     /// The change is stale, names an object that does not exist, or conflicts with existing objects.
     pub fn apply(&mut self, change: Change) -> Result<Vec<Event>, Refusal> {
+        self.apply_with(change, |step, kind| step.apply_protected(kind))
+    }
+
+    /// Runs a rule as one step with a version of its own.
+    pub(crate) fn apply_with(
+        &mut self,
+        change: Change,
+        rule: impl FnOnce(&mut Step<'_>, ChangeKind) -> Result<(), Refusal>,
+    ) -> Result<Vec<Event>, Refusal> {
         // Only this place opens the wrapper. No rule sees it, so none can depend on the manager that received a request.
         let (request, kind) = match change.kind {
             ChangeKind::Once(id, _) if self.has_applied(id) => return Ok(Vec::new()),
             ChangeKind::Once(id, kind) => (Some(id), *kind),
             kind => (None, kind),
         };
-        let is_protected =
-            request.is_none() || self.cluster_version >= ClusterVersion::FORWARDED_REQUESTS;
         let service = decided_service(self, &kind);
-        let version = Version(self.index.0.saturating_add(1));
-        let mut step = Step {
-            state: self,
-            at: change.at,
-            version,
-            events: BTreeSet::new(),
-        };
-        let result = match is_protected {
-            true => step.apply_protected(kind),
-            false => step.apply_kind(kind),
-        };
-        match result {
-            Ok(()) => {
-                step.update_system_stacks();
-                step.remember_request(request);
-                step.update_deadlines();
-                let events = step.events;
-                if !events.is_empty() {
-                    self.index = version;
-                }
-                Ok(events.into_iter().collect())
-            }
-            Err(refusal) => {
-                // The scheduler's decision was based on old data, so it must check the service again.
-                self.touched.services.extend(service);
-                Err(refusal)
-            }
+        let mut step = Step::new(self, change.at);
+        if let Err(refusal) = rule(&mut step, kind) {
+            // The scheduler's decision was based on old data, so it must check the service again.
+            self.touched.services.extend(service);
+            return Err(refusal);
         }
+        step.update_system_stacks();
+        request.inspect(|id| step.remember_request(*id));
+        step.update_deadlines();
+        Ok(step.finish())
     }
 }
 
@@ -132,16 +122,35 @@ fn decided_service(state: &State, kind: &ChangeKind) -> Option<ServiceKey> {
 }
 
 /// A change while it is being applied.
-struct Step<'a> {
-    state: &'a mut State,
-    at: Timestamp,
+pub(crate) struct Step<'a> {
+    pub(crate) state: &'a mut State,
+    pub(crate) at: Timestamp,
     /// The new version of all objects that the change touches.
-    version: Version,
-    events: BTreeSet<Event>,
+    pub(crate) version: Version,
+    pub(crate) events: BTreeSet<Event>,
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn new(state: &'a mut State, at: Timestamp) -> Self {
+        Self {
+            version: Version(state.index.0.saturating_add(1)),
+            state,
+            at,
+            events: BTreeSet::new(),
+        }
+    }
+
+    /// Gives the state the version of this step, unless nothing has changed.
+    pub(crate) fn finish(self) -> Vec<Event> {
+        if !self.events.is_empty() {
+            (self.state.index, self.state.changed_at) = (self.version, self.at);
+        }
+        self.events.into_iter().collect()
+    }
 }
 
 impl Step<'_> {
-    fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
+    pub(crate) fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
         self.state.check_writers(&kind)?;
         self.state.check_rollbacks(&kind)?;
         match kind {
@@ -268,7 +277,7 @@ impl Step<'_> {
     }
 
     /// Adds or replaces a service.
-    fn store_service(&mut self, key: &ServiceKey, mut service: Service) {
+    pub(crate) fn store_service(&mut self, key: &ServiceKey, mut service: Service) {
         service.version = self.version;
         service.changed_at = self.at;
         // Releases the host ports of slots that no longer exist. Other services may use them now.
@@ -307,7 +316,11 @@ impl Step<'_> {
     }
 
     /// Applies `change` to each task of a service. `change` returns whether it changed the task.
-    fn change_tasks(&mut self, key: &ServiceKey, change: impl Fn(&mut Task) -> bool) -> bool {
+    pub(crate) fn change_tasks(
+        &mut self,
+        key: &ServiceKey,
+        change: impl Fn(&mut Task) -> bool,
+    ) -> bool {
         let ids: Vec<TaskId> = self.state.lookup.tasks_of_service(key).copied().collect();
         let mut changed = false;
         for id in ids {
@@ -333,7 +346,7 @@ impl Step<'_> {
 }
 
 /// Refuses a decision that is based on an old version of an object.
-fn check_version(
+pub(crate) fn check_version(
     object: impl Fn() -> String,
     expected: Version,
     found: Version,

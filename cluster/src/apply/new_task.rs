@@ -8,16 +8,16 @@ use crate::{
 };
 
 /// A task to create.
-pub(super) struct NewTask {
-    pub(super) slot: u32,
-    pub(super) node: NodeId,
-    pub(super) gate: Gate,
-    pub(super) beside: Option<TaskId>,
-    pub(super) replaces: Option<TaskId>,
+pub(crate) struct NewTask {
+    pub(crate) slot: u32,
+    pub(crate) node: NodeId,
+    pub(crate) gate: Gate,
+    pub(crate) beside: Option<TaskId>,
+    pub(crate) replaces: Option<TaskId>,
 }
 
 impl Step<'_> {
-    pub(super) fn create_task(
+    pub(crate) fn create_task(
         &mut self,
         key: &ServiceKey,
         version: Version,
@@ -62,7 +62,7 @@ impl Step<'_> {
             foreign,
             exclusive: self.state.is_exclusive(service),
             moves_to: None,
-            survives_reboots: self.state.tracks_data() && self.state.owner_of(&key.stack).is_some(),
+            survives_reboots: self.state.owner_of(&key.stack).is_some(),
             created_at: self.at,
             ready_at: None,
             version: self.version,
@@ -89,8 +89,7 @@ impl Step<'_> {
     }
 
     /// Records that the node now has the task's networks and volumes.
-    pub(super) fn occupy(&mut self, task: &Task) {
-        let tracks_data = self.state.tracks_data();
+    pub(crate) fn occupy(&mut self, task: &Task) {
         for endpoint in &task.endpoints {
             let Some(network) = self.state.networks.get_mut(&endpoint.network) else {
                 continue;
@@ -106,11 +105,7 @@ impl Step<'_> {
             };
             let has_own_copy = task.spec.is_global() || volume.spec.is_working_directory();
             if volume.node.is_none() || has_own_copy && !volume.is_on(task.node) {
-                if tracks_data || volume.node.is_some() {
-                    volume.add_node(task.node);
-                } else {
-                    volume.node = Some(task.node);
-                }
+                volume.add_node(task.node);
                 volume.version = self.version;
                 self.touch_volume(name);
             }
@@ -119,7 +114,7 @@ impl Step<'_> {
 }
 
 /// Returns the value for [`Task::foreign`]. `spec` is the service's spec with its templates expanded.
-pub(super) fn is_foreign(
+pub(crate) fn is_foreign(
     state: &State,
     key: &ServiceKey,
     service: &Service,
@@ -143,7 +138,7 @@ fn expand(
     (id, new): (TaskId, &NewTask),
 ) -> (std::sync::Arc<ServiceSpec>, Vec<crate::VolumeSpec>) {
     // Docker expands templates only in the services of a swarm.
-    if !state.tracks_data() || service.spec.standalone().is_some() {
+    if service.spec.standalone().is_some() {
         return (service.spec.clone(), Vec::new());
     }
     let templates = Templates {
@@ -230,7 +225,7 @@ fn check_new_task(
 }
 
 /// Checks that a node has the data of a service.
-pub(super) fn check_data(
+pub(crate) fn check_data(
     state: &State,
     key: &ServiceKey,
     service: &Service,

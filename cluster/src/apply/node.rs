@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 
 use crate::apply::{Step, conflict};
 use crate::limits::NODES;
-use crate::{Availability, ClusterVersion, Event, Lease, NodeId, NodeState, Refusal, TaskId};
+use crate::{Availability, Lease, NodeId, NodeState, Refusal, TaskId};
 
 /// New values by name; `None` removes one.
 type Changes = BTreeMap<String, Option<String>>;
 
 impl Step<'_> {
     /// Returns the overlay address for a new node: that of the node that it replaces, or a free one.
-    pub(super) fn overlay_address(&self, former: Option<NodeId>) -> Result<Ipv4Addr, Refusal> {
+    pub(crate) fn overlay_address(&self, former: Option<NodeId>) -> Result<Ipv4Addr, Refusal> {
         let overlay = match former {
             Some(former) => self.state.nodes.get(&former).and_then(|n| n.member.overlay),
             None if self.state.nodes.len() >= NODES => {
@@ -38,7 +38,7 @@ impl Step<'_> {
             .find(|address| taken.next() != Some(*address))
     }
 
-    pub(super) fn set_node(
+    pub(crate) fn set_node(
         &mut self,
         node: NodeId,
         labels: Changes,
@@ -64,7 +64,7 @@ impl Step<'_> {
     }
 
     /// Refuses to give up a node whose exclusive tasks may still run. Their successors would start at once.
-    pub(super) fn check_lease_ended(&self, id: NodeId) -> Result<(), Refusal> {
+    pub(crate) fn check_lease_ended(&self, id: NodeId) -> Result<(), Refusal> {
         let node = self
             .state
             .nodes
@@ -92,58 +92,7 @@ impl Step<'_> {
         ))
     }
 
-    pub(super) fn raise_version(&mut self, version: ClusterVersion) -> Result<(), Refusal> {
-        if self
-            .state
-            .nodes
-            .values()
-            .any(|node| node.release() < version)
-        {
-            return Err(conflict(format!(
-                "a node does not support version {version}"
-            )));
-        }
-        if self.state.cluster_version < version {
-            let has_tracked = self.state.tracks_data();
-            if self.state.cluster_version < crate::ClusterVersion::ROLES
-                && version >= crate::ClusterVersion::ROLES
-            {
-                self.keep_rights_of_restricted_sources();
-            }
-            if !self.state.has_facts() {
-                // Each manager has collected them since its own start, so they differ.
-                self.state.facts = Default::default();
-            }
-            let had_stack_rights = self.state.has_stack_rights();
-            self.state.cluster_version = version;
-            if self.state.has_stack_rights() && !had_stack_rights {
-                self.move_rights_to_stacks();
-            }
-            // A second start would bring back the homes that a user has forgotten.
-            if !has_tracked {
-                self.start_tracking();
-            }
-            if version >= crate::ClusterVersion::VOLUME_IDS {
-                // The nodes learn that they should report the ids of existing volumes.
-                for name in Vec::from_iter(self.state.volumes.keys().cloned()) {
-                    self.touch_volume(&name);
-                }
-                for target in Vec::from_iter(self.state.targets.keys().cloned()) {
-                    self.sync_jobs(&crate::jobs::JobKey::of_target(&target).service);
-                }
-            }
-            if self.state.supervises() {
-                self.reload_followed_stacks();
-            }
-            for key in Vec::from_iter(self.state.services().map(|(key, _)| key)) {
-                self.pin_image(&key);
-            }
-            self.events.insert(Event::Membership);
-        }
-        Ok(())
-    }
-
-    pub(super) fn set_encrypted(&mut self, is_encrypted: bool) -> Result<(), Refusal> {
+    pub(crate) fn set_encrypted(&mut self, is_encrypted: bool) -> Result<(), Refusal> {
         if std::mem::replace(&mut self.cluster()?.is_encrypted, is_encrypted) != is_encrypted {
             Vec::from_iter(self.state.nodes.keys().copied())
                 .into_iter()
@@ -152,7 +101,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {
+    pub(crate) fn drain(&mut self, node: NodeId, all: bool) -> Result<(), Refusal> {
         let member = &mut self.node(node)?.member;
         member.availability = Availability::Drained;
         member.stops_tasks |= all;
@@ -161,7 +110,7 @@ impl Step<'_> {
     }
 
     /// Marks tasks for a move. Skips those that were removed in the meantime.
-    pub(super) fn move_tasks(
+    pub(crate) fn move_tasks(
         &mut self,
         moves: Vec<(TaskId, Option<NodeId>)>,
     ) -> Result<(), Refusal> {
@@ -177,7 +126,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn set_liveness(
+    pub(crate) fn set_liveness(
         &mut self,
         id: NodeId,
         state: NodeState,

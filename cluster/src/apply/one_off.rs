@@ -8,7 +8,7 @@ use crate::apply::{Step, conflict};
 use crate::{ApplyStack, Refusal, RunState, Service, ServiceKey, ServiceSpec, StopOptions};
 
 impl Step<'_> {
-    pub(super) fn create_one_off(
+    pub(crate) fn create_one_off(
         &mut self,
         key: ServiceKey,
         spec: ServiceSpec,
@@ -18,7 +18,7 @@ impl Step<'_> {
             return Err(conflict(format!("service {key} is not a one-off")));
         }
         let mut spec = Arc::new(spec);
-        self.state.admit_in_log(
+        self.state.admit_within_limits(
             Deployer::OneOff,
             &self.state.one_off_stack(&key, spec.clone()),
         )?;
@@ -41,7 +41,7 @@ impl Step<'_> {
 
     /// Handles the exit of `orc run` before that of its container, for example because its terminal was closed. The
     /// container is stopped, and removed if it was never started or has `--rm`.
-    pub(super) fn release_one_off(&mut self, key: &ServiceKey) -> Result<(), Refusal> {
+    pub(crate) fn release_one_off(&mut self, key: &ServiceKey) -> Result<(), Refusal> {
         let Some(service) = self
             .state
             .service(key)
@@ -76,7 +76,7 @@ impl Step<'_> {
     }
 
     /// Removes a one-off with `--rm` whose container has exited.
-    pub(super) fn end_one_off(&mut self, key: &ServiceKey) {
+    pub(crate) fn end_one_off(&mut self, key: &ServiceKey) {
         let is_auto_remove = |service: &&Service| {
             // The leader removes the container of a job, after it has saved its output.
             !service.removing

@@ -13,7 +13,7 @@ use crate::{
 
 impl Step<'_> {
     /// Records a listing of the branches that match a rule.
-    pub(super) fn record_branches(
+    pub(crate) fn record_branches(
         &self,
         source: &mut Source,
         commits: BTreeMap<String, String>,
@@ -33,7 +33,7 @@ impl Step<'_> {
     }
 
     /// Brings the previews that a change of a source affects up to date. That source may be a preview itself.
-    pub(super) fn update_previews(&mut self, name: &str) {
+    pub(crate) fn update_previews(&mut self, name: &str) {
         let preview = (self.state.sources.get(name)).and_then(|source| source.preview.as_ref());
         let parent = preview.map_or(name, |preview| &preview.source).to_owned();
         self.forget_if_ended(name);
@@ -46,7 +46,7 @@ impl Step<'_> {
     }
 
     /// Moves the previews of a source to its new name, or removes them with their source.
-    pub(super) fn move_previews(&mut self, old: &str, new: Option<&String>) {
+    pub(crate) fn move_previews(&mut self, old: &str, new: Option<&String>) {
         let previews = self.state.previews_of(old);
         for mut source in Vec::from_iter(previews.map(|(source, _)| source.clone())) {
             if let Some(preview) = &mut source.preview {
@@ -60,7 +60,7 @@ impl Step<'_> {
     }
 
     /// Removes a preview until its branch gets another commit.
-    pub(super) fn remove_preview(&mut self, mut source: Source) {
+    pub(crate) fn remove_preview(&mut self, mut source: Source) {
         let Some(preview) = source.preview.as_mut().filter(|it| it.end.is_none()) else {
             return;
         };
@@ -120,7 +120,7 @@ impl Step<'_> {
         let directory = VolumeSpec::working_directory(name).name;
         let volume = self.state.volumes.get(&directory);
         let is_kept = volume.is_some_and(|kept| kept.spec.is_working_directory() && !kept.removing);
-        if is_kept && is_free && self.state.has_stack_rights() {
+        if is_kept && is_free {
             self.state
                 .mark_volume(&directory, |marks| marks.left_by = Some(stack));
             self.touch_volume(&directory);
@@ -154,7 +154,7 @@ impl Step<'_> {
                 .any(|prefix| volume.spec.name.0.starts_with(prefix));
             has_prefix
                 && volume.tracking.is_undeclared
-                && self.state.cluster_version >= ClusterVersion::PREVIEW_TOOLS
+                && !self.state.predates(ClusterVersion::V0_5)
         };
         let replaced = self.state.volumes.values().filter(is_replaced);
         let replaced = Vec::from_iter(replaced.map(|volume| volume.spec.name.clone()));
@@ -170,7 +170,7 @@ impl Step<'_> {
 }
 
 /// Returns the action that a request means for a preview, whose settings are derived from its source.
-pub(super) fn action_for_preview(
+pub(crate) fn action_for_preview(
     source: &Source,
     preview: &Preview,
     action: SourceAction,
@@ -211,7 +211,7 @@ pub(super) fn action_for_preview(
 
 impl State {
     /// Refuses what no permit gives to a preview. The loader removes most of it from the project.
-    pub(super) fn check_preview(&self, preview: &Preview, spec: &StackSpec) -> Result<(), Refusal> {
+    pub(crate) fn check_preview(&self, preview: &Preview, spec: &StackSpec) -> Result<(), Refusal> {
         check_size(spec)?;
         let label = preview.label();
         for (name, service) in &spec.services {

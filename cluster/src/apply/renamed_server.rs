@@ -3,15 +3,15 @@
 use compose_spec::MountKind;
 
 use super::run::may_run;
-use crate::{ServiceKey, ServiceSpec, State, Task};
+use crate::{ClusterVersion, ServiceKey, ServiceSpec, State, Task};
 
 /// A running container of another service with the same program and the same database files.
-pub(super) struct RenamedServer<'a> {
-    pub(super) service: String,
-    pub(super) task: &'a Task,
-    pub(super) is_removing: bool,
+pub(crate) struct RenamedServer<'a> {
+    pub(crate) service: String,
+    pub(crate) task: &'a Task,
+    pub(crate) is_removing: bool,
     /// Whether the last applied file had its service.
-    pub(super) is_declared: bool,
+    pub(crate) is_declared: bool,
 }
 
 impl State {
@@ -24,14 +24,14 @@ impl State {
     }
 
     /// Returns a container of another stack that runs the server of a service on the same files.
-    pub(super) fn server_in_other_stack(
+    pub(crate) fn server_in_other_stack(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
     ) -> Option<&Task> {
         let mount = spec
             .database_mount()
-            .filter(|_| self.protects_all_databases())?;
+            .filter(|_| !self.predates(ClusterVersion::V0_5))?;
         // In a cluster, the same name can mean other files on each node.
         let is_per_node =
             mount.kind == MountKind::Bind || spec.is_global() || spec.has_database_per_node();
@@ -54,13 +54,13 @@ impl State {
     }
 
     /// Returns the renamed servers in the project of a service, whichever tool has created them.
-    pub(super) fn renamed_servers<'a>(
+    pub(crate) fn renamed_servers<'a>(
         &'a self,
         key: &'a ServiceKey,
         spec: &'a ServiceSpec,
     ) -> impl Iterator<Item = RenamedServer<'a>> {
         let mut candidates = Vec::new();
-        if self.has_one_owner()
+        if !self.predates(ClusterVersion::V0_4)
             && !key.stack.is_standalone()
             && self.protected_mount(spec).is_some()
         {

@@ -10,7 +10,7 @@ use crate::{Refusal, RunAction, RunState, Service, ServiceKey};
 impl Step<'_> {
     /// Applies an action to some slots of services. Unlike with whole services, dependents never restart: the other
     /// replicas keep serving them.
-    pub(super) fn set_replica_run(
+    pub(crate) fn set_replica_run(
         &mut self,
         replicas: &BTreeSet<(ServiceKey, u32)>,
         action: &RunAction,
@@ -99,7 +99,7 @@ impl Step<'_> {
 
 impl Service {
     /// Sets whether the tasks of all slots should run.
-    pub(super) fn set_run(&mut self, run: RunState) {
+    pub(crate) fn set_run(&mut self, run: RunState) {
         self.run = run;
         self.stopped_slots.clear();
     }

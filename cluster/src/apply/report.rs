@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn put_node(
+    pub(crate) fn put_node(
         &mut self,
         id: NodeId,
         description: NodeDescription,
@@ -51,7 +51,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn put_store(&mut self, id: NodeId, store: Store) -> Result<(), Refusal> {
+    pub(crate) fn put_store(&mut self, id: NodeId, store: Store) -> Result<(), Refusal> {
         if !self.state.nodes.contains_key(&id) {
             return Err(Refusal::NotFound {
                 object: format!("node {id}"),
@@ -75,7 +75,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn node_down(&mut self, id: NodeId, version: Version) -> Result<(), Refusal> {
+    pub(crate) fn node_down(&mut self, id: NodeId, version: Version) -> Result<(), Refusal> {
         let Some(node) = self.state.nodes.get_mut(&id) else {
             return Err(Refusal::NotFound {
                 object: format!("node {id}"),
@@ -92,7 +92,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn touch_tasks_on(&mut self, node: NodeId) {
+    pub(crate) fn touch_tasks_on(&mut self, node: NodeId) {
         let services: BTreeSet<_> = self
             .state
             .tasks_on(node)
@@ -116,7 +116,7 @@ impl Step<'_> {
             .extend(networks.map(|(name, _)| name.clone()));
     }
 
-    pub(super) fn report(
+    pub(crate) fn report(
         &mut self,
         node: NodeId,
         statuses: Vec<(TaskId, TaskStatus)>,
@@ -174,18 +174,12 @@ impl Step<'_> {
     /// Stores a task's status. Late reports have no effect, because a status only moves forward. Reports about
     /// deleted tasks are ignored. Returns the start of a new downtime.
     fn store_status(&mut self, id: TaskId, mut status: TaskStatus) -> Option<Timestamp> {
-        if !self.state.tracks_data() {
-            status.drop_tracking();
-        }
-        let accepts_losses = self.state.cluster_version >= crate::ClusterVersion::HOSTS;
         let task = self.state.tasks.get_mut(&id)?;
         let generation =
             |status: &TaskStatus| status.container.as_ref().map_or(0, |c| c.generation);
         // After a machine was reset to a disk snapshot, a node may lack the container and be unable to create it again.
-        let has_lost_container = accepts_losses
-            && task.is_wanted()
-            && status.problem.is_some()
-            && status.at > task.status.at;
+        let has_lost_container =
+            task.is_wanted() && status.problem.is_some() && status.at > task.status.at;
         let is_late = status.phase < task.status.phase
             || (status.phase == task.status.phase
                 && generation(&status) < generation(&task.status)
@@ -197,8 +191,7 @@ impl Step<'_> {
         let old = std::mem::replace(&mut task.status, status);
         let downtime = self.observe(id, old.container.as_ref());
         let task = &self.state.tasks[&id];
-        let is_resting = self.state.has_facts()
-            && self.state.replica(task).present() == crate::health::Condition::Resting;
+        let is_resting = self.state.replica(task).present() == crate::health::Condition::Resting;
         let task = self.state.tasks.get_mut(&id)?;
         if task.ready_at.is_none() && (task.is_ready_or_completed() || is_resting) {
             task.ready_at = Some(self.at);
@@ -220,7 +213,7 @@ impl Step<'_> {
     }
 
     /// See [`crate::State::pin_first_image`]. The service keeps its version, because no decision depends on the id.
-    pub(super) fn pin_image(&mut self, key: &crate::ServiceKey) {
+    pub(crate) fn pin_image(&mut self, key: &crate::ServiceKey) {
         if self.state.pin_first_image(key) {
             self.events.insert(crate::Event::Service(key.clone()));
             self.touch_stack(&key.stack);
@@ -247,11 +240,6 @@ impl Step<'_> {
 }
 
 impl TaskStatus {
-    /// Drops the fields that managers before [`crate::ClusterVersion::DATA`] do not read.
-    pub(crate) fn drop_tracking(&mut self) {
-        (self.volumes, self.warnings, self.exposed, self.docker_api) = Default::default();
-    }
-
     /// Removes the PID and the results of health checks, which only the leader keeps, and returns them.
     pub fn take_details(&mut self) -> Option<(Option<u32>, Vec<crate::CheckResult>)> {
         self.shorten();
@@ -295,21 +283,14 @@ impl TaskStatus {
 }
 
 impl Store {
-    /// Cuts a report to its limits, and to the fields that all managers can read.
-    pub fn shorten_for(&mut self, version: crate::ClusterVersion) {
-        self.shorten();
-        let is_known = version >= crate::ClusterVersion::DATA_CHECKS;
+    /// Cuts a report to its limits.
+    pub fn shorten(&mut self) {
+        self.shorten_images();
         let disks = std::mem::take(&mut self.full_data_disks).into_iter();
-        let disks = disks.filter(|path| is_known && path.len() <= limits::REPORTED_TEXT);
+        let disks = disks.filter(|path| path.len() <= limits::REPORTED_TEXT);
         self.full_data_disks = disks.take(limits::REPORTED_VOLUMES).collect();
-        self.network_fault
-            .take_if(|_| version < crate::ClusterVersion::HOSTS);
-        self.boot_command
-            .take_if(|_| version < crate::ClusterVersion::HOSTS);
         self.boot_command.iter_mut().for_each(cut);
-        if version < crate::ClusterVersion::MEMORY_REPORTS {
-            (self.largest, self.reserved_memory_bytes, self.oom_kills) = Default::default();
-        }
+
         let largest = std::mem::take(&mut self.largest).into_iter();
         let largest = largest.filter(|(name, _)| name.len() <= limits::REPORTED_TEXT);
         self.largest = largest.take(limits::REPORTED_USERS).collect();
@@ -317,8 +298,7 @@ impl Store {
         self.log_losses.truncate(limits::REPORTED_USERS);
         self.log_losses.retain_mut(|loss| {
             cut(&mut loss.reason);
-            version >= crate::ClusterVersion::HOSTS
-                && loss.service.to_string().len() <= limits::REPORTED_TEXT
+            loss.service.to_string().len() <= limits::REPORTED_TEXT
         });
         match &mut self.network_fault {
             Some(crate::NetworkFault::Broken { cause }) => cut(cause),
@@ -330,8 +310,7 @@ impl Store {
         }
     }
 
-    /// Cuts the report about images to its limits.
-    pub fn shorten(&mut self) {
+    fn shorten_images(&mut self) {
         let images = std::mem::take(&mut self.images).into_iter();
         let images = images.filter(|(image, _)| image.len() <= limits::REPORTED_TEXT);
         self.images = images.take(limits::REPORTED_IMAGES).collect();

@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn set_resource(&mut self, action: ResourceAction) -> Result<(), Refusal> {
+    pub(crate) fn set_resource(&mut self, action: ResourceAction) -> Result<(), Refusal> {
         match action {
             ResourceAction::CreateNetwork(spec) => self.create_network(*spec),
             ResourceAction::CreateVolume(spec) => self.create_volume(*spec),
@@ -69,7 +69,7 @@ impl Step<'_> {
     }
 
     /// Checks one of `count` volumes that are created together, unless they exist.
-    pub(super) fn check_new_volume(&self, spec: &VolumeSpec, count: usize) -> Result<(), Refusal> {
+    pub(crate) fn check_new_volume(&self, spec: &VolumeSpec, count: usize) -> Result<(), Refusal> {
         let name = &spec.name;
         match self.state.volumes.get(name) {
             Some(found) if found.removing => Err(conflict_with_hint(
@@ -92,7 +92,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn add_volume(&mut self, spec: VolumeSpec) {
+    pub(crate) fn add_volume(&mut self, spec: VolumeSpec) {
         let name = spec.name.clone();
         if !self.state.volumes.contains_key(&name) {
             self.standalone();
@@ -154,7 +154,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn remove_volume(&mut self, name: &VolumeName) -> Result<(), Refusal> {
+    pub(crate) fn remove_volume(&mut self, name: &VolumeName) -> Result<(), Refusal> {
         self.refuse_moving(name)?;
         if self.volume(name)?.removing {
             return Ok(());
@@ -174,7 +174,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn standalone(&mut self) -> &mut Stack {
+    pub(crate) fn standalone(&mut self) -> &mut Stack {
         let (version, at) = (self.version, self.at);
         self.state
             .stacks

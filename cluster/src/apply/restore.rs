@@ -54,7 +54,7 @@ impl Step<'_> {
     }
 
     /// Stops the services on the data of a restore. While a dump is loaded, their dependents must not write either.
-    pub(super) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
+    pub(crate) fn hold_for_restore(&mut self, key: &JobKey, number: u64) -> Result<(), Refusal> {
         let restore = self.restore_of(key, number)?;
         let mut held = self.stop_users(key, &restore);
         held.extend(self.state.left_stopped_by(key));
@@ -91,7 +91,7 @@ impl Step<'_> {
     }
 
     /// Makes the node of a restore the home of the data. An old node keeps its copy.
-    pub(super) fn switch_to_restored(
+    pub(crate) fn switch_to_restored(
         &mut self,
         key: &JobKey,
         number: u64,
@@ -106,9 +106,8 @@ impl Step<'_> {
             self.running(key, number)?.restore.previously_undone =
                 self.set_undone(&key.service, undone);
         }
-        let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
         let run = self.running(key, number)?;
-        if can_revert && !run.has_switched {
+        if !run.has_switched {
             run.restore.previous_node = previous_node.filter(|_| !restore.is_in_place);
             run.restore.kept_volumes = kept.to_vec();
         }
@@ -129,7 +128,7 @@ impl Step<'_> {
     }
 
     /// Starts the services that the restore has stopped. The run goes on until its own service works.
-    pub(super) fn resume_after_restore(
+    pub(crate) fn resume_after_restore(
         &mut self,
         key: &JobKey,
         number: u64,
@@ -156,13 +155,13 @@ impl Step<'_> {
 
     /// Restarts a service that has loaded a dump, because `load` may have replaced files that its program has open or reads
     /// only at its start. A well-known database server receives the dump itself, and may not have written it to disk.
-    pub(super) fn restart_after_load(&mut self, key: &ServiceKey, snapshot: &Snapshot) {
+    pub(crate) fn restart_after_load(&mut self, key: &ServiceKey, snapshot: &Snapshot) {
         let needs_restart = |service: &Service| {
             let mut emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
             service.run == RunState::Started
                 && !emptied.any(|mount| service.spec.is_database_path(&mount.target))
         };
-        if self.state.cluster_version >= ClusterVersion::DATA_CHECKS
+        if !self.state.predates(ClusterVersion::V0_5)
             && snapshot.is_dump()
             && self.state.service(key).is_some_and(needs_restart)
         {
@@ -175,7 +174,7 @@ impl Step<'_> {
     }
 
     /// Stops the services again, so that the node can put the previous data back.
-    pub(super) fn abort_restore(
+    pub(crate) fn abort_restore(
         &mut self,
         key: &JobKey,
         number: u64,
@@ -200,7 +199,7 @@ impl Step<'_> {
     }
 
     /// Records that the previous data is in use again, and that the restored data is in the `rejected` volumes.
-    pub(super) fn revert_restore(
+    pub(crate) fn revert_restore(
         &mut self,
         key: &JobKey,
         number: u64,
@@ -253,7 +252,7 @@ impl Step<'_> {
     }
 
     /// Lets clients reach the service again, and accepts the data that its node has if the result is uncertain.
-    pub(super) fn clean_up_restore(&mut self, key: &JobKey, run: &Run) {
+    pub(crate) fn clean_up_restore(&mut self, key: &JobKey, run: &Run) {
         let Cause::Restore(snapshot, node) = &run.cause else {
             return;
         };
@@ -283,11 +282,9 @@ impl Step<'_> {
 
     /// Sends the endpoints of a service to the nodes again, because [`crate::State::is_loading_dump`] may have changed.
     fn announce_endpoints(&mut self, service: &ServiceKey) {
-        if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
-            let tasks = self.state.tasks_of(service);
-            for (id, node) in Vec::from_iter(tasks.map(|task| (task.id, task.node))) {
-                self.touch_task(id, service, node);
-            }
+        let tasks = self.state.tasks_of(service);
+        for (id, node) in Vec::from_iter(tasks.map(|task| (task.id, task.node))) {
+            self.touch_task(id, service, node);
         }
     }
 
@@ -320,14 +317,12 @@ impl Step<'_> {
                 volume.tracking.is_restored = false;
             });
         }
-        if self.state.cluster_version >= ClusterVersion::DATA_CHECKS {
-            // A renamed service has left a home for the same path, which would tie the new one to the old node.
-            let homes = self.state.homes.get_mut(&key.stack).into_iter().flatten();
-            let is_restored = |home: &&mut Home| {
-                Some(home.node) == old && places.contains(&Location::Host(home.place.to_string()))
-            };
-            homes.filter(is_restored).for_each(|home| home.node = node);
-        }
+        // A renamed service has left a home for the same path, which would tie the new one to the old node.
+        let homes = self.state.homes.get_mut(&key.stack).into_iter().flatten();
+        let is_restored = |home: &&mut Home| {
+            Some(home.node) == old && places.contains(&Location::Host(home.place.to_string()))
+        };
+        homes.filter(is_restored).for_each(|home| home.node = node);
         for user in users.iter().filter(|_| old != Some(node)) {
             let left = self.state.homes_outside(user, places);
             let moves = |home: &&mut Home| {

@@ -8,12 +8,10 @@ impl State {
     /// Returns whether a task runs on empty storage to load a dump, or has yet to restart after that. Clients must not reach
     /// it then.
     pub(crate) fn is_loading_dump(&self, task: &Task) -> bool {
-        if self.jobs.is_empty() || self.cluster_version < ClusterVersion::CHECKED_BACKUPS {
+        if self.jobs.is_empty() {
             return false;
         }
-        let awaits_restart = self.cluster_version >= ClusterVersion::DATA_CHECKS
-            && task.is_serving()
-            && !task.is_running();
+        let awaits_restart = task.is_serving() && !task.is_running();
         let job = self.jobs.get(&JobKey::new(&task.service, RESTORE));
         job.and_then(|job| job.running.as_ref()).is_some_and(|run| {
             matches!(&run.cause, Cause::Restore(snapshot, _) if snapshot.is_dump())
@@ -24,10 +22,9 @@ impl State {
     }
 
     /// Refuses a deployment while a restore keeps services stopped, because it would start or replace them.
-    pub(super) fn check_no_replacement(&self, stack: &StackName) -> Result<(), Refusal> {
+    pub(crate) fn check_no_replacement(&self, stack: &StackName) -> Result<(), Refusal> {
         // A rollback with data has its own refusal.
-        let applies =
-            self.cluster_version >= ClusterVersion::DATA_CHECKS && !self.is_rolling_back(stack);
+        let applies = !self.predates(ClusterVersion::V0_5) && !self.is_rolling_back(stack);
         let is_replacing = |run: &Run| {
             (run.has_switched || !run.stopped.is_empty())
                 && run.restore.phase != RestorePhase::Starting
@@ -47,7 +44,7 @@ impl State {
 
     /// Returns whether a restore loads its dump into the running service. Emptying one replica's volume would only make it
     /// copy the data of the others.
-    pub(super) fn restores_in_place(
+    pub(crate) fn restores_in_place(
         &self,
         key: &ServiceKey,
         snapshot: &Snapshot,
@@ -55,7 +52,7 @@ impl State {
         let name = &key.service;
         match self
             .service(key)
-            .filter(|service| self.has_replica_data(&service.spec))
+            .filter(|service| service.spec.has_data_per_replica())
         {
             None => Ok(false),
             Some(_) if !snapshot.is_dump() => Err(conflict_with_hint(
@@ -75,7 +72,7 @@ impl State {
     }
 
     /// Refuses a backup from a repository that the service must not read.
-    pub(super) fn check_restore_source(
+    pub(crate) fn check_restore_source(
         &self,
         service: &ServiceKey,
         snapshot: &Snapshot,
@@ -84,8 +81,7 @@ impl State {
             return Ok(());
         };
         // Only admins can restore into a preview.
-        let is_preview = self.is_preview(&service.stack)
-            && self.cluster_version >= ClusterVersion::PREVIEW_TOOLS;
+        let is_preview = self.is_preview(&service.stack);
         match self
             .restricted_directory(&service.stack)
             .filter(|_| !is_preview)

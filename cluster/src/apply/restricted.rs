@@ -1,35 +1,16 @@
 //! Keeps a restricted source to what it owns or has a permit for, and keeps other stacks out of what untrusted ones have created.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use compose_spec::MountKind;
 
 use crate::access::Guest;
-use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::source::permit::{FIRST_UNPRIVILEGED_PORT, Kind};
+use crate::apply::{conflict, conflict_with_hint};
+use crate::source::permit::Kind;
 use crate::{
-    ApplyStack, ClusterVersion, Event, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey,
-    ServiceSpec, StackName, StackSpec, State, attributes, has_source_tag,
+    ApplyStack, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName,
+    StackSpec, State, attributes, has_source_tag,
 };
-
-impl Step<'_> {
-    /// Gives the sources that an earlier release has restricted the permits for what they could do without one.
-    pub(super) fn keep_rights_of_restricted_sources(&mut self) {
-        let permits = [
-            Permit::host(),
-            Permit::for_ports(1, FIRST_UNPRIVILEGED_PORT - 1),
-        ];
-        for (name, source) in self
-            .state
-            .sources
-            .select_mut(|source| source.settings.restricted)
-        {
-            source.permits.extend(permits.clone());
-            self.events.insert(Event::Source(name.clone()));
-        }
-    }
-}
 
 impl State {
     /// Checks the spec of a source.
@@ -44,11 +25,7 @@ impl State {
         if let Some(found) = attributes::of_stack(&unpermitted).first() {
             return Err(conflict(found.refusal()));
         }
-        for (name, service) in unpermitted
-            .services
-            .iter()
-            .filter(|_| self.has_stack_rights())
-        {
+        for (name, service) in &unpermitted.services {
             if let Some(attribute) = attributes::user_namespace::obstacles(&service.compose).next()
             {
                 return Err(conflict(format!(
@@ -60,44 +37,6 @@ impl State {
             self.check_preview(preview, spec)?;
         }
         guest.check_objects(spec)
-    }
-
-    /// Checks and confines the request of a source by the rules up to cluster version 0.4.
-    pub(super) fn confine_restricted(
-        &self,
-        source: &str,
-        request: &mut ApplyStack,
-    ) -> Result<(), Refusal> {
-        if self.has_boundaries() {
-            self.check_restricted(source, &request.spec)?;
-        }
-        let guest =
-            Guest::source(self, source).filter(|_| self.cluster_version >= ClusterVersion::ROLES);
-        if let Some(guest) = guest {
-            for spec in request.spec.services.values_mut().map(Arc::make_mut) {
-                spec.marks.confinement = Some(crate::HostAccess::new(guest.has(&Permit::host())));
-                if guest.preview().is_some() {
-                    spec.mark_as_preview();
-                }
-            }
-            self.recreate_if_host_access_changes(request);
-        }
-        Ok(())
-    }
-
-    /// Does what [`State::recreate_if_confinement_changed`] does, while specs carry the confinement.
-    pub(crate) fn recreate_if_host_access_changes(&self, request: &mut ApplyStack) {
-        for (name, spec) in &request.spec.services {
-            let Some(old) = self.service(&ServiceKey::new(&request.spec.name, name)) else {
-                continue;
-            };
-            let was_confined = attributes::user_namespace::is_requested(&old.spec.compose);
-            let has_changed = old.spec.is_kept_from_host() != spec.is_kept_from_host();
-            if was_confined && has_changed && old.spec.hash == spec.hash && request.selects(name) {
-                request.force_recreate.insert(name.clone());
-                request.newer_images.remove(name);
-            }
-        }
     }
 
     /// Like [`State::check_restricted`], for a network of `orc.yaml`, which belongs to no stack.
@@ -132,7 +71,7 @@ impl State {
     }
 
     /// Returns whether a stack has data that outlives it.
-    pub(super) fn has_leftovers(&self, stack: &StackName) -> bool {
+    pub(crate) fn has_leftovers(&self, stack: &StackName) -> bool {
         self.volumes.values().any(|volume| volume.stack == *stack)
     }
 
@@ -144,7 +83,7 @@ impl State {
 
     /// Refuses a file that declares a stack, network or volume as its own, while an untrusted stack has that name. With
     /// `external: true`, the user knows that it exists.
-    pub(super) fn check_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
         let (name, running) = (&request.spec.name, self.stacks.get(&request.spec.name));
         let own = match &request.note.origin {
             RevisionOrigin::Source { source, .. } => Some(source.as_str()),
@@ -170,7 +109,7 @@ impl State {
                 ),
             ));
         }
-        self.check_images_not_planted(request)?;
+
         let users = self.users.iter().filter(|(_, user)| !user.deploys(name));
         let users = users.map(|(name, user)| Guest::user(self, name, user));
         let guests = Vec::from_iter(sources.into_iter().map(|(_, guest)| guest).chain(users));
@@ -199,41 +138,6 @@ impl State {
                     &found.stack,
                     self.users_of_volume(&spec.name),
                 )?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Refuses an image that a user may have built, by the rules up to cluster version 0.4.
-    fn check_images_not_planted(&self, request: &ApplyStack) -> Result<(), Refusal> {
-        // The copy that tests a backup runs the images of its own stack.
-        if self.has_stack_rights() || self.users.is_empty() || request.spec.name.is_copy() {
-            return Ok(());
-        }
-        let stack = &request.spec.name;
-        let known = BTreeSet::from_iter(self.known_specs(stack).flat_map(ServiceSpec::images));
-        for (service, spec) in &request.spec.services {
-            let is_privileged = || {
-                self.privilege(&ServiceKey::new(stack, service), spec)
-                    .is_some()
-            };
-            for permit in spec
-                .images()
-                .filter(|image| !known.contains(image))
-                .map(Permit::for_build)
-            {
-                let mut builders = self.users.iter().filter(|(_, user)| user.has(&permit));
-                if let Some((name, _)) =
-                    builders.find(|(_, user)| !user.deploys(stack) || is_privileged())
-                {
-                    return Err(conflict_with_hint(
-                        format!("the image name `{}` belongs to user `{name}`", permit.name),
-                        &format!(
-                            "choose another `image`, or run `orc access revoke {name} {}` and build it again",
-                            permit.for_shell()
-                        ),
-                    ));
-                }
             }
         }
         Ok(())

@@ -8,18 +8,18 @@ use crate::access::{
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
-    ApplyStack, Event, Permit, Refusal, ServiceKey, ServiceSpec, StackName, StackSpec, State,
-    limits,
+    ApplyStack, ClusterVersion, Event, Permit, Refusal, ServiceKey, ServiceSpec, StackName,
+    StackSpec, State, limits,
 };
 
 impl State {
-    /// Does the same as [`State::admit`], in the log. Up to cluster version 0.4, each deployer has checks of its own.
-    pub(super) fn admit_in_log(
+    /// Does the same as [`State::admit`], and checks the limits. Earlier releases made their checks before the log.
+    pub(crate) fn admit_within_limits(
         &self,
         deployer: Deployer<'_>,
         spec: &StackSpec,
     ) -> Result<StackRights, Refusal> {
-        if !self.has_stack_rights() {
+        if self.predates(ClusterVersion::V0_5) {
             return Ok(StackRights::default());
         }
         let rights = self.admit(deployer, spec)?;
@@ -28,15 +28,13 @@ impl State {
     }
 
     /// Admits a request, and prepares it for the rights that its stack has afterward.
-    pub(super) fn admit_request(
+    pub(crate) fn admit_request(
         &self,
         deployer: Deployer<'_>,
         request: &mut ApplyStack,
     ) -> Result<StackRights, Refusal> {
-        let rights = self.admit_in_log(deployer, &request.spec)?;
-        if self.has_stack_rights()
-            && (rights.is_confined() || rights.confinement == Confinement::Lifted)
-        {
+        let rights = self.admit_within_limits(deployer, &request.spec)?;
+        if rights.is_confined() || rights.confinement == Confinement::Lifted {
             let is_preview = match deployer {
                 // The source owns the stack only after its first request.
                 Deployer::Source(name) => self
@@ -79,7 +77,7 @@ impl State {
 
 impl Step<'_> {
     /// Stores the rights of a stack, and records what it has gained without a grant.
-    pub(super) fn store_rights(&mut self, stack: &StackName, mut rights: StackRights) {
+    pub(crate) fn store_rights(&mut self, stack: &StackName, mut rights: StackRights) {
         let mut pulled_at = std::mem::take(&mut rights.pulled_at);
         pulled_at.retain(|name, _| rights.has(&Permit::new(Kind::Build, name)));
         rights.pulled_at = pulled_at;
@@ -125,7 +123,7 @@ impl Step<'_> {
         self.store_rights(name, rights);
     }
 
-    pub(super) fn change_stack_rights(
+    pub(crate) fn change_stack_rights(
         &mut self,
         stack: &StackName,
         change: StackChange,
@@ -243,7 +241,7 @@ impl Step<'_> {
 
     /// Confines an existing stack that a user can deploy, unless it has a privileged service. A Git-managed stack gets
     /// its code from its source, whatever roles people have on it.
-    pub(super) fn hand_over(&mut self, stack: &StackName, given: &BTreeSet<Permit>) {
+    pub(crate) fn hand_over(&mut self, stack: &StackName, given: &BTreeSet<Permit>) {
         let state = &*self.state;
         let is_due = !state.is_confined(stack)
             && state.stacks.contains_key(stack)
@@ -258,7 +256,7 @@ impl Step<'_> {
     }
 
     /// Gives `host:services` to the stacks that a user deploys. No spec shows that it needs this permission.
-    pub(super) fn allow_host_access(&mut self, user: &User) {
+    pub(crate) fn allow_host_access(&mut self, user: &User) {
         for stack in self.stacks_with_rights(user) {
             let mut rights = self.state.rights_of(&stack).clone();
             rights.keep((rights.confinement == Confinement::On).then(Permit::host));
@@ -267,7 +265,7 @@ impl Step<'_> {
     }
 
     /// Removes permissions from the stacks that a user deploys.
-    pub(super) fn revoke_from_stacks(&mut self, user: &User, permits: &BTreeSet<Permit>) {
+    pub(crate) fn revoke_from_stacks(&mut self, user: &User, permits: &BTreeSet<Permit>) {
         for stack in self.stacks_with_rights(user) {
             let mut rights = self.state.rights_of(&stack).clone();
             for permit in permits {
@@ -279,7 +277,7 @@ impl Step<'_> {
 
     /// Keeps a user who has lost a stack from reaching its objects through the permissions that another has kept. Only
     /// what that stack uses now stays.
-    pub(super) fn return_borrowed_objects(&mut self, before: &User, after: &User) {
+    pub(crate) fn return_borrowed_objects(&mut self, before: &User, after: &User) {
         for stack in self.stacks_with_rights(after) {
             let in_use = self.state.needs_of(&self.state.running_spec(&stack));
             let mut rights = self.state.rights_of(&stack).clone();
@@ -302,7 +300,7 @@ impl Step<'_> {
     }
 
     /// Ends the confinement that a source has given to its stacks, unless users build images for them, too.
-    pub(super) fn unconfine_stacks_of_source(&mut self, stacks: Vec<StackName>) {
+    pub(crate) fn unconfine_stacks_of_source(&mut self, stacks: Vec<StackName>) {
         for stack in stacks {
             let mut rights = self.state.rights_of(&stack).clone();
             if rights.confinement == Confinement::OfSource && !has_image_names(&rights) {
@@ -313,7 +311,7 @@ impl Step<'_> {
     }
 
     /// Forgets the rights of previews and other stacks of sources once nothing can bring their code back.
-    pub(in crate::apply) fn forget_unused_rights(&mut self) {
+    pub(crate) fn forget_unused_rights(&mut self) {
         let state = &*self.state;
         let unused = state.rights.iter().filter(|(stack, rights)| {
             rights.confinement == Confinement::OfSource
@@ -328,7 +326,7 @@ impl Step<'_> {
     }
 }
 
-pub(super) fn has_image_names(rights: &StackRights) -> bool {
+pub(crate) fn has_image_names(rights: &StackRights) -> bool {
     rights.permits().any(|permit| permit.kind == Kind::Build)
 }
 

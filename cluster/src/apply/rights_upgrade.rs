@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::Step;
 use super::rights::has_image_names;
 use crate::access::{Confinement, Guest};
-use crate::source::permit::Kind;
 use crate::{Permit, ServiceKey, ServiceSpec, StackName};
 
 impl Step<'_> {
@@ -13,7 +12,7 @@ impl Step<'_> {
     /// the tasks of a machine that joins do, too.
     ///
     /// The stack keeps only what it runs with now. Everyone who can deploy it could reach that with `orc exec` already.
-    pub(super) fn adopt_confinement(&mut self, stack: &StackName) {
+    pub(crate) fn adopt_confinement(&mut self, stack: &StackName) {
         let state = &*self.state;
         let running = state.running_spec(stack);
         let history = state
@@ -103,64 +102,6 @@ impl Step<'_> {
                 .specs
                 .values_mut()
                 .for_each(ServiceSpec::remove_confinement);
-        }
-    }
-
-    /// Gives stacks the image names and the confinement that belonged to users up to cluster version 0.4.
-    pub(super) fn move_rights_to_stacks(&mut self) {
-        let users = Vec::from_iter(
-            self.state
-                .users
-                .iter()
-                .map(|(name, user)| (name.clone(), user.clone())),
-        );
-        for (user_name, mut user) in users {
-            for name in Vec::from_iter(
-                user.permits
-                    .iter()
-                    .filter(|permit| permit.kind == Kind::Build)
-                    .cloned(),
-            ) {
-                let state = &*self.state;
-                let named = state
-                    .stack_named_in(&user, &name.name, &['-', '_'])
-                    .filter(|_| !name.name.contains('/'));
-                let runs = |stack: &&StackName| {
-                    state
-                        .known_specs(stack)
-                        .flat_map(ServiceSpec::images)
-                        .any(|image| Permit::for_build(image) == name)
-                };
-                let running = Vec::from_iter(state.known_stacks().into_iter().filter(runs));
-                let preferred = named
-                    .as_ref()
-                    .filter(|named| running.is_empty() || running.contains(named));
-                let deployed = running.iter().copied().find(|stack| user.deploys(stack));
-                let Some(owner) = state
-                    .owner_of_image(&name)
-                    .or(preferred)
-                    .or(deployed)
-                    .cloned()
-                else {
-                    continue;
-                };
-                // Builds have added these permissions, and an admin has granted the others.
-                if named.is_some() {
-                    user.permits.remove(&name);
-                }
-                let mut rights = state.rights_of(&owner).clone();
-                rights.keep([name]);
-                self.store_rights(&owner, rights);
-            }
-            self.state.users.insert(user_name, user);
-        }
-        let stacks = self
-            .state
-            .known_stacks()
-            .into_iter()
-            .chain(self.state.rights.keys());
-        for stack in BTreeSet::from_iter(stacks.filter(|stack| !stack.is_standalone()).cloned()) {
-            self.adopt_confinement(&stack);
         }
     }
 }

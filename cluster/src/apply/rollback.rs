@@ -21,7 +21,7 @@ impl State {
     }
 
     /// Refuses requests that would start containers on half-restored data, or replace that data.
-    pub(super) fn check_rollbacks(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+    pub(crate) fn check_rollbacks(&self, kind: &ChangeKind) -> Result<(), Refusal> {
         if let ChangeKind::ApplyStack(request) = kind {
             self.check_no_replacement(&request.spec.name)?;
         }
@@ -72,7 +72,7 @@ impl State {
 }
 
 impl Step<'_> {
-    pub(super) fn step_rollback(
+    pub(crate) fn step_rollback(
         &mut self,
         stack: &StackName,
         step: RollbackStep,
@@ -112,12 +112,9 @@ impl Step<'_> {
     }
 
     /// Makes the targets save the state again after a rollback, or a restore would run the release that was rolled back.
-    pub(super) fn outdate_saved_states(&mut self, stack: &StackName) {
+    pub(crate) fn outdate_saved_states(&mut self, stack: &StackName) {
         // A state from the middle of a rollback with data would leave the stack stopped.
-        if self.state.cluster_version < crate::ClusterVersion::DATA_CHECKS
-            || self.state.is_rolling_back(stack)
-            || self.state.is_preview(stack)
-        {
+        if self.state.is_rolling_back(stack) || self.state.is_preview(stack) {
             return;
         }
         let targets = self.state.targets.keys();
@@ -166,7 +163,7 @@ impl Step<'_> {
             object: format!("stack `{stack}`"),
         })?;
         self.refuse_replicated(stack, &plan)?;
-        let rights = (self.state).admit_in_log(Deployer::Admin, &plan.request.spec)?;
+        let rights = (self.state).admit_within_limits(Deployer::Admin, &plan.request.spec)?;
         // The data must go where the containers of the old revision will look for it.
         self.keep_places(&mut plan.request);
         let mut running = Vec::new();
@@ -269,7 +266,7 @@ impl Step<'_> {
     }
 
     /// Copies the result of a restore into the rollback that started it, if any.
-    pub(super) fn record_rollback_restore(&mut self, key: &JobKey, run: &Run) {
+    pub(crate) fn record_rollback_restore(&mut self, key: &JobKey, run: &Run) {
         let now = self.at;
         if key.name == RESTORE
             && let Ok((_, status)) = self.active_rollback(&key.service.stack)
@@ -283,7 +280,7 @@ impl Step<'_> {
     }
 
     /// Ends the rollback of a stack, if one is in progress.
-    pub(super) fn end_rollback(&mut self, stack: &StackName, failure: Option<&str>) {
+    pub(crate) fn end_rollback(&mut self, stack: &StackName, failure: Option<&str>) {
         let Some(Rollback { plan, status }) = self.state.rollbacks.get_mut(stack) else {
             return;
         };
@@ -314,7 +311,7 @@ impl Step<'_> {
     }
 
     /// Forgets that a failed rollback left a service stopped, once that was started or removed.
-    pub(super) fn release_from_rollback(&mut self, key: &ServiceKey) {
+    pub(crate) fn release_from_rollback(&mut self, key: &ServiceKey) {
         let rollback = self.state.rollbacks.get(&key.stack);
         if !rollback.is_some_and(|rollback| {
             rollback.plan.is_none() && rollback.status.stopped.contains(&key.service)

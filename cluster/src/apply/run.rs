@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::{
-    ClusterVersion, DesiredState, Gate, Place, Refusal, RunAction, RunState, Service, ServiceKey,
-    Stack, StackName, StopOptions, Task, VolumeName,
+    DesiredState, Gate, Place, Refusal, RunAction, RunState, Service, ServiceKey, Stack, StackName,
+    StopOptions, Task, VolumeName,
 };
 
 impl Step<'_> {
@@ -23,15 +23,10 @@ impl Step<'_> {
             .iter()
             .filter(|(_, volume)| volumes && !volume.removing);
         // A container may have created an anonymous volume since the caller listed them.
-        let may_be_new = |owner: &crate::SlotOwner| {
-            self.state.cluster_version < ClusterVersion::ANY_ORDER
-                || self.state.tasks_of(&owner.service).next().is_some()
-        };
+        let may_be_new =
+            |owner: &crate::SlotOwner| self.state.tasks_of(&owner.service).next().is_some();
         // As in Docker Compose, it does not matter who created a declared volume.
-        let may_be_standalone = |volume: &crate::Volume| {
-            self.state.cluster_version >= ClusterVersion::DATA_CHECKS
-                && !volume.spec.is_working_directory()
-        };
+        let may_be_standalone = |volume: &crate::Volume| !volume.spec.is_working_directory();
         let selected = candidates.filter(|(volume, value)| match (only, &value.tracking.owner) {
             (Some(only), Some(owner)) => {
                 value.stack == *name && (only.contains(*volume) || may_be_new(owner))
@@ -47,7 +42,7 @@ impl Step<'_> {
         selected.map(|(volume, _)| volume.clone()).collect()
     }
 
-    pub(super) fn remove_stack(
+    pub(crate) fn remove_stack(
         &mut self,
         name: &StackName,
         volumes: bool,
@@ -60,9 +55,7 @@ impl Step<'_> {
         let networks = self.compose_networks(name);
         if is_new && volumes.is_empty() && networks.is_empty() {
             if removes_data && self.end_history(name, true) {
-                if self.state.cluster_version >= ClusterVersion::DATA_CHECKS {
-                    self.forget_homes_of_stack(name);
-                }
+                self.forget_homes_of_stack(name);
                 self.touch_stack(name);
                 return Ok(());
             }
@@ -184,7 +177,7 @@ impl Step<'_> {
         self.update_shared_network();
     }
 
-    pub(super) fn set_run(
+    pub(crate) fn set_run(
         &mut self,
         services: &[ServiceKey],
         action: &RunAction,
@@ -232,7 +225,7 @@ impl Step<'_> {
 
     /// Checks the host ports of services that were stopped or had no replicas. Other services may have taken the
     /// ports since.
-    pub(super) fn check_ports_of_stopped<'k>(
+    pub(crate) fn check_ports_of_stopped<'k>(
         &self,
         services: impl Iterator<Item = &'k ServiceKey>,
     ) -> Result<(), Refusal> {
@@ -253,7 +246,7 @@ impl Step<'_> {
     }
 
     /// Returns a service that is not being removed.
-    pub(super) fn find_active_service(&self, key: &ServiceKey) -> Result<&Service, Refusal> {
+    pub(crate) fn find_active_service(&self, key: &ServiceKey) -> Result<&Service, Refusal> {
         let service = self.find_service(key)?;
         if service.removing {
             let ServiceKey { stack, service } = key;
@@ -264,7 +257,7 @@ impl Step<'_> {
         Ok(service)
     }
 
-    pub(super) fn set_service_run(&mut self, key: &ServiceKey, run: RunState) {
+    pub(crate) fn set_service_run(&mut self, key: &ServiceKey, run: RunState) {
         let Some(old) = self.state.service(key) else {
             return;
         };
@@ -303,7 +296,6 @@ impl Step<'_> {
     }
 
     fn restart(&mut self, key: &ServiceKey, options: &StopOptions) {
-        self.disarm_watch(key);
         self.retry_awaited_backup(key);
         self.set_service_run(key, RunState::Started);
         let superseded = self.state.superseded_migrations(key);
@@ -319,7 +311,7 @@ impl Step<'_> {
 
     /// Restarts the services that depend on a restarted or replaced service with `depends_on: {x: {restart: true}}`,
     /// and their dependents likewise. Each waits for the condition of its dependency, as at its first start.
-    pub(super) fn restart_dependents_of(&mut self, changed: &[ServiceKey], options: &StopOptions) {
+    pub(crate) fn restart_dependents_of(&mut self, changed: &[ServiceKey], options: &StopOptions) {
         let mut affected: BTreeSet<ServiceKey> = BTreeSet::new();
         let mut next = changed.to_vec();
         while let Some(dependency) = next.pop() {
@@ -373,12 +365,12 @@ impl Step<'_> {
 }
 
 /// Returns whether a task has a live container, or may start one.
-pub(super) fn may_run(task: &Task) -> bool {
+pub(crate) fn may_run(task: &Task) -> bool {
     task.is_alive() || task.desired == DesiredState::Run && task.final_exit().is_none()
 }
 
 /// Returns whether the action needs existing containers.
-pub(super) fn needs_container(action: &RunAction) -> bool {
+pub(crate) fn needs_container(action: &RunAction) -> bool {
     matches!(
         action,
         RunAction::Start | RunAction::Restart(_) | RunAction::RestartNoDeps(_)

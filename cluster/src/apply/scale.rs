@@ -6,7 +6,7 @@ use crate::apply::Step;
 use crate::{Refusal, RunState, Service, ServiceKey};
 
 impl Step<'_> {
-    pub(super) fn scale(&mut self, replicas: &BTreeMap<ServiceKey, u32>) -> Result<(), Refusal> {
+    pub(crate) fn scale(&mut self, replicas: &BTreeMap<ServiceKey, u32>) -> Result<(), Refusal> {
         for (key, replicas) in replicas {
             let service = self.find_active_service(key)?;
             super::conflict::check_replicas(key, &service.spec, *replicas)?;

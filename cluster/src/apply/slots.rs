@@ -8,7 +8,7 @@ use crate::view::host_port_slot;
 use crate::{NodeId, Refusal, ServiceKey, TaskId, Version};
 
 impl Step<'_> {
-    pub(super) fn assign_slots(
+    pub(crate) fn assign_slots(
         &mut self,
         key: &ServiceKey,
         version: Version,
@@ -41,7 +41,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn set_outdated(
+    pub(crate) fn set_outdated(
         &mut self,
         id: TaskId,
         version: Version,

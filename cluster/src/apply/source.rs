@@ -13,7 +13,7 @@ use crate::{
 
 impl Step<'_> {
     #[expect(clippy::too_many_lines, reason = "one arm for each action")]
-    pub(super) fn change_source(
+    pub(crate) fn change_source(
         &mut self,
         name: String,
         action: SourceAction,
@@ -25,7 +25,7 @@ impl Step<'_> {
         };
         self.events
             .extend(drops_blobs(&source, &action).then_some(Event::Files));
-        source.retry_resumed(&action, self.state.cluster_version);
+        source.retry_resumed(&action);
         match action {
             SourceAction::Follow(settings) => self.set_options(&name, &mut source, settings),
             SourceAction::Rename(new) => return self.rename_source(name, Some(new)),
@@ -127,7 +127,7 @@ impl Step<'_> {
             let owned = source.stacks.iter().filter(|(_, stack)| stack.is_owned);
             self.unconfine_stacks_of_source(owned.map(|(name, _)| name.clone()).collect());
         }
-        let is_mapped = settings.restricted && self.state.has_boundaries();
+        let is_mapped = settings.restricted;
         if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
             (source.settings, source.version) = (settings, self.version);
             source.has_user_namespaces = is_mapped;
@@ -146,7 +146,7 @@ impl Step<'_> {
                 limits::SOURCES
             )));
         }
-        match sources.find(|(_, other)| self.state.tracks_data() && other.first_name == name) {
+        match sources.find(|(_, other)| other.first_name == name) {
             Some((other, _)) => Err(conflict_with_hint(
                 format!(
                     "the working directory `{name}` belongs to source `{other}`, which had this name"
@@ -246,7 +246,7 @@ impl Step<'_> {
                 .images
                 .extend(retry.images.remove(name).unwrap_or_default());
             // A commit that is still due may have the content that was rolled back, which returns only on request.
-            let may_return = result == SyncState::RolledBack && self.state.has_facts();
+            let may_return = result == SyncState::RolledBack;
             stack.is_outdated |= has_failed || may_return || !stack.images.is_empty();
             stack.rejection = None;
         }
@@ -281,7 +281,6 @@ impl Step<'_> {
                 source.stacks.remove(name);
                 // A later commit may bring the stack back to its data.
                 let keeps_data = source.settings.restricted
-                    && self.state.has_boundaries()
                     && source.permits.len() < limits::PERMITS
                     && self.state.has_leftovers(name);
                 (source.permits).extend(keeps_data.then(|| Permit::new(Kind::Stack, &name.0)));

@@ -9,13 +9,13 @@ mod resize;
 use std::sync::Arc;
 
 use self::existing::Kept;
-pub(super) use self::redirected::former_key;
+pub(crate) use self::redirected::former_key;
 use crate::access::Deployer;
 use crate::apply::Step;
 use crate::{ApplyStack, Former, Refusal, RunState, Service, ServiceKey, ServiceSpec, Stack, Task};
 
 impl Step<'_> {
-    pub(super) fn apply_stack(
+    pub(crate) fn apply_stack(
         &mut self,
         mut request: ApplyStack,
         deployer: Deployer<'_>,
@@ -38,7 +38,6 @@ impl Step<'_> {
         let before = self.before_change(&name, &request.note.origin);
         let migrations = self.state.migration_kinds(&name);
         let update = self.update_of_request(&request);
-        let keeps_addresses = self.state.tracks_data();
         let stack = self
             .state
             .stacks
@@ -52,7 +51,7 @@ impl Step<'_> {
         if request.origin.is_some() {
             stack.origin = request.origin;
         }
-        if let Some(fixed) = request.fixed_addresses.as_ref().filter(|_| keeps_addresses) {
+        if let Some(fixed) = &request.fixed_addresses {
             stack.fixed_addresses.clone_from(fixed);
         }
         let mut changed = is_new || stack.removing || files_changed;
@@ -90,7 +89,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn apply_service(
+    pub(crate) fn apply_service(
         &mut self,
         key: &ServiceKey,
         spec: &Arc<ServiceSpec>,
@@ -198,7 +197,7 @@ impl Step<'_> {
     }
 
     /// Starts stopped and exited containers, unless they are outdated.
-    pub(super) fn request_start(&mut self, key: &ServiceKey) -> bool {
+    pub(crate) fn request_start(&mut self, key: &ServiceKey) -> bool {
         let Some(service) = self.state.service(key).cloned() else {
             return false;
         };
@@ -206,7 +205,7 @@ impl Step<'_> {
     }
 
     /// Starts stopped containers of the old version while the new version is not prepared yet.
-    pub(super) fn start_former(&mut self, key: &ServiceKey) {
+    pub(crate) fn start_former(&mut self, key: &ServiceKey) {
         let Some(former) = self
             .state
             .service(key)
@@ -260,7 +259,7 @@ impl Step<'_> {
     }
 }
 
-pub(super) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Service {
+pub(crate) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Service {
     Service {
         replicas: spec.replicas(),
         spec,
@@ -342,7 +341,7 @@ fn updated_service(
 
 impl Service {
     /// Returns to the old version, which still runs, with its ports and addresses.
-    pub(super) fn restore(&mut self, former: Former) {
+    pub(crate) fn restore(&mut self, former: Former) {
         self.spec = former.spec;
         self.force_update = former.force_update;
         self.volume_renewals = former.volume_renewals;
@@ -352,7 +351,7 @@ impl Service {
 }
 
 /// Drops chosen host ports and virtual addresses whose declaration differs in the new spec.
-pub(super) fn drop_stale_allocations(service: &mut Service, old: &ServiceSpec, spec: &ServiceSpec) {
+pub(crate) fn drop_stale_allocations(service: &mut Service, old: &ServiceSpec, spec: &ServiceSpec) {
     service.host_ports.retain(|key, _| {
         let entry = key
             .split('/')
@@ -373,7 +372,7 @@ pub(super) fn drop_stale_allocations(service: &mut Service, old: &ServiceSpec, s
 
 /// Requests another start of a container that is stopped, has exited or could not be created. It waits for its
 /// dependencies, as at its first start.
-pub(super) fn request_start(task: &mut Task) -> bool {
+pub(crate) fn request_start(task: &mut Task) -> bool {
     let stopped = matches!(task.desired, crate::DesiredState::Stop(_));
     // The user may have just fixed the cause, and should not have to wait for the next attempt.
     let has_problem = task.problem().is_some();

@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn change_container(
+    pub(crate) fn change_container(
         &mut self,
         service: &str,
         action: ContainerAction,
@@ -130,7 +130,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn check_joinable(&self, name: &NetworkName) -> Result<(), Refusal> {
+    pub(crate) fn check_joinable(&self, name: &NetworkName) -> Result<(), Refusal> {
         match self.state.networks.get(name) {
             _ if name.is_shared() => Ok(()),
             Some(network) if !self.state.is_being_removed(network) => Ok(()),
@@ -156,7 +156,7 @@ impl Step<'_> {
 
     /// Gives the tasks that Docker's API changes in place an interface for each of their addresses. The task of a
     /// standalone container also gets the spec of its service.
-    pub(super) fn update_container_task(&mut self, key: &ServiceKey) {
+    pub(crate) fn update_container_task(&mut self, key: &ServiceKey) {
         let Some(service) = self.state.service(key) else {
             return;
         };
@@ -174,7 +174,7 @@ impl Step<'_> {
     }
 
     /// Gives a task a spec, and an interface in each of its networks in which the task has or gets an address.
-    pub(super) fn update_interfaces(&mut self, id: TaskId, spec: Arc<ServiceSpec>) {
+    pub(crate) fn update_interfaces(&mut self, id: TaskId, spec: Arc<ServiceSpec>) {
         let Some(old) = self.state.tasks.get(&id).cloned() else {
             return;
         };
@@ -220,7 +220,7 @@ impl Step<'_> {
     }
 
     /// Marks a container that has exited and has no restart policy as stopped, which frees its host ports.
-    pub(super) fn release_ports(&mut self, id: TaskId) {
+    pub(crate) fn release_ports(&mut self, id: TaskId) {
         let Some(task) = self
             .state
             .tasks
@@ -245,7 +245,7 @@ impl Step<'_> {
     }
 
     /// Removes the service of a standalone container whose task is gone, for example with its node.
-    pub(super) fn end_container(&mut self, key: &ServiceKey) {
+    pub(crate) fn end_container(&mut self, key: &ServiceKey) {
         let service = self
             .state
             .service(key)
@@ -262,7 +262,7 @@ impl Step<'_> {
     }
 
     /// Removes the anonymous volumes of a container with `--rm`, except those that others use.
-    pub(super) fn remove_volumes_of(&mut self, spec: &ServiceSpec) {
+    pub(crate) fn remove_volumes_of(&mut self, spec: &ServiceSpec) {
         let removes = spec
             .one_off
             .as_ref()
@@ -277,7 +277,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn grant_docker_api(
+    pub(crate) fn grant_docker_api(
         &mut self,
         key: ServiceKey,
         is_full: bool,
@@ -303,7 +303,7 @@ impl Step<'_> {
 }
 
 /// Adds a network after the others. Its interface gets a fixed name, so that it stays when an earlier one is removed.
-pub(super) fn add_interface(
+pub(crate) fn add_interface(
     spec: &mut ServiceSpec,
     network: NetworkName,
     mut attachment: Attachment,

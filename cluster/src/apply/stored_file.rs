@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn create_file(&mut self, key: String, mut file: StoredFile) -> Result<(), Refusal> {
+    pub(crate) fn create_file(&mut self, key: String, mut file: StoredFile) -> Result<(), Refusal> {
         if self.state.files.contains_key(&key) {
             return Err(conflict_with_hint(
                 format!("{} already exists", quoted(&key)),
@@ -24,7 +24,7 @@ impl Step<'_> {
     }
 
     /// Replaces a file, and updates the services that use it. Followed stacks take part, because their files stay the same.
-    pub(super) fn update_file(
+    pub(crate) fn update_file(
         &mut self,
         key: &str,
         mut file: StoredFile,
@@ -81,7 +81,7 @@ impl Step<'_> {
         let policy = self.state.histories.get(name).and_then(History::policy);
         self.record_request(request, stack_before);
         // The new revision continues the release that the engine is supervising.
-        if let Some(policy) = policy.filter(|_| self.state.has_facts()) {
+        if let Some(policy) = policy {
             self.guard_rollout(name, policy);
         }
         self.record_migrations(request, migrations);
@@ -107,7 +107,7 @@ impl Step<'_> {
         self.touch_stack(name);
     }
 
-    pub(super) fn remove_file(&mut self, key: &str) -> Result<(), Refusal> {
+    pub(crate) fn remove_file(&mut self, key: &str) -> Result<(), Refusal> {
         let Some(file) = self.state.files.get(key) else {
             let object = quoted(key);
             return Err(Refusal::NotFound { object });
@@ -169,13 +169,11 @@ impl State {
     /// Returns whether the external files of this spec may be matched by content, because orc 0.1 stored no keys. Users
     /// and restricted sources are excluded, so that they cannot obtain a new secret by supplying its old value.
     pub(crate) fn may_lack_keys(&self, stack: &StackName, spec: &ServiceSpec) -> bool {
-        self.cluster_version < ClusterVersion::ROLES
-            || !crate::attributes::user_namespace::is_requested(&spec.compose)
-                && !self.is_confined(stack)
+        !crate::attributes::user_namespace::is_requested(&spec.compose) && !self.is_confined(stack)
     }
 
     /// Replaces the names of external secrets and configs with the digests of their contents.
-    pub(super) fn resolve_files(&self, spec: &mut Arc<ServiceSpec>) -> Result<(), Refusal> {
+    pub(crate) fn resolve_files(&self, spec: &mut Arc<ServiceSpec>) -> Result<(), Refusal> {
         if spec.files.iter().all(|file| !file.digest.contains('/')) {
             return Ok(());
         }
@@ -196,7 +194,7 @@ impl State {
             file.digest.clone_from(&found.digest);
             spec.hash = mix(&spec.hash, &[&found.digest]);
         }
-        spec.external = (self.cluster_version >= ClusterVersion::SECRETS).then(|| external.into());
+        spec.external = (!self.predates(ClusterVersion::V0_2)).then(|| external.into());
         Ok(())
     }
 }
@@ -241,7 +239,7 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: Option<&str>) -> Option<Arc<Se
     Some(Arc::new(spec))
 }
 
-pub(super) fn missing(key: &str) -> Refusal {
+pub(crate) fn missing(key: &str) -> Refusal {
     let name = key.split_once('/').map_or(key, |(_, name)| name);
     let flag = match FileKind::Config.name_in(key) {
         Some(_) => " --config",

@@ -4,11 +4,11 @@
 //! stack pattern can match them.
 
 use crate::apply::Step;
-use crate::{ApplyStack, ClusterVersion, Event, ServiceKey, Stack, StackSpec, StopOptions};
+use crate::{ApplyStack, Event, ServiceKey, Stack, StackSpec, StopOptions};
 
 impl Step<'_> {
     /// Creates, updates or removes these stacks after a change of routes or nodes.
-    pub(super) fn update_system_stacks(&mut self) {
+    pub(crate) fn update_system_stacks(&mut self) {
         let is_of_nodes = |event: &Event| matches!(event, Event::Node(_) | Event::Membership);
         let has_node_change = self.events.iter().any(is_of_nodes);
         if has_node_change {
@@ -29,11 +29,10 @@ impl Step<'_> {
     }
 
     /// Applies the spec of a stack whose only service has this key, unless nothing has changed.
-    pub(super) fn keep_system_stack(&mut self, key: &ServiceKey, spec: StackSpec) {
+    pub(crate) fn keep_system_stack(&mut self, key: &ServiceKey, spec: StackSpec) {
         let wanted = spec.services[&key.service].clone();
         let stack = self.state.stacks.get(&key.stack);
-        let has_other_subnet = self.state.cluster_version >= ClusterVersion::ROUTE_OPTIONS
-            && stack.is_some_and(|stack| stack.networks != spec.networks);
+        let has_other_subnet = stack.is_some_and(|stack| stack.networks != spec.networks);
         let service = self.state.service(key);
         if !has_other_subnet && service.is_some_and(|old| !old.removing && old.spec == wanted) {
             return;

@@ -18,7 +18,7 @@ impl State {
     }
 
     /// Refuses a request that cannot replace the project's standalone containers, or needs the name of another one.
-    pub(super) fn check_take_over(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_take_over(&self, request: &ApplyStack) -> Result<(), Refusal> {
         for container in self.displaced(request) {
             let name = container.name();
             let service = &container.labels.service.service;
@@ -50,7 +50,7 @@ impl State {
     }
 
     /// Refuses to scale a service whose containers Docker Compose created, because both would run side by side.
-    pub(super) fn check_scale(&self, key: &ServiceKey, size: u32) -> Result<(), Refusal> {
+    pub(crate) fn check_scale(&self, key: &ServiceKey, size: u32) -> Result<(), Refusal> {
         if let Some(container) = self.compose_replicas(key).find(|own| !own.service.removing) {
             return Err(conflict_with_hint(
                 format!(
@@ -75,7 +75,6 @@ impl State {
         request: Option<&ApplyStack>,
     ) -> Result<(), Refusal> {
         let standalone = self.stacks.get(&StackName::standalone());
-        let standalone = standalone.filter(|_| self.has_one_owner());
         for other in standalone.into_iter().flat_map(|own| own.services.values()) {
             let name = other.spec.compose.container_name.as_deref();
             let name = name.unwrap_or_default();
@@ -94,19 +93,18 @@ impl State {
     }
 
     /// Returns whether a container has this name, or will have it without a further request.
-    pub(super) fn has_container_named(&self, name: &str) -> bool {
+    pub(crate) fn has_container_named(&self, name: &str) -> bool {
         let mut services = self.services().filter(|(_, service)| !service.removing);
-        services.any(|(key, service)| match self.has_one_owner() {
-            true => slot_named(&key, &service.spec, name).is_some_and(|slot| {
+        services.any(|(key, service)| {
+            slot_named(&key, &service.spec, name).is_some_and(|slot| {
                 service.has_slot(slot) && *service.run_of(slot) != RunState::Absent
-            }),
-            false => service.spec.compose.container_name.as_deref() == Some(name),
+            })
         })
     }
 }
 
 /// Returns whether a request removes the standalone container of this service.
-pub(super) fn displaces(request: &ApplyStack, service: &Service) -> bool {
+pub(crate) fn displaces(request: &ApplyStack, service: &Service) -> bool {
     let labels = service.spec.compose_labels();
     labels.is_some_and(|labels| request.displaces(&labels))
 }
@@ -121,7 +119,7 @@ fn slot_named(key: &ServiceKey, spec: &ServiceSpec, name: &str) -> Option<u32> {
 impl Step<'_> {
     /// Removes the standalone containers that a request replaces. The scheduler starts their successors once they are
     /// gone. Returns whether there were any.
-    pub(super) fn remove_displaced(&mut self, request: &ApplyStack) -> bool {
+    pub(crate) fn remove_displaced(&mut self, request: &ApplyStack) -> bool {
         let displaced = self.state.displaced(request).into_iter();
         let displaced = displaced.map(|found| (found.key, found.service.clone(), found.labels));
         let displaced = Vec::from_iter(displaced);
@@ -159,16 +157,15 @@ impl Step<'_> {
     }
 
     /// Returns the networks that Docker Compose created for the project with a stack's name.
-    pub(super) fn compose_networks(&self, stack: &StackName) -> Vec<NetworkName> {
+    pub(crate) fn compose_networks(&self, stack: &StackName) -> Vec<NetworkName> {
         let networks = self.state.networks.values();
-        let networks = networks.filter(|network| {
-            self.state.has_one_owner() && network.stack != *stack && network.belongs_to(stack)
-        });
+        let networks =
+            networks.filter(|network| network.stack != *stack && network.belongs_to(stack));
         networks.map(|network| network.spec.name.clone()).collect()
     }
 
     /// Moves a network of the standalone stack to another stack. `declared` is the network in that stack's file.
-    pub(super) fn adopt_network(
+    pub(crate) fn adopt_network(
         &mut self,
         name: &NetworkName,
         stack: &StackName,

@@ -9,7 +9,7 @@ use crate::{Event, Refusal, Role, Timestamp, Token};
 const KEEP_TOKENS_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl Step<'_> {
-    pub(super) fn add_token(
+    pub(crate) fn add_token(
         &mut self,
         id: String,
         token: Token,
@@ -27,7 +27,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn revoke_token(&mut self, id: Option<&str>) -> Result<(), Refusal> {
+    pub(crate) fn revoke_token(&mut self, id: Option<&str>) -> Result<(), Refusal> {
         let tokens = &mut self.cluster()?.tokens;
         match id {
             None => tokens.clear(),
@@ -44,7 +44,7 @@ impl Step<'_> {
     }
 
     /// Removes the labels of tokens that no longer exist.
-    pub(super) fn forget_token_labels(&mut self) {
+    pub(crate) fn forget_token_labels(&mut self) {
         for id in Vec::from_iter(self.state.token_labels.keys().cloned()) {
             let cluster = self.state.cluster.as_ref();
             if cluster.is_none_or(|cluster| !cluster.tokens.contains_key(&id)) {
@@ -54,7 +54,7 @@ impl Step<'_> {
     }
 }
 
-pub(super) fn check_token(token: &Token, is_repeated: bool, now: Timestamp) -> Result<(), Refusal> {
+pub(crate) fn check_token(token: &Token, is_repeated: bool, now: Timestamp) -> Result<(), Refusal> {
     if now >= token.expires_at {
         let since = ago(now, token.expires_at);
         return Err(refused_token(
@@ -68,7 +68,7 @@ pub(super) fn check_token(token: &Token, is_repeated: bool, now: Timestamp) -> R
     Ok(())
 }
 
-pub(super) fn refused_token(reason: &str, role: Role) -> Refusal {
+pub(crate) fn refused_token(reason: &str, role: Role) -> Refusal {
     conflict_with_hint(
         reason.to_owned(),
         &format!("run `orc cluster token {role}` on the manager to get a new one"),
@@ -76,7 +76,7 @@ pub(super) fn refused_token(reason: &str, role: Role) -> Refusal {
 }
 
 /// Returns a time in the past for users: `at 14:02 UTC`, or `3 days ago`.
-pub(super) fn time_of(then: Timestamp, now: Timestamp) -> String {
+pub(crate) fn time_of(then: Timestamp, now: Timestamp) -> String {
     match now.ms_since(then) {
         0..86_400_000 => format!("at {}", then.time_of_day()),
         _ => ago(now, then),

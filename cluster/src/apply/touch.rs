@@ -5,7 +5,7 @@ use crate::{Event, NetworkName, NodeId, ServiceKey, ServiceSpec, StackName, Task
 
 impl Step<'_> {
     /// Records that a service changed. The scheduler checks it, its dependents and its dependencies.
-    pub(super) fn touch_service(&mut self, key: &ServiceKey) {
+    pub(crate) fn touch_service(&mut self, key: &ServiceKey) {
         let stack = self.state.stacks.get(&key.stack);
         let service = stack.and_then(|stack| stack.services.get(&key.service));
         self.state.lookup.update_service(key, service);
@@ -18,7 +18,7 @@ impl Step<'_> {
     }
 
     /// Records that only the addresses or ports of a service changed.
-    pub(super) fn touch_allocations(&mut self, key: &ServiceKey) {
+    pub(crate) fn touch_allocations(&mut self, key: &ServiceKey) {
         self.touch_related(key);
         self.state.touched.stacks.insert(key.stack.clone());
         let spec = self.state.service(key).map(|service| service.spec.clone());
@@ -31,7 +31,7 @@ impl Step<'_> {
     }
 
     /// Records that a task was created, changed or removed.
-    pub(super) fn touch_task(&mut self, id: TaskId, service: &ServiceKey, node: NodeId) {
+    pub(crate) fn touch_task(&mut self, id: TaskId, service: &ServiceKey, node: NodeId) {
         self.touch_related(service);
         self.touch_waiters(&service.stack, id);
         self.state.touched.nodes.insert(node);
@@ -65,14 +65,14 @@ impl Step<'_> {
     }
 
     /// Marks the nodes of those networks that are removed as soon as no service uses them.
-    pub(super) fn touch_nodes_in<'n>(&mut self, networks: impl Iterator<Item = &'n NetworkName>) {
+    pub(crate) fn touch_nodes_in<'n>(&mut self, networks: impl Iterator<Item = &'n NetworkName>) {
         let networks = networks.filter_map(|name| self.state.networks.get(name));
         for network in networks.filter(|network| network.removing) {
             self.state.touched.nodes.extend(&network.nodes);
         }
     }
 
-    pub(super) fn touch_related(&mut self, key: &ServiceKey) {
+    pub(crate) fn touch_related(&mut self, key: &ServiceKey) {
         let state = &mut *self.state;
         let touched = &mut state.touched;
         if !touched.services.contains(key) {
@@ -102,7 +102,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn touch_network(&mut self, name: &NetworkName) {
+    pub(crate) fn touch_network(&mut self, name: &NetworkName) {
         if let Some(network) = self.state.networks.get(name) {
             self.state.touched.nodes.extend(&network.nodes);
         }
@@ -110,7 +110,7 @@ impl Step<'_> {
     }
 
     /// Records that a node has got or removed its bridge for a network. That does not concern the other nodes.
-    pub(super) fn touch_bridges(&mut self, name: &NetworkName) {
+    pub(crate) fn touch_bridges(&mut self, name: &NetworkName) {
         self.state.touched.networks.insert(name.clone());
         if let Some(network) = self.state.networks.get(name) {
             self.state.touched.stacks.insert(network.stack.clone());
@@ -118,7 +118,7 @@ impl Step<'_> {
         self.events.insert(Event::Network(name.clone()));
     }
 
-    pub(super) fn touch_volume(&mut self, name: &VolumeName) {
+    pub(crate) fn touch_volume(&mut self, name: &VolumeName) {
         self.prune_volume_ids(name);
         self.state.touched.volumes.insert(name.clone());
         if let Some(volume) = self.state.volumes.get(name) {
@@ -134,7 +134,7 @@ impl Step<'_> {
     }
 
     /// Makes the scheduler check all services of a stack.
-    pub(super) fn touch_services_of(&mut self, name: &StackName) {
+    pub(crate) fn touch_services_of(&mut self, name: &StackName) {
         let services = self
             .state
             .stacks
@@ -147,7 +147,7 @@ impl Step<'_> {
             .extend(services.map(|service| ServiceKey::new(name, service)));
     }
 
-    pub(super) fn touch_stack(&mut self, name: &StackName) {
+    pub(crate) fn touch_stack(&mut self, name: &StackName) {
         self.state.touched.stacks.insert(name.clone());
         self.events.insert(match self.state.stacks.get(name) {
             Some(_) => Event::Stack(name.clone()),
@@ -155,7 +155,7 @@ impl Step<'_> {
         });
     }
 
-    pub(super) fn touch_node(&mut self, node: NodeId) {
+    pub(crate) fn touch_node(&mut self, node: NodeId) {
         self.state.touched.nodes.insert(node);
         self.state.touched.capacity_freed = true;
         self.state.touched.nodes_changed = true;

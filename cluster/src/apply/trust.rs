@@ -5,7 +5,7 @@ use crate::limits::{KEY_BYTES, SIGNED_IMAGES, TRUSTED_KEYS};
 use crate::{Event, Refusal, TrustAction};
 
 impl Step<'_> {
-    pub(super) fn change_trust(
+    pub(crate) fn change_trust(
         &mut self,
         prefix: String,
         action: TrustAction,

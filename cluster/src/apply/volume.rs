@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use crate::apply::stack::former_key;
 use crate::apply::{Step, conflict_with_hint};
 use crate::{
-    ApplyStack, DataAction, FoundVolume, NodeId, Place, Refusal, Service, SlotOwner, StackName,
-    TaskId, Tracking, Volume, VolumeName, VolumeSpec,
+    ApplyStack, ClusterVersion, DataAction, FoundVolume, NodeId, Place, Refusal, Service,
+    SlotOwner, StackName, TaskId, Tracking, Volume, VolumeName, VolumeSpec,
 };
 
 impl Step<'_> {
@@ -20,18 +20,16 @@ impl Step<'_> {
                 && !volume.tracking.serves_stacks
         };
         let found = self.state.volumes.get(name).filter(is_unmarked).cloned();
-        if let Some(mut volume) =
-            found.filter(|_| self.state.cluster_version >= crate::ClusterVersion::DOCKER_API)
-        {
+        if let Some(mut volume) = found {
             (volume.tracking.serves_stacks, volume.version) = (true, self.version);
             self.state.volumes.insert(name.clone(), volume);
             self.touch_volume(name);
         }
     }
 
-    pub(super) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
+    pub(crate) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
+        let keeps_both = !self.state.predates(ClusterVersion::V0_4);
         let name = &request.spec.name;
-        let keeps_both = self.state.cluster_version >= crate::ClusterVersion::VOLUME_IDS;
         let Some(stack) = self.state.stacks.get_mut(name) else {
             return false;
         };
@@ -53,8 +51,7 @@ impl Step<'_> {
             .values()
             .for_each(|spec| self.mark_as_used_by_stack(&spec.name));
         // Each task creates the volume that a template names.
-        let expands = self.state.tracks_data();
-        let is_template = |spec: &VolumeSpec| expands && crate::has_template(&spec.name.0);
+        let is_template = |spec: &VolumeSpec| crate::has_template(&spec.name.0);
         for spec in volumes
             .into_values()
             .filter(|spec| !spec.compose.external && !is_template(spec))
@@ -105,7 +102,7 @@ impl Step<'_> {
         changed
     }
 
-    pub(super) fn change_data(&mut self, action: DataAction) -> Result<(), Refusal> {
+    pub(crate) fn change_data(&mut self, action: DataAction) -> Result<(), Refusal> {
         match action {
             DataAction::Move(volumes, moving, step) => self.move_volumes(&volumes, moving, step)?,
             DataAction::Add(name, node) => self.add_imported(&name, node),
@@ -116,7 +113,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    pub(super) fn volume(&self, name: &VolumeName) -> Result<&Volume, Refusal> {
+    pub(crate) fn volume(&self, name: &VolumeName) -> Result<&Volume, Refusal> {
         self.state
             .volumes
             .get(name)
@@ -126,7 +123,7 @@ impl Step<'_> {
     }
 
     /// Changes a volume. The scheduler checks the whole stacks of its services, because others may have to follow them.
-    pub(super) fn change_volume(&mut self, name: &VolumeName, change: impl FnOnce(&mut Volume)) {
+    pub(crate) fn change_volume(&mut self, name: &VolumeName, change: impl FnOnce(&mut Volume)) {
         self.touch_volume(name);
         let Some(volume) = self.state.volumes.get_mut(name) else {
             return;
@@ -158,14 +155,11 @@ impl Step<'_> {
     }
 
     /// Records a volume on the disk of a node.
-    pub(super) fn add_found(
+    pub(crate) fn add_found(
         &mut self,
         node: NodeId,
         FoundVolume { name, last_move }: &FoundVolume,
     ) {
-        if !self.state.tracks_data() {
-            return;
-        }
         let Some(known) = self.state.volumes.get(name) else {
             let owner = SlotOwner::parse(name);
             let stack = owner
@@ -213,7 +207,7 @@ impl Step<'_> {
     }
 
     /// Records the anonymous volumes in the status of a task.
-    pub(super) fn add_anonymous(&mut self, id: TaskId) {
+    pub(crate) fn add_anonymous(&mut self, id: TaskId) {
         let Some(task) = self.state.tasks.get(&id).filter(|task| task.holds_slot()) else {
             return;
         };
@@ -277,10 +271,8 @@ impl Step<'_> {
     }
 
     /// Prepares the volumes of a state that may be older than the disks of its nodes. It must not delete anything there.
-    pub(super) fn distrust_volumes(&mut self) {
-        let tracks_data = self.state.tracks_data();
-        let names = self.state.volumes.keys().filter(|_| tracks_data);
-        for name in names.cloned().collect::<Vec<_>>() {
+    pub(crate) fn distrust_volumes(&mut self) {
+        for name in Vec::from_iter(self.state.volumes.keys().cloned()) {
             self.state.volume_ids.remove(&name);
             self.change_volume(&name, |volume| {
                 let tracking = &mut volume.tracking;
@@ -294,21 +286,20 @@ impl Step<'_> {
     }
 
     /// Records that the data of a removed volume was deleted. If a stack still declares the volume, it starts empty.
-    pub(super) fn remove_volume_data(&mut self, node: NodeId, name: &VolumeName) {
+    pub(crate) fn remove_volume_data(&mut self, node: NodeId, name: &VolumeName) {
         if self
             .volume(name)
             .is_ok_and(|volume| volume.tracking.discarded.contains(&node))
         {
             return self.change_volume(name, |volume| _ = volume.tracking.discarded.remove(&node));
         }
-        let tracks_data = self.state.tracks_data();
         let state = &mut *self.state;
         let removed = state.volumes.get_mut(name);
         let Some(volume) = removed.filter(|volume| volume.removing && volume.is_on(node)) else {
             return;
         };
         volume.further_nodes.remove(&node);
-        if volume.node.is_none() && tracks_data || volume.node == Some(node) {
+        if volume.node.is_none() || volume.node == Some(node) {
             volume
                 .further_nodes
                 .retain(|other| state.nodes.contains_key(other));

@@ -6,7 +6,7 @@ use crate::{DesiredState, NodeId, Place, VolumeName};
 
 impl Step<'_> {
     /// Records a reported id, unless the state already expects a particular one.
-    pub(super) fn record_volume_id(&mut self, name: &VolumeName, node: NodeId, id: &str) {
+    pub(crate) fn record_volume_id(&mut self, name: &VolumeName, node: NodeId, id: &str) {
         let is_valid = (1..=ID_BYTES).contains(&id.len()) && id != ANY_ID;
         if is_valid && self.state.volume_id(name, node).is_none() {
             self.set_volume_id(name, node, Some(id));
@@ -14,12 +14,12 @@ impl Step<'_> {
     }
 
     /// Makes a node report the id of a volume again, because a command has put other data into it.
-    pub(super) fn expect_new_data(&mut self, name: &VolumeName, node: NodeId) {
+    pub(crate) fn expect_new_data(&mut self, name: &VolumeName, node: NodeId) {
         self.set_volume_id(name, node, Some(ANY_ID));
     }
 
     /// With `None`, the node may create the volume again.
-    pub(super) fn set_volume_id(&mut self, name: &VolumeName, node: NodeId, id: Option<&str>) {
+    pub(crate) fn set_volume_id(&mut self, name: &VolumeName, node: NodeId, id: Option<&str>) {
         let volume = self.state.volumes.get(name);
         if !volume.is_some_and(|volume| self.state.tracks_id(volume, node)) {
             return;
@@ -33,7 +33,7 @@ impl Step<'_> {
     }
 
     /// Drops the ids of copies that no longer exist.
-    pub(super) fn prune_volume_ids(&mut self, name: &VolumeName) {
+    pub(crate) fn prune_volume_ids(&mut self, name: &VolumeName) {
         let state = &mut *self.state;
         let Some(ids) = state.volume_ids.get(name) else {
             return;
@@ -52,7 +52,7 @@ impl Step<'_> {
     }
 
     /// Lets the nodes that have lost a volume create it again. Returns whether there are any.
-    pub(super) fn give_up_missing_volume(&mut self, name: &VolumeName) -> bool {
+    pub(crate) fn give_up_missing_volume(&mut self, name: &VolumeName) -> bool {
         let ids = self.state.volume_ids.get(name).into_iter().flatten();
         let has_lost_it = |node: &NodeId| {
             let mut tasks = self.state.tasks_on(*node);

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    pub(super) fn move_volumes(
+    pub(crate) fn move_volumes(
         &mut self,
         names: &BTreeSet<VolumeName>,
         mut moving: VolumeMove,
@@ -108,7 +108,7 @@ impl Step<'_> {
     }
 
     /// Makes the copy of a volume on one node take the place of that on another.
-    pub(super) fn switch_node(&mut self, name: &VolumeName, from: NodeId, to: NodeId) {
+    pub(crate) fn switch_node(&mut self, name: &VolumeName, from: NodeId, to: NodeId) {
         let id = self.state.volume_id(name, from).map(str::to_owned);
         self.change_volume(name, |volume| {
             if volume.node.take_if(|node| *node == from).is_some()
@@ -131,17 +131,16 @@ impl Step<'_> {
     }
 
     /// Refuses to change a volume that another operation holds.
-    pub(super) fn refuse_held(&self, name: &VolumeName) -> Result<(), Refusal> {
+    pub(crate) fn refuse_held(&self, name: &VolumeName) -> Result<(), Refusal> {
         self.refuse_moving(name)?;
-        let counts_jobs = self.state.cluster_version >= crate::ClusterVersion::DATA_CHECKS;
-        match self.state.holders_of(name).next().filter(|_| counts_jobs) {
+        match self.state.holders_of(name).next() {
             Some(holder) => Err(conflict(format!("volume `{name}` is {holder}"))),
             None => Ok(()),
         }
     }
 
     /// Does the same for a command that removes the volume's services, which ends their jobs.
-    pub(super) fn refuse_moving(&self, name: &VolumeName) -> Result<(), Refusal> {
+    pub(crate) fn refuse_moving(&self, name: &VolumeName) -> Result<(), Refusal> {
         self.volume(name)?;
         match self
             .state

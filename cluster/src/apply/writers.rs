@@ -36,9 +36,9 @@ impl ApplyStack {
 
 impl State {
     /// Checks a request. A rollback passes, because it must be able to restore whatever ran before.
-    pub(super) fn check_writers(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+    pub(crate) fn check_writers(&self, kind: &ChangeKind) -> Result<(), Refusal> {
         match kind {
-            _ if self.cluster_version < ClusterVersion::ONE_WRITER => Ok(()),
+            _ if self.predates(ClusterVersion::V0_3) => Ok(()),
             ChangeKind::ApplyStack(request) if request.note.origin != RevisionOrigin::Rollback => {
                 request.sizes().try_for_each(|(name, spec, size)| {
                     self.check_replicas(name, spec, size)?;
@@ -65,30 +65,22 @@ impl State {
                 let mut started = services.iter();
                 started.try_for_each(|key| self.check_start(key, services))
             }
-            ChangeKind::SetReplicaRun { replicas, action }
-                if needs_container(action) && self.has_one_owner() =>
-            {
-                replicas
-                    .iter()
-                    .try_for_each(|(key, _)| self.check_start(key, &[]))
-            }
+            ChangeKind::SetReplicaRun { replicas, action } if needs_container(action) => replicas
+                .iter()
+                .try_for_each(|(key, _)| self.check_start(key, &[])),
             ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn protects_all_databases(&self) -> bool {
-        self.cluster_version >= ClusterVersion::ONE_WRITER_PER_REPLICA
-    }
-
-    /// Returns the database mount of a spec, if the cluster's version protects that kind of mount.
-    pub(super) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
+    /// Returns the database mount of a spec. Earlier releases protected only the mounts that all replicas share.
+    pub(crate) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
         spec.database_mount()
-            .filter(|mount| self.protects_all_databases() || spec.is_fixed_mount(mount))
+            .filter(|mount| !self.predates(ClusterVersion::V0_5) || spec.is_fixed_mount(mount))
     }
 
     /// Returns whether a container with this spec would use the database files of a task.
-    pub(super) fn shares_database(
+    pub(crate) fn shares_database(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
@@ -98,7 +90,7 @@ impl State {
         let Some((wanted, used)) = files(spec).zip(files(&task.spec)) else {
             return false;
         };
-        if !has_template(&wanted) || !self.protects_all_databases() {
+        if !has_template(&wanted) {
             return wanted == used;
         }
         let last_slot = match spec.one_off {
@@ -133,7 +125,7 @@ impl State {
             return Ok(());
         };
         let spec = &*service.spec;
-        let Some(labels) = spec.compose_labels().filter(|_| self.has_one_owner()) else {
+        let Some(labels) = spec.compose_labels() else {
             self.check_no_compose_server(key, spec, |_| true)?;
             self.check_no_renamed_server(key, service)?;
             self.check_no_other_stack(key, spec)?;
@@ -244,15 +236,9 @@ impl State {
         let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
         keys.into_iter().filter_map(move |other| {
             let is_started = starting.contains(&other);
-            // Earlier versions look only at the first task of a service.
-            let count = match self.protects_all_databases() {
-                true => usize::MAX,
-                false => 1,
-            };
             let tasks = self.tasks_of(&other);
             let rival = tasks
                 .filter(|task| is_started || may_run(task))
-                .take(count)
                 .find(|task| {
                     self.shares_database(key, spec, task) && self.is_server(key, &task.spec)
                 })?;
@@ -289,15 +275,7 @@ impl State {
         other: &ServiceKey,
     ) -> bool {
         let mut tasks = self.tasks_of(other).filter(|task| may_run(task));
-        if self.protects_all_databases() {
-            return tasks.any(|task| self.shares_database(key, spec, task));
-        }
-        // Earlier versions compare the sources as the Compose file names them.
-        let source = |spec| self.protected_mount(spec).map(|mount| &mount.source);
-        let used = self
-            .service(other)
-            .and_then(|service| source(&service.spec));
-        tasks.next().is_some() && used == source(spec)
+        tasks.any(|task| self.shares_database(key, spec, task))
     }
 
     /// Refuses to start a database while `orc run` has started its server.
@@ -322,7 +300,7 @@ impl State {
         })
     }
 
-    pub(super) fn check_one_off(
+    pub(crate) fn check_one_off(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,

@@ -125,7 +125,6 @@ impl State {
     #[must_use]
     pub fn holds_anonymous_database(&self, volume: &Volume) -> bool {
         let owner = volume.tracking.owner.as_ref();
-        let owner = owner.filter(|_| self.cluster_version >= crate::ClusterVersion::VOLUME_IDS);
         let Some((owner, service)) =
             owner.and_then(|owner| Some((owner, self.service(&owner.service)?)))
         else {
@@ -155,9 +154,6 @@ impl State {
         slot: u32,
         node: NodeId,
     ) -> u64 {
-        if !self.tracks_data() {
-            return service.volume_renewals;
-        }
         let inherited = self
             .slot_volumes(key, service, slot)
             .first()

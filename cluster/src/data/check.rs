@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use compose_spec::Mount;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterVersion, PathKind, Place, Service, ServiceKey, ServiceSpec, State, Task};
+use crate::{PathKind, Place, Service, ServiceKey, ServiceSpec, State, Task};
 
 /// What nodes need to know to check the mounts of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -122,9 +122,7 @@ impl ServiceSpec {
 impl State {
     /// Returns whether the managers record consent for a service. Users cannot give any in orc's own stacks.
     pub(crate) fn checks_data(&self, key: &ServiceKey) -> bool {
-        self.cluster_version >= ClusterVersion::DATA_CHECKS
-            && !key.stack.is_system()
-            && !key.stack.is_copy()
+        !key.stack.is_system() && !key.stack.is_copy()
     }
 
     /// Returns whether a service has containers that are yet to be created or started for the last request.

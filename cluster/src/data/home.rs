@@ -264,25 +264,11 @@ impl State {
     /// Returns whether the paths of the host that a service mounts keep it on one node.
     #[must_use]
     pub fn keeps_paths(&self, spec: &ServiceSpec) -> bool {
-        match self.tracks_data() {
-            true => {
-                spec.needs_project_files() || !spec.is_global() && spec.writes_to(PathKind::Data)
-            }
-            false => spec.keeps_paths(),
-        }
+        spec.needs_project_files() || !spec.is_global() && spec.writes_to(PathKind::Data)
     }
 }
 
 impl NodeId {
     /// The node of a home whose service runs once on each node.
     pub const EACH: Self = Self(0);
-}
-
-impl StackSpec {
-    /// Returns whether agents must update tracked files beside those of containers.
-    pub(crate) fn has_checkouts(&self) -> bool {
-        let mut bundles = self.services.values().flat_map(|spec| &spec.bundles);
-        self.volumes.contains_key(Bundle::WORKING_DIRECTORY)
-            || bundles.any(|bundle| bundle.copy.is_some())
-    }
 }

@@ -8,7 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterVersion, NodeId, State, Volume, VolumeName};
+use crate::{NodeId, State, Volume, VolumeName};
 
 /// Recorded while a command may have replaced the data, until the node reports the new id.
 pub(crate) const ANY_ID: &str = "*";
@@ -53,10 +53,7 @@ impl State {
 
     /// Returns whether a node's copy of a volume gets an id. The files of a `device` are not in the volume's directory.
     pub(crate) fn tracks_id(&self, volume: &Volume, node: NodeId) -> bool {
-        self.cluster_version >= ClusterVersion::VOLUME_IDS
-            && volume.is_on(node)
-            && !volume.removing
-            && volume.spec.compose.driver_opts.is_empty()
+        volume.is_on(node) && !volume.removing && volume.spec.compose.driver_opts.is_empty()
     }
 
     /// Returns what a node must find, if the state records an id for its copy of a volume.

@@ -26,13 +26,3 @@ pub use paths::PathKind;
 pub use storage::{DataDirectory, DataMove};
 pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};
-
-use crate::{ClusterVersion, State};
-
-impl State {
-    /// Returns whether the state records anonymous volumes and homes.
-    #[must_use]
-    pub fn tracks_data(&self) -> bool {
-        self.cluster_version >= ClusterVersion::DATA
-    }
-}

@@ -235,12 +235,6 @@ impl ServiceSpec {
 }
 
 impl State {
-    /// Returns whether the rules for services with data for each replica apply to a spec.
-    #[must_use]
-    pub fn has_replica_data(&self, spec: &ServiceSpec) -> bool {
-        self.cluster_version >= crate::ClusterVersion::REPLICA_DATA && spec.has_data_per_replica()
-    }
-
     /// Returns whether the successor of a replica gets the files of its database. Besides a database mount, it inherits
     /// anonymous volumes and writable copies of project files.
     #[must_use]

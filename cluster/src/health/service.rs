@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::workload::Siblings;
 use super::{Condition, Facts, Replica};
 use crate::view::{ServiceView, StackView, TaskView};
-use crate::{ClusterVersion, RunState, Service, ServiceKey, ServiceSpec, State, Task, TaskId};
+use crate::{RunState, Service, ServiceKey, ServiceSpec, State, Task, TaskId};
 
 /// The replicas of a service that should run. Those that a user has stopped are not missing.
 pub struct Replicas<'a> {
@@ -94,13 +94,6 @@ fn current_spec<'a>(of_service: &'a ServiceSpec, task: &'a Task) -> &'a ServiceS
 }
 
 impl State {
-    /// Returns whether [`Facts`] are replicated, so that [`State::apply`] may use them. Until then, each manager keeps
-    /// those since its start in memory.
-    #[must_use]
-    pub fn has_facts(&self) -> bool {
-        self.cluster_version >= ClusterVersion::HEALTH_FACTS
-    }
-
     /// Returns the replica of a task.
     #[must_use]
     pub fn replica<'a>(&'a self, task: &'a Task) -> Replica<'a> {
@@ -136,17 +129,16 @@ impl State {
         }
     }
 
-    /// Returns whether a task has finished its work. Up to cluster version 0.4, every exit with code 0 counts.
+    /// Returns whether a task has finished its work.
     #[must_use]
     pub fn has_completed(&self, task: &Task) -> bool {
-        task.has_completed()
-            && (!self.has_facts() || self.replica(task).present() == Condition::Completed)
+        task.has_completed() && self.replica(task).present() == Condition::Completed
     }
 
     /// Returns whether an agent's report that a task listens would be news.
     #[must_use]
     pub fn awaits_listener(&self, task: TaskId) -> bool {
         let listening = self.facts.get(&task).and_then(|facts| facts.listening);
-        self.has_facts() && listening != Some(super::facts::Listening::Confirmed)
+        listening != Some(super::facts::Listening::Confirmed)
     }
 }

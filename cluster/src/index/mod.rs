@@ -1,5 +1,4 @@
-//! Lookup tables for frequent queries. `apply` updates them. They are never stored, but built again when a state is
-//! read from disk.
+//! Lookup tables for frequent queries. They are never stored, but follow each change and each row that is read.
 
 mod addresses;
 mod nodes;
@@ -8,6 +7,7 @@ mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 pub use self::addresses::AddressSet;
 use self::addresses::AddressUsers;
@@ -60,9 +60,7 @@ impl Index {
             index.nodes.update(node.id, Some(node));
         }
         for (key, service) in state.services() {
-            index.add_service(&key, service);
-            index.update_service(&key, Some(service));
-            index.routes.update(&key, Some(service));
+            index.replace_service(&key, None, Some(service));
         }
         for (name, history) in &state.histories {
             index.update_history(name, Some(history));
@@ -126,9 +124,12 @@ impl Index {
     /// Updates which tasks in the slot of a changed task count in the totals of their nodes.
     pub(crate) fn recount_slot(&mut self, changed: &Task, tasks: &BTreeMap<TaskId, Task>) {
         // Only a successor affects another task.
-        if changed.replaces.is_none() && changed.holds_slot() {
-            return;
+        if changed.replaces.is_some() || !changed.holds_slot() {
+            self.count_slot(changed, tasks);
         }
+    }
+
+    fn count_slot(&mut self, changed: &Task, tasks: &BTreeMap<TaskId, Task>) {
         let ids = self.tasks_of_slot(&changed.service, changed.slot);
         let slot: Vec<&Task> = ids.filter_map(|id| tasks.get(id)).collect();
         for task in &slot {
@@ -174,6 +175,19 @@ impl Index {
                 self.addresses.remove(network);
             }
         }
+    }
+
+    /// Updates all tables for a service that was added, changed or removed.
+    pub(crate) fn replace_service(
+        &mut self,
+        key: &ServiceKey,
+        old: Option<&Service>,
+        new: Option<&Service>,
+    ) {
+        old.inspect(|old| self.remove_service(key, old));
+        new.inspect(|new| self.add_service(key, new));
+        self.update_service(key, new);
+        self.routes.update(key, new);
     }
 
     pub(crate) fn add_service(&mut self, key: &ServiceKey, service: &Service) {
@@ -286,6 +300,27 @@ impl Index {
 }
 
 impl State {
+    /// Updates all tables for a task that was added, changed or removed.
+    pub(crate) fn index_task(&mut self, id: TaskId, old: Option<&Task>) {
+        let new = self.tasks.get(&id);
+        let has_same_place = old.zip(new).is_some_and(|(old, new)| {
+            (old.node, old.slot, old.exclusive) == (new.node, new.slot, new.exclusive)
+                && old.endpoints == new.endpoints
+                && Arc::ptr_eq(&old.spec, &new.spec)
+        });
+        if !has_same_place {
+            if let Some(old) = old {
+                let service = self.service(&old.service);
+                let is_slot_wanted = service.is_some_and(|service| service.wants_slot(old.slot));
+                self.lookup.remove_task(old, is_slot_wanted);
+            }
+            new.inspect(|new| self.lookup.add_task(new));
+        }
+        new.inspect(|new| self.lookup.update_task(new, &self.tasks));
+        new.or(old)
+            .inspect(|task| self.lookup.count_slot(task, &self.tasks));
+    }
+
     /// Returns the tasks in the slot of a service.
     pub fn tasks_in_slot(
         &self,

@@ -8,8 +8,8 @@ use compose_spec::{Mount, MountKind, VolumeOptions};
 
 use super::{Destination, Location, Snapshot};
 use crate::{
-    ApplyStack, Attachment, ClusterVersion, NetworkName, NetworkSpec, NodeId, PathKind, RunState,
-    ServiceKey, ServiceSpec, StackName, State, VolumeName, VolumeSpec,
+    ApplyStack, Attachment, NetworkName, NetworkSpec, NodeId, PathKind, RunState, ServiceKey,
+    ServiceSpec, StackName, State, VolumeName, VolumeSpec,
 };
 
 /// The name of a project has no capital letters, so no file can take the copy's name.
@@ -57,13 +57,10 @@ impl State {
     /// reach it as shared mounts.
     fn mounts_in_copy(&self, key: &ServiceKey, snapshot: &Snapshot) -> Vec<Destination> {
         let mut mounts = snapshot.in_copy(key);
-        if self.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
-            mounts.retain(|(saved, _)| {
-                let at_saved_path = self.location_now(key, &saved.target);
-                at_saved_path.is_some()
-                    && at_saved_path == self.destination_of(key, snapshot, saved)
-            });
-        }
+        mounts.retain(|(saved, _)| {
+            let at_saved_path = self.location_now(key, &saved.target);
+            at_saved_path.is_some() && at_saved_path == self.destination_of(key, snapshot, saved)
+        });
         mounts
     }
 
@@ -71,7 +68,7 @@ impl State {
     #[must_use]
     pub fn is_replicated(&self, key: &ServiceKey) -> bool {
         self.service(key)
-            .is_some_and(|service| self.has_replica_data(&service.spec))
+            .is_some_and(|service| service.spec.has_data_per_replica())
     }
 
     /// Returns the real place of each restored mount, and its place in the copy. Other services may share it.
@@ -104,9 +101,7 @@ impl State {
         let Some(stack) = self.stacks.get(stack) else {
             return BTreeSet::new();
         };
-        if self.cluster_version < ClusterVersion::DATA_CHECKS {
-            return stack.services.keys().collect();
-        }
+
         let (mut open, mut needed) = (Vec::from_iter(tested), BTreeSet::new());
         while let Some(name) = open.pop() {
             if let Some(service) = stack.services.get(name).filter(|_| needed.insert(name)) {
@@ -122,7 +117,6 @@ impl State {
         stack: &StackName,
         backups: &BTreeMap<String, Snapshot>,
     ) -> ApplyStack {
-        let is_current_cluster = self.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
         let mut request = ApplyStack::empty(&stack.copy());
         let network = NetworkSpec {
             name: NetworkName(format!("{}_default", stack.copy())),
@@ -149,8 +143,8 @@ impl State {
             {
                 continue;
             }
-            let mut spec = cut_off(&service.spec, &network.name, is_current_cluster);
-            if self.has_replica_data(&service.spec) {
+            let mut spec = cut_off(&service.spec, &network.name);
+            if service.spec.has_data_per_replica() {
                 keep_replicas(&mut spec, service.size());
             }
             let own = restored
@@ -162,7 +156,7 @@ impl State {
                 own.unwrap_or_default(),
                 &moved,
             );
-            if is_current_cluster && spec.binds().next().is_none() {
+            if spec.binds().next().is_none() {
                 // Its files are in volumes now, so it need not run where the project is.
                 spec.relative_paths = false;
             }
@@ -188,15 +182,12 @@ impl State {
             .values()
             .filter(|service| service.spec.needs_project_files());
         let mut homes = with_files.filter_map(|service| service.home);
-        homes
-            .next()
-            .filter(|_| self.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
-            .or(stack.origin)
+        homes.next().or(stack.origin)
     }
 }
 
 /// Returns a spec for one replica in a network, without anything else that leads out of its container.
-fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> ServiceSpec {
+fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
     let mut spec = real.clone();
     spec.marks = real.marks.only_confinement();
     let own = &mut spec.compose;
@@ -219,7 +210,7 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName, keeps_limits: bool) -> Ser
     let mut deploy = own.deploy.take().unwrap_or_default();
     deploy.labels.retain(|name, _| name.starts_with("orc."));
     // The limits protect the real services. Reservations and devices would compete with them.
-    deploy.resources.take_if(|_| !keeps_limits);
+
     if let Some(resources) = &mut deploy.resources {
         resources.reservations = None;
     }

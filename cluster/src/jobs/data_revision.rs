@@ -7,16 +7,14 @@ use std::collections::BTreeSet;
 
 use super::Snapshot;
 use crate::{
-    ClusterVersion, FIRST_SLOT, History, MigrationKind, Place, Revision, Rollout, RunState,
-    Service, ServiceKey, ServiceSpec, StackSpec, State, Task,
+    FIRST_SLOT, History, MigrationKind, Place, Revision, Rollout, RunState, Service, ServiceKey,
+    ServiceSpec, StackSpec, State, Task,
 };
 
 impl State {
     /// Records in a new backup whose migrations the service's data has now.
     pub fn label_migrations(&self, key: &ServiceKey, backup: &mut Snapshot) {
-        let service = self
-            .service(key)
-            .filter(|_| self.cluster_version >= ClusterVersion::DATA_CHECKS);
+        let service = self.service(key);
         let Some((service, (newest, earlier))) = service.zip(self.revisions_of(key).split_last())
         else {
             return;
@@ -69,8 +67,7 @@ impl State {
         snapshot: &Snapshot,
     ) -> BTreeSet<ServiceKey> {
         // A rollback replaces these services.
-        let applies = self.cluster_version >= ClusterVersion::DATA_CHECKS
-            && !self.is_rolling_back(&key.stack);
+        let applies = !self.is_rolling_back(&key.stack);
         let Some(history) = self.histories.get(&key.stack).filter(|_| applies) else {
             return BTreeSet::new();
         };
@@ -189,10 +186,7 @@ impl State {
 
     fn migrations_of_data(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
         let mut clients = self.clients_of(key);
-        clients.retain(|client| {
-            self.cluster_version >= ClusterVersion::DATA_CHECKS
-                && self.migrating_service(client).is_some()
-        });
+        clients.retain(|client| self.migrating_service(client).is_some());
         clients
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Destination, Location, Saved, Snapshot, data_id};
-use crate::{ClusterVersion, ServiceKey, ServiceSpec, State, anonymous_name};
+use crate::{ServiceKey, ServiceSpec, State, anonymous_name};
 
 /// Returns the location that a spec mounts at a path.
 fn location_at(spec: &ServiceSpec, target: &str) -> Option<Location> {
@@ -23,7 +23,6 @@ impl State {
         snapshot: &Snapshot,
     ) -> Result<Vec<Destination>, String> {
         let spec = &self.service(key).ok_or("the service was removed")?.spec;
-        let restores_parts = self.cluster_version >= ClusterVersion::CHECKED_BACKUPS;
         let mut all: Vec<Destination> = Vec::new();
         let mut unplaced = None;
         for saved in &snapshot.mounts {
@@ -32,20 +31,17 @@ impl State {
                 None => unplaced = unplaced.or(Some(&saved.target)),
             }
         }
-        if let Some(target) = unplaced.filter(|_| all.is_empty() || !restores_parts) {
+        if let Some(target) = unplaced.filter(|_| all.is_empty()) {
             return Err(format!(
                 "the backup has `{target}`, where `{}` mounts no data now; mount a volume there, or use `orc backup extract`",
                 key.service
             ));
         }
-        if restores_parts {
-            keep_files_beside_dump(&mut all, spec);
-        }
+        keep_files_beside_dump(&mut all, spec);
         let is_covered = |index: usize, (saved, inner): &Destination| {
             let mut others = all.iter().enumerate();
             others.any(|(other, (outer_saved, outer))| {
-                let lacks_files =
-                    restores_parts && outer_saved.empty.is_some() && saved.empty.is_none();
+                let lacks_files = outer_saved.empty.is_some() && saved.empty.is_none();
                 outer.way_to(inner).is_some() && (outer != inner || other < index) && !lacks_files
             })
         };
@@ -95,9 +91,7 @@ impl State {
         saved: &Saved,
     ) -> Option<Location> {
         let spec = &self.service(key)?.spec;
-        let mount = spec
-            .database_mount()
-            .filter(|_| self.cluster_version >= ClusterVersion::DATA_CHECKS)?;
+        let mount = spec.database_mount()?;
         let is_new = snapshot
             .mounts
             .iter()
@@ -121,9 +115,6 @@ impl State {
 
     /// Returns the data that was saved from `target`, if the service now mounts it at another path.
     fn moved_mount(&self, key: &ServiceKey, snapshot: &Snapshot, target: &str) -> Option<Location> {
-        if self.cluster_version < ClusterVersion::CHECKED_BACKUPS {
-            return None;
-        }
         let has_saved_id = |location: &Location| {
             let Location::Volume(name, subpath) = location else {
                 return None;

@@ -310,9 +310,7 @@ impl State {
             let mut all = BTreeMap::new();
             if self.targets.contains_key(&key.service) {
                 all.insert(STATE.to_owned(), Work::State);
-                if self.cluster_version >= crate::ClusterVersion::CHECKED_BACKUPS {
-                    all.insert(CHECK.to_owned(), Work::Check);
-                }
+                all.insert(CHECK.to_owned(), Work::Check);
             }
             return all;
         }
@@ -333,7 +331,7 @@ impl State {
             all.insert(BACKUP.to_owned(), Work::Backup(rule.clone()));
             all.insert(RESTORE.to_owned(), Work::Restore(rule.clone()));
             all.insert(VERIFY.to_owned(), Work::Verify(rule));
-        } else if self.cluster_version >= crate::ClusterVersion::PREVIEW_TOOLS {
+        } else {
             all.extend(
                 spec.restore_rule()
                     .map(|rule| (RESTORE.to_owned(), Work::Restore(rule))),

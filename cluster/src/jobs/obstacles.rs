@@ -1,7 +1,7 @@
 //! Decides whether a run can begin now.
 
 use super::{BACKUP, Cause, Job, JobKey, RESTORE, RestorePhase, Run, Verdict, Work};
-use crate::{ClusterVersion, RunState, ServiceKey};
+use crate::{RunState, ServiceKey};
 
 impl crate::State {
     /// Returns why a run cannot begin now, although nothing has failed.
@@ -90,9 +90,7 @@ impl crate::State {
     fn has_container_of_job(&self, key: &JobKey) -> bool {
         let history = self.jobs.get(key).into_iter().flat_map(|job| &job.history);
         let mut tasks = history.filter_map(|run| self.tasks.get(&run.place?.0));
-        self.cluster_version >= ClusterVersion::CHECKED_BACKUPS
-            && tasks
-                .any(|task| task.spec.one_off.is_some() && task.is_alive() && self.is_up(task.node))
+        tasks.any(|task| task.spec.one_off.is_some() && task.is_alive() && self.is_up(task.node))
     }
 
     pub(crate) fn is_being_restored(&self, service: &ServiceKey) -> bool {

@@ -71,8 +71,7 @@ impl State {
 
     /// Returns the services that a restore job's failed run has left stopped, and that nobody has changed since.
     pub(crate) fn left_stopped_by(&self, job: &JobKey) -> Vec<ServiceKey> {
-        let applies = self.cluster_version >= crate::ClusterVersion::DATA_CHECKS
-            && !self.is_rolling_back(&job.service.stack);
+        let applies = !self.is_rolling_back(&job.service.stack);
         let run = self
             .jobs
             .get(job)

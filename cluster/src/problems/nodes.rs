@@ -4,14 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::limits::{
-    CERTIFICATE_LIFE_MS, FIRST_CONTACT_MS, FLAPPING_MS, FLAPPING_OUTAGES, NODE_TIMEOUT_RANGE_MS,
-};
+use crate::limits::{FIRST_CONTACT_MS, FLAPPING_MS, FLAPPING_OUTAGES, NODE_TIMEOUT_RANGE_MS};
 use crate::view::GroupView;
-use crate::{
-    Availability, CertificateStatus, ClusterVersion, Generation, NetworkFault, Node, NodeId,
-    NodeState, Timestamp, age,
-};
+use crate::{Availability, Generation, NetworkFault, Node, NodeId, NodeState, Timestamp, age};
 
 /// The stacks that the problem of a nearly full disk names.
 const LARGEST_STACKS: usize = 3;
@@ -49,7 +44,10 @@ impl Survey {
         if let Err(refusal) = group.check_quorum() {
             let since = group.silent.values().copied().max().unwrap_or(self.now);
             let problem = Problem::new(
-                Kind::QuorumLost,
+                match group.is_led_by_other_release() {
+                    true => Kind::NodeOutdated,
+                    false => Kind::QuorumLost,
+                },
                 Subject::Cluster,
                 since,
                 refusal.to_string(),
@@ -58,7 +56,10 @@ impl Survey {
         }
         // The lost quorum is all that a removed manager has to report.
         let refusal = crate::view::ManagerFault::RefusesThisManager.text();
-        for (node, reason) in group.problems.iter().filter(|(_, text)| *text != refusal) {
+        for (node, reason) in &group.problems {
+            if reason == refusal || group.has_other_release(*node) {
+                continue;
+            }
             let name = group.names([*node]);
             let message = format!("{name} {reason}");
             let hint = crate::view::ManagerFault::hint_for(reason, &name);
@@ -193,16 +194,8 @@ impl Survey {
     }
 
     fn check_node_certificate(&mut self, node: &Node, authority_since: Generation) {
-        let renews = node.release() >= ClusterVersion::CERTIFICATES;
-        let issued_at = node.member.joined_at;
-        let status = match node.member.certificate {
-            Some(status) => status,
-            None if renews => return,
-            None => CertificateStatus {
-                issued_at,
-                expires_at: issued_at.plus_ms(CERTIFICATE_LIFE_MS),
-                ..Default::default()
-            },
+        let Some(status) = node.member.certificate else {
+            return;
         };
         let overdue_at = Timestamp(status.renew_at().0.midpoint(status.expires_at.0) + 1);
         let has_expired = self.has_passed(status.expires_at);
@@ -229,7 +222,6 @@ impl Survey {
         };
         let name = node.name();
         let hint = match node.state {
-            _ if !renews => format!("upgrade orc on {name}, which renews it"),
             NodeState::Ready => format!("see `orc engine logs` on {name}"),
             _ => format!("{name} gets a new one when it returns"),
         };

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::released;
 use crate::health::{Condition, OutageKind, Outages, Replica};
 use crate::limits::WATCH_MS;
 use crate::{RolloutProgress, RunState, Service, ServiceKey, StackName, State, Task, Timestamp};
@@ -64,7 +63,7 @@ impl State {
         is_rollback: bool,
         now: Timestamp,
     ) -> BTreeMap<String, String> {
-        let Some(history) = self.histories.get(stack).filter(|_| self.supervises()) else {
+        let Some(history) = self.histories.get(stack) else {
             return BTreeMap::new();
         };
         // A second commit must not acquit a service that the first one has changed or broken, or the bad release would stay.
@@ -98,10 +97,8 @@ impl State {
             _ => true,
         };
         let is_lost = |task: &Task| !self.is_up(task.node) && !self.has_completed(task);
-        let has_failed_recently = |task: &Task| match self.has_facts() {
-            true => self.replica(task).fault_free_at(WATCH_MS, now).is_some(),
-            false => released::has_crashed_recently(task, now),
-        };
+        let has_failed_recently =
+            |task: &Task| self.replica(task).fault_free_at(WATCH_MS, now).is_some();
         is_failing
             || (self.tasks_to_start(key, service))
                 .any(|task| is_lost(task) || has_failed_recently(task))
@@ -168,12 +165,10 @@ impl State {
     #[must_use]
     pub fn can_retry(&self, task: &Task, now: Timestamp) -> bool {
         use Condition::{CrashLoop, Delayed, Exited, Interrupted};
-        self.has_facts()
-            && matches!(
-                self.replica(task).condition(now),
-                Exited | Interrupted | CrashLoop | Delayed
-            )
-            && !self.is_migrating(&task.service)
+        matches!(
+            self.replica(task).condition(now),
+            Exited | Interrupted | CrashLoop | Delayed
+        ) && !self.is_migrating(&task.service)
     }
 
     /// Returns whether the failure of a machine has stopped all replicas of a service that the newest revision has changed.
@@ -199,7 +194,7 @@ impl State {
                 "`{name}` waits for its data on node {node}, which is down"
             ));
         }
-        if !self.has_facts() || spec.is_global() {
+        if spec.is_global() {
             return None;
         }
         let named = spec.volumes.values();
@@ -242,10 +237,7 @@ impl State {
         if data_wait.is_some() && service.size() > 0 && !has_completed() {
             return data_wait;
         }
-        let is_recovering = |task: &Task| match self.has_facts() {
-            true => self.replica(task).is_returning_from_host_failure(),
-            false => released::is_recovering(task),
-        };
+        let is_recovering = |task: &Task| self.replica(task).is_returning_from_host_failure();
         tasks()
             .any(is_recovering)
             .then(|| format!("`{name}` is starting again after its host stopped it"))

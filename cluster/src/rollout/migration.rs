@@ -8,10 +8,8 @@ use std::collections::BTreeMap;
 use compose_spec::Condition;
 use serde::{Deserialize, Serialize};
 
-use super::released;
 use crate::{
-    ClusterVersion, ContainerState, Gate, Phase, Service, ServiceKey, ServiceSpec, StackName,
-    State, Task, TaskId,
+    ContainerState, Gate, Phase, Service, ServiceKey, ServiceSpec, StackName, State, Task, TaskId,
 };
 
 /// The replica that runs the `pre_start` steps without `per_replica`.
@@ -103,19 +101,10 @@ impl Service {
 }
 
 impl State {
-    /// Returns whether the rules of [`ClusterVersion::SUPERVISION`] apply.
-    #[must_use]
-    pub fn supervises(&self) -> bool {
-        self.cluster_version >= ClusterVersion::SUPERVISION
-    }
-
     /// Returns whether a service runs once, and other services wait for its completion.
     #[must_use]
     pub fn is_migration(&self, key: &ServiceKey, service: &Service) -> bool {
-        self.supervises()
-            && !service.removing
-            && service.spec.can_complete()
-            && self.is_awaited(key)
+        !service.removing && service.spec.can_complete() && self.is_awaited(key)
     }
 
     /// Returns whether another service waits for the completion of this one.
@@ -144,11 +133,8 @@ impl State {
             false => has_pending_pre_start(task).then_some(MigrationKind::PreStart)?,
         };
         // Removing its node is the user's way to say that a migration no longer runs there.
-        let is_known = self.supervises() && self.nodes.contains_key(&task.node);
-        let keeps_failing = match self.has_facts() {
-            true => !task.is_alive() && self.replica(task).is_in_crash_loop(),
-            false => released::is_looping(task),
-        };
+        let is_known = self.nodes.contains_key(&task.node);
+        let keeps_failing = !task.is_alive() && self.replica(task).is_in_crash_loop();
         is_known.then_some(Migration {
             task,
             kind,

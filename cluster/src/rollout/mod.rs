@@ -7,8 +7,7 @@ pub(crate) mod history;
 pub(crate) mod migration;
 pub(crate) mod phase;
 pub(crate) mod policy;
-mod progress;
-pub(crate) mod released;
+pub(crate) mod progress;
 pub(crate) mod update;
 pub(crate) mod watch;
 

@@ -1,12 +1,11 @@
 //! Decides whether a stack has reached its newest revision.
 
-use super::released;
 use crate::convergence::text::describe;
 use crate::health::{Condition, Judge, Verdict};
 use crate::limits::CRASH_LOOP_RECOVERY_MS;
 use crate::{
-    ClusterVersion, Gate, Guard, History, Phase, Revision, Rollout, RunState, Service, ServiceKey,
-    StackName, State, Task, Timestamp, UpdateState,
+    Gate, Guard, History, Phase, Revision, Rollout, RunState, Service, ServiceKey, StackName,
+    State, Task, Timestamp, UpdateState,
 };
 
 /// The progress of a stack towards its newest revision, from best to worst. Each text names a service.
@@ -58,6 +57,14 @@ fn is_in_revision(service: &Service) -> bool {
 
 fn must_start(service: &Service, task: &Task) -> bool {
     task.is_wanted() && service.is_current(task) && *service.run_of(task.slot) == RunState::Started
+}
+
+/// How an earlier release has judged containers. A state has one only while it replays the log of that release.
+#[derive(Debug)]
+pub(crate) struct EarlierJudge {
+    pub(crate) progress: fn(&State, &Service, &Task, Timestamp) -> RolloutProgress,
+    /// See [`State::suspicion`].
+    pub(crate) suspicion: fn(&super::watch::Watch, &Task) -> Option<String>,
 }
 
 impl State {
@@ -123,7 +130,7 @@ impl State {
             .map(|newest| &newest.rollout)
         {
             Some(Rollout::Running(_)) => guard.is_none(),
-            Some(Rollout::Failed(_)) => self.supervises(),
+            Some(Rollout::Failed(_)) => true,
             _ => false,
         };
         let services = services.map(|(key, service)| match service.run {
@@ -167,11 +174,7 @@ impl State {
                     && !tasks.any(|task| task.status.phase >= Phase::Started)
             }
         };
-        self.supervises()
-            && is_recent
-            && is_due
-            && service.size() > 0
-            && self.is_changed_by_newest(key, service)
+        is_recent && is_due && service.size() > 0 && self.is_changed_by_newest(key, service)
     }
 
     /// Stopping the revision's own migration gives up on that revision. The user may also have stopped an earlier one that
@@ -188,7 +191,6 @@ impl State {
     /// Returns whether the newest revision has given a service another spec or other containers.
     pub(crate) fn is_changed_by_newest(&self, key: &ServiceKey, service: &Service) -> bool {
         let history = self.histories.get(&key.stack);
-        let history = history.filter(|_| self.cluster_version >= ClusterVersion::ANY_ORDER);
         let Some([.., before, newest]) = history.map(|history| &history.revisions[..]) else {
             return true;
         };
@@ -210,7 +212,7 @@ impl State {
     pub(crate) fn is_stopping_old(&self, stack: &StackName) -> bool {
         let stopping = self.lookup.stopping.get(stack).into_iter().flatten();
         let mut tasks = stopping.filter_map(|id| self.tasks.get(id));
-        self.has_facts() && tasks.any(|task| self.is_up(task.node))
+        tasks.any(|task| self.is_up(task.node))
     }
 
     /// Returns the services of the newest revision.
@@ -247,12 +249,9 @@ impl State {
     ) -> RolloutProgress {
         let name = &key.service;
         let tasks = || self.tasks_to_start(key, service);
-        let progress = |task: &Task| match self.has_facts() {
-            true => self.task_progress(task, now),
-            false if self.supervises() && released::is_retrying(task) => {
-                starting(name, "starting", None)
-            }
-            false => released::progress(task, self.is_migration(key, service), now),
+        let progress = |task: &Task| match self.earlier_judge {
+            Some(judge) => (judge.progress)(self, service, task, now),
+            None => self.task_progress(task, now),
         };
         let worst = tasks()
             .map(progress)
@@ -271,7 +270,7 @@ impl State {
                 .fault_free_at(CRASH_LOOP_RECOVERY_MS, now)
                 .is_none()
         };
-        let has_recovered = || self.has_facts() && is_complete() && tasks().all(is_trusted);
+        let has_recovered = || is_complete() && tasks().all(is_trusted);
         match (service.update.as_ref().map(|update| &update.state), worst) {
             (Some(UpdateState::RollingBack(_)), _) => starting(name, "rolling back", None),
             (_, failed @ RolloutProgress::Failed(_)) => failed,
@@ -352,7 +351,7 @@ impl State {
     }
 }
 
-pub(super) fn starting(
+pub(crate) fn starting(
     service: &str,
     state: &str,
     look_again: Option<Timestamp>,

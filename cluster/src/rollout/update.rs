@@ -6,7 +6,7 @@ use std::sync::Arc;
 use compose_spec::UpdateConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::{Service, ServiceSpec, Timestamp};
+use crate::{ClusterVersion, Service, ServiceSpec, Timestamp};
 
 /// An update that is running, paused or rolled back. Services without `deploy.update_config` have none: all their
 /// tasks are replaced at once.
@@ -95,7 +95,9 @@ impl crate::State {
     /// Returns whether a service's replicas are replaced in groups, and not all at once.
     pub(crate) fn has_rolling_updates(&self, service: &Service) -> bool {
         service.spec.update_config().is_some()
-            || service.size() > 1 && self.has_replica_data(&service.spec)
+            || service.size() > 1
+                && service.spec.has_data_per_replica()
+                && !self.predates(ClusterVersion::V0_5)
     }
 }
 

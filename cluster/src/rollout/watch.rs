@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::released;
 use crate::health::{Cause, Condition, Judge, Replica, Verdict};
 use crate::limits::{CRASH_LOOP_RECOVERY_MS, FOLLOW_UP_MS, REPORT_MS, WATCH_MS};
 use crate::{
@@ -34,7 +33,7 @@ pub(crate) struct Watch {
     pub(crate) period_ms: u64,
     /// The rules of the rollout, if the engine supervised it.
     pub(crate) policy: Option<RolloutPolicy>,
-    /// The restarts of containers before the watch, up to cluster version 0.4.
+    /// The restarts of containers before a watch of release 0.4. Release 0.5 cannot read a history without this field.
     pub(crate) restarts: BTreeMap<TaskId, u32>,
     /// See [`crate::Supervision::AwaitReports`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,18 +168,17 @@ impl State {
     /// Returns whether a watch has ended while the leader may not have been listening to the agents.
     #[must_use]
     pub fn may_have_missed_reports(&self, stack: &StackName, now: Timestamp) -> bool {
-        self.has_facts()
-            && self.watch_of(stack).is_some_and(|watch| {
-                watch.reports_due_at.is_none() && now.ms_since(watch.end()) > REPORT_MS
-            })
+        self.watch_of(stack).is_some_and(|watch| {
+            watch.reports_due_at.is_none() && now.ms_since(watch.end()) > REPORT_MS
+        })
     }
 
     /// Returns why a revision should count as failed although its watch is cut short.
     pub(crate) fn suspicion(&self, stack: &StackName, now: Timestamp) -> Option<String> {
         let watch = self.watch_of(stack)?;
         self.watched_tasks(stack, now).find_map(|task| {
-            if !self.has_facts() {
-                return released::suspicion(watch, task);
+            if let Some(judge) = self.earlier_judge {
+                return (judge.suspicion)(watch, task);
             }
             let replica = self.replica(task).as_evidence(watch.since);
             replica.followed_until(watch, watch.end())?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose_spec::Route;
 
 use super::Issued;
-use crate::{ClusterVersion, State};
+use crate::State;
 
 /// Returns the wildcard whose certificate is valid for a host.
 #[must_use]
@@ -24,10 +24,7 @@ impl State {
         let brought = BTreeSet::from_iter(brought.map(|route| &route.host));
         let hosts = BTreeSet::from_iter(self.secure_routes().map(|route| &route.host));
         let is_covered = |host: &str| {
-            let wildcard = wildcard_of(host).filter(|name| hosts.contains(name));
-            // An earlier manager would order the certificates that this one skips.
-            let is_known = self.cluster_version >= ClusterVersion::ROUTE_OPTIONS;
-            let Some(wildcard) = wildcard.filter(|_| is_known) else {
+            let Some(wildcard) = wildcard_of(host).filter(|name| hosts.contains(name)) else {
                 return false;
             };
             // A host keeps renewing its certificate until the same authority has issued the wildcard's.

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use compose_spec::Route;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 pub use self::coverage::wildcard_of;
 pub use self::orders::{Orders, Served, Target};
@@ -193,18 +192,6 @@ impl Settings {
             .chain(self.front.health_port)
             .collect()
     }
-
-    /// Returns whether one of the settings needs [`crate::ClusterVersion::ROUTE_OPTIONS`].
-    pub(crate) fn has_options(&self) -> bool {
-        let acme = [
-            &self.acme.profile,
-            &self.acme.eab_key_id,
-            &self.acme.eab_secret,
-        ];
-        !crate::is_default(&self.front)
-            || self.subnet.is_some()
-            || acme.iter().any(|text| !text.is_empty())
-    }
 }
 
 impl AcmeSettings {
@@ -285,32 +272,6 @@ impl ServiceSpec {
     pub fn has_routes(&self) -> bool {
         // A worker must not get the requests for a name, or a certificate, by bringing a stack.
         self.marks.route_secrets.is_some() && self.one_off.is_none() && self.brought_by().is_none()
-    }
-
-    /// Returns whether a route has a key or a protocol that needs [`crate::ClusterVersion::ROUTE_OPTIONS`]. Earlier
-    /// releases refuse such a key even with its default value.
-    pub(crate) fn has_route_options(&self) -> bool {
-        let list = self
-            .compose
-            .extensions
-            .0
-            .get("x-routes")
-            .and_then(Value::as_array);
-        let has_option = |route: &Value| {
-            let keys = [
-                "exact",
-                "tls",
-                "sticky",
-                "max_body_size",
-                "cors",
-                "compress",
-                "rate_limit",
-                "rewrite",
-                "takeover",
-            ];
-            keys.iter().any(|key| route.get(key).is_some()) || route["protocol"] == "https"
-        };
-        self.has_routes() && list.is_some_and(|routes| routes.iter().any(has_option))
     }
 
     /// Returns the routes, with digests or the keys of external secrets in place of the names of secrets.

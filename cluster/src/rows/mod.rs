@@ -1,10 +1,12 @@
-//! The state as rows: one for each object, with a key and a value in JSON. Disks, snapshots and backups hold rows.
+//! The state as rows: one for each object, with a key and a value in JSON. The log, disks, snapshots and backups hold
+//! rows.
 //!
 //! Each service spec has a row under its hash, and other rows contain only that hash. The row `head` contains a
 //! checksum of all others.
 //!
 //! Invariant: equal states have equal rows, whichever changes have led to them.
 
+mod events;
 mod read;
 mod table;
 mod write;
@@ -18,8 +20,8 @@ use sha2::{Digest, Sha256};
 pub use self::read::RowsError;
 pub use self::table::Table;
 use crate::{
-    History, NetworkName, NodeId, Service, ServiceKey, ServiceSpec, SpecId, StackName, TaskId,
-    Version, VolumeName,
+    ClusterVersion, History, NetworkName, NodeId, Service, ServiceKey, ServiceSpec, SpecId,
+    StackName, TaskId, Timestamp, Version, VolumeName, json,
 };
 
 /// A sequence of rows. Each key and each value follows its length: four bytes, little-endian. In a sequence of changes,
@@ -49,6 +51,20 @@ impl Rows {
         std::iter::from_fn(move || Some((next()?, next()?)))
     }
 
+    /// Returns the release that has written the rows of a whole state, unless it is a later one than this program.
+    pub(crate) fn release(&self) -> Result<ClusterVersion, RowsError> {
+        let release = match self.get(&json(&Key::Release)) {
+            Some(value) => serde_json::from_slice(value)?,
+            None => ClusterVersion::FIRST,
+        };
+        release.check_known()?;
+        Ok(release)
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.iter().find(|row| row.0 == key).map(|row| row.1)
+    }
+
     /// Returns the rows after these changes, in the order of their keys.
     #[must_use]
     pub fn with(&self, changes: &Self) -> Self {
@@ -61,20 +77,25 @@ impl Rows {
     }
 }
 
-/// The checksums of the rows that were read or written so far. They show which rows a change has affected.
-#[derive(Debug, Default)]
+/// The checksums of the rows that a state was built from, and the specs that they refer to.
+#[derive(Clone, Debug, Default)]
 pub struct KnownRows {
     rows: BTreeMap<Box<[u8]>, KnownRow>,
-    /// The number of references to each spec.
-    specs: BTreeMap<SpecId, usize>,
+    specs: BTreeMap<SpecId, KnownSpec>,
     /// The sum of all checksums, which does not depend on their order.
     sum: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct KnownRow {
     checksum: u64,
     specs: Box<[SpecId]>,
+}
+
+#[derive(Clone, Debug)]
+struct KnownSpec {
+    spec: Arc<ServiceSpec>,
+    references: usize,
 }
 
 impl KnownRows {
@@ -84,18 +105,9 @@ impl KnownRows {
         self.sum
     }
 
-    fn add(&mut self, key: &[u8], checksum: u64, specs: Vec<SpecId>) {
-        self.sum = self.sum.wrapping_add(checksum);
-        for id in &specs {
-            *self.specs.entry(id.clone()).or_default() += 1;
-        }
-        self.rows.insert(
-            key.into(),
-            KnownRow {
-                checksum,
-                specs: specs.into(),
-            },
-        );
+    /// Returns the checksum of a row, or 0 if it does not exist.
+    fn checksum_of(&self, key: &[u8]) -> u64 {
+        self.rows.get(key).map_or(0, |row| row.checksum)
     }
 }
 
@@ -103,9 +115,9 @@ impl KnownRows {
 #[serde(rename_all = "snake_case")]
 enum Key {
     Head,
-    /// Absent in the first version. orc 0.1 quotes the stored name when it refuses the rows.
+    /// See [`Rows::release`]. orc 0.1 lacks this row, and quotes its name when it refuses the rows.
     #[serde(rename = "needs_newer_orc")]
-    ClusterVersion,
+    Release,
     Counters,
     Cluster,
     Spec(SpecId),
@@ -138,6 +150,7 @@ enum Key {
     Detection,
     Rights(StackName),
     VolumeMarks(VolumeName),
+    Request(Version),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -145,6 +158,10 @@ struct Counters {
     index: Version,
     salt: u64,
     task_count: u64,
+    #[serde(default)]
+    changed_at: Timestamp,
+    #[serde(default)]
+    cluster_version: ClusterVersion,
 }
 
 /// An object with several specs. Its row has their hashes, followed by the object with empty specs.
@@ -166,7 +183,11 @@ impl HasSpecs for History {
     }
 }
 
+/// Returns the checksum of a row. A removed row has the checksum 0.
 fn checksum(key: &[u8], value: &[u8]) -> u64 {
+    if value.is_empty() {
+        return 0;
+    }
     let digest = Sha256::new()
         .chain_update(key)
         .chain_update(value)

@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-/// A map whose entries are stored as rows. Each mutable access records its key, so no change can miss the disk.
+/// A map whose entries are stored as rows. Each mutable access records its key, so no change can miss the log.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Table<K: Ord, V> {
@@ -91,9 +91,17 @@ impl<K: Ord + Clone, V> Table<K, V> {
         }
     }
 
-    /// Returns the map for entries that come from the disk, and need not be written again.
+    /// Returns the map for entries that come from rows, and need not be written again.
     pub(super) fn unrecorded(&mut self) -> &mut BTreeMap<K, V> {
         &mut self.entries
+    }
+
+    /// Adds, replaces or removes an entry that comes from a row. Returns the previous value.
+    pub(super) fn load(&mut self, key: K, value: Option<V>) -> Option<V> {
+        match value {
+            Some(value) => self.entries.insert(key, value),
+            None => self.entries.remove(&key),
+        }
     }
 }
 

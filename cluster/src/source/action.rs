@@ -90,31 +90,4 @@ impl SourceAction {
             _ => Vec::new(),
         }
     }
-
-    /// Returns whether it needs [`crate::ClusterVersion::PREVIEWS`].
-    pub(crate) fn concerns_previews(&self) -> bool {
-        match self {
-            Self::SetPreviews(_) | Self::Branches { .. } | Self::UpdatePreviews => true,
-            Self::Read {
-                stacks: Ok(read), ..
-            } => read.changed.values().any(|stack| stack.previews.is_some()),
-            _ => false,
-        }
-    }
-
-    /// Returns whether it has fields that need [`crate::ClusterVersion::DATA`].
-    pub(crate) fn has_secret_values(&self) -> bool {
-        match self {
-            Self::Follow(SourceSettings {
-                secret_env,
-                credentials,
-                ..
-            }) => {
-                !secret_env.is_empty()
-                    || credentials.age_key.is_some()
-                    || credentials.signers.is_some()
-            }
-            other => !other.digests().is_empty(),
-        }
-    }
 }

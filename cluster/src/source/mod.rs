@@ -11,7 +11,7 @@ mod preview_plan;
 mod preview_tests;
 mod rollout;
 mod settings;
-mod sync;
+pub(crate) mod sync;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -224,13 +224,12 @@ pub struct Retry {
 
 impl Source {
     /// Lets resumed stacks try their commit at once, because the user may have just removed the obstacle.
-    pub(crate) fn retry_resumed(&mut self, action: &SourceAction, version: crate::ClusterVersion) {
+    pub(crate) fn retry_resumed(&mut self, action: &SourceAction) {
         let SourceAction::Resume(only) = action else {
             return;
         };
         for (name, stack) in &mut self.stacks {
-            let is_resumed = only.as_ref().is_none_or(|only| only == name);
-            if is_resumed && version >= crate::ClusterVersion::DATA_CHECKS {
+            if only.as_ref().is_none_or(|only| only == name) {
                 stack.rejection = None;
             }
         }

@@ -7,7 +7,6 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::ClusterVersion;
 use crate::attributes::permitted;
 
 /// The right to use an object that a stack or a source does not own. Users write it as `KIND:NAME`.
@@ -141,15 +140,6 @@ impl Permit {
             Kind::Path => format!("the host path `{}`", self.path().0.display()),
             Kind::Log => format!("the log collector `{}`", self.name),
             kind => format!("{kind} `{}`", self.name),
-        }
-    }
-
-    pub(crate) fn needed_version(&self) -> ClusterVersion {
-        match self.kind {
-            Kind::Path | Kind::Log => ClusterVersion::STACK_RIGHTS,
-            Kind::Image | Kind::Domain if self.name.contains('*') => ClusterVersion::STACK_RIGHTS,
-            Kind::Port | Kind::Host | Kind::Build => ClusterVersion::ROLES,
-            _ => ClusterVersion::BOUNDARIES,
         }
     }
 

@@ -17,7 +17,7 @@ use super::{
     PREVIEW_VARIABLE, Permit, Preview, PreviewEnd, Source, SourceCredentials, SourceSettings,
     SyncDecision, SyncStep,
 };
-use crate::{ClusterVersion, StackName, State, Timestamp, limits};
+use crate::{StackName, State, Timestamp, limits};
 
 /// Branches that a message about skipped previews names.
 const NAMED_BRANCHES: usize = 3;
@@ -146,12 +146,10 @@ impl State {
             ..old.clone()
         };
         // A new or shorter `expire` may be a mistake, so it removes the preview but does not delete its volumes.
-        if self.cluster_version >= ClusterVersion::PREVIEW_TOOLS {
-            let both = old.rule.expire.zip(new.rule.expire);
-            new.rule.expire = both.map(|(old, new)| old.max(new));
-            if new.end == Some(PreviewEnd::Expired) {
-                new.rule.deletes_volumes &= end_of(source, old, Some(&new.rule)).is_some();
-            }
+        let both = old.rule.expire.zip(new.rule.expire);
+        new.rule.expire = both.map(|(old, new)| old.max(new));
+        if new.end == Some(PreviewEnd::Expired) {
+            new.rule.deletes_volumes &= end_of(source, old, Some(&new.rule)).is_some();
         }
         new
     }
@@ -164,11 +162,8 @@ impl State {
 
     /// A preview's build and data could take the rest of a disk that production needs.
     fn node_with_full_disk(&self) -> Option<&str> {
-        let mut nodes = self
-            .nodes
+        self.nodes
             .values()
-            .filter(|_| self.cluster_version >= ClusterVersion::MEMORY_REPORTS);
-        nodes
             .find(|node| self.is_low_on_disk(node.id) && self.is_up(node.id))
             .map(|node| node.name())
     }

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    ApplyStack, Change, ChangeKind, ClusterVersion, FileDigests, Forgotten, Refusal,
-    RevisionOrigin, ServiceKey, StackSpec, State,
+    ApplyStack, Change, ChangeKind, FileDigests, Forgotten, Refusal, RevisionOrigin, ServiceKey,
+    StackSpec, State,
 };
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -41,7 +41,6 @@ impl Bench {
             now: Timestamp(0),
             rule: Some(rule),
         };
-        bench.state.cluster_version = ClusterVersion::CURRENT;
         bench.act("infra", SourceAction::Follow(SourceSettings::default()));
         bench.push_main();
         bench
@@ -512,30 +511,6 @@ fn a_preview_cannot_use_what_production_or_another_preview_has() {
         json!({"x-backup": {"to": "offsite", "schedule": "0 * * * *"}}),
     ] {
         check(web(attributes), "a preview cannot have");
-    }
-}
-
-#[test]
-fn previews_wait_until_all_nodes_know_them() {
-    let mut bench = Bench::new(|_| {});
-    bench.state.cluster_version = ClusterVersion(0, 3);
-    let definition = Definition {
-        previews: bench.rule.clone().map(Box::new),
-        ..Definition::default()
-    };
-    let stacks = Ok(([(shop(), definition)].into(), false));
-    for action in [
-        Source::default().read(Commit::default(), stacks),
-        SourceAction::SetPreviews(PreviewSettings::default()),
-        SourceAction::UpdatePreviews,
-    ] {
-        let (name, action) = ("infra".to_owned(), Box::new(action));
-        assert!(
-            bench
-                .state
-                .check_change(&ChangeKind::SetSource { name, action })
-                .is_err()
-        );
     }
 }
 

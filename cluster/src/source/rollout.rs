@@ -7,8 +7,7 @@ use crate::{Guard, Rollout, RolloutProgress, StackName, State, Timestamp};
 impl State {
     /// Describes a service whose only containers are on nodes that are down. Their last statuses still say that they run.
     fn stranded_service(&self, name: &StackName) -> Option<String> {
-        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
-        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        let mut services = self.services_of_revision(name);
         services.find_map(|(key, service)| {
             let mut tasks = self.tasks_to_start(&key, service).peekable();
             let node = self.name_of_node(tasks.peek()?.node)?;
@@ -19,8 +18,7 @@ impl State {
 
     /// Describes a service that cannot start before a node returns, or its data is restored.
     fn service_without_data(&self, name: &StackName) -> Option<String> {
-        let is_tracked = self.cluster_version >= crate::ClusterVersion::LOST_NODES;
-        let mut services = self.services_of_revision(name).filter(|_| is_tracked);
+        let mut services = self.services_of_revision(name);
         services.find_map(|(key, service)| {
             let reason = self.data_wait(&key, service)?;
             let is_waiting = service.started_slots().count()
@@ -37,7 +35,7 @@ impl State {
         if let Some(reason) = self.stranded_service(name) {
             return Status::new(SyncState::Unhealthy, reason);
         }
-        let Some((reason, until)) = self.instability(name, now).filter(|_| self.has_facts()) else {
+        let Some((reason, until)) = self.instability(name, now) else {
             return Status::new(SyncState::Healthy, "");
         };
         // The watch will tell a rough start from a bad release.
@@ -120,7 +118,7 @@ impl State {
                 }
             }
             // The watch starts them again, and then judges them.
-            progress if self.has_facts() && self.victims(name, now).next().is_some() => {
+            progress if self.victims(name, now).next().is_some() => {
                 Status::new(SyncState::Updating, progress.reason())
             }
             progress => Status {

@@ -215,8 +215,7 @@ impl State {
     fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
         let stacks = std::iter::once(name).chain(&stack.definition.depends_on);
         let mut jobs = stacks.flat_map(|name| self.jobs_of(name));
-        let (job, _) =
-            jobs.find(|(job, _)| self.has_facts() && self.is_being_restored(&job.service))?;
+        let (job, _) = jobs.find(|(job, _)| self.is_being_restored(&job.service))?;
         Some(Status {
             is_progressing: true,
             ..Status::new(
@@ -228,7 +227,7 @@ impl State {
 
     /// Returns the state of a stack without regard to its dependencies. A suspended stack that matches the commit does
     /// not hold up others.
-    fn own_status(
+    pub(crate) fn own_status(
         &self,
         source: &Source,
         name: &StackName,

@@ -229,7 +229,6 @@ fn other_inputs_with_the_same_spec_do_not_end_a_rollback() {
         ("ay", 1_000, false, ""),
     ] {
         let mut bench = Bench::new("a1");
-        bench.state.cluster_version = ClusterVersion::CURRENT;
         bench.push("ax");
         bench.apply("a", "x").unwrap();
         bench.fail("a");
@@ -361,7 +360,6 @@ fn forwarded_manual_changes() -> Vec<ChangeKind> {
 fn a_forwarded_manual_change_needs_a_suspension() {
     for request in forwarded_manual_changes() {
         let mut bench = Bench::new("a1");
-        bench.state.cluster_version = ClusterVersion::FORWARDED_REQUESTS;
         let refusal = bench.change(request.clone()).unwrap_err();
         assert!(refusal.hint().unwrap().contains("--override"), "{refusal}");
         bench.act(SourceAction::Suspend(None, Suspension::default()));
@@ -372,19 +370,9 @@ fn a_forwarded_manual_change_needs_a_suspension() {
 }
 
 #[test]
-fn only_the_leader_refuses_a_forwarded_manual_change_during_an_upgrade() {
-    for request in forwarded_manual_changes() {
-        let mut bench = Bench::new("a1");
-        bench.state.cluster_version = ClusterVersion(0, 2);
-        bench.state.check_forwarded(&request).unwrap_err();
-        bench.change(request).expect("orc 0.2 applies it, too");
-    }
-}
-
-#[test]
 fn a_new_cluster_version_applies_the_commit_again() {
     let mut bench = Bench::new("a1");
-    bench.state.cluster_version = ClusterVersion(0, 3);
+    bench.state.cluster_version = ClusterVersion::PREVIOUS;
     assert_eq!(bench.converge(), "");
     bench
         .change(ChangeKind::RaiseVersion(ClusterVersion::CURRENT))

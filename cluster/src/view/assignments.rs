@@ -161,7 +161,7 @@ impl State {
             control: node.description.control?,
             data: node.description.data?,
             link: Some(link).filter(|link| link.key.is_some() || link.encrypts_all),
-            forwards_probes: node.release() >= crate::ClusterVersion::HOSTS,
+            forwards_probes: true,
         })
     }
 

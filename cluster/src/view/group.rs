@@ -20,7 +20,7 @@ pub struct GroupView {
     pub members: BTreeMap<NodeId, MemberView>,
     /// The managers that do not answer, each with the time of its last answer.
     pub silent: BTreeMap<NodeId, Timestamp>,
-    /// The managers that cannot write their log, each with the reason.
+    /// The managers that answer but take no part in this one's decisions, each with the reason.
     pub problems: BTreeMap<NodeId, String>,
     /// The address of a manager with a higher epoch. This manager takes no part in decisions then.
     pub recovered_at: Option<SocketAddr>,
@@ -42,7 +42,7 @@ pub struct MemberView {
 pub enum ManagerFault {
     /// It has no space for its log.
     DiskFull,
-    /// Its checksum differs from the majority's.
+    /// An entry of the log does not fit its state.
     WrongState,
     /// It lacks entries that it has confirmed to the leader.
     LostEntries,
@@ -52,6 +52,10 @@ pub enum ManagerFault {
     Diverged,
     /// It refuses the manager that reports this, as a node outside its cluster.
     RefusesThisManager,
+    /// It runs an earlier release than the manager that reports this.
+    EarlierRelease,
+    /// It runs a later release than the manager that reports this.
+    LaterRelease,
 }
 
 impl ManagerFault {
@@ -68,6 +72,8 @@ impl ManagerFault {
             Self::Diverged => {
                 "has changes that the leader lacks; a manager's disk was probably restored from a snapshot"
             }
+            Self::EarlierRelease => "runs an earlier release of orc, and must be upgraded, too",
+            Self::LaterRelease => "runs a later release of orc; upgrade the other managers, too",
             Self::RefusesThisManager => "does not know this manager",
         }
     }
@@ -122,6 +128,55 @@ impl GroupView {
         !self.silent.contains_key(&node) && !self.problems.contains_key(&node)
     }
 
+    /// Returns whether a manager runs another release than this one. They then treat each other as unreachable.
+    #[must_use]
+    pub fn has_other_release(&self, node: NodeId) -> bool {
+        self.has_fault(node, ManagerFault::EarlierRelease)
+            || self.has_fault(node, ManagerFault::LaterRelease)
+    }
+
+    fn has_fault(&self, node: NodeId, fault: ManagerFault) -> bool {
+        self.problems
+            .get(&node)
+            .is_some_and(|text| text == fault.text())
+    }
+
+    /// Returns whether most voters run another release than this manager, and so decide without it.
+    #[must_use]
+    pub fn is_led_by_other_release(&self) -> bool {
+        let others = self.voters().filter(|node| self.has_other_release(*node));
+        others.count() * 2 > self.voters().count()
+    }
+
+    /// Describes an upgrade in which the managers run different releases.
+    #[must_use]
+    pub fn upgrade_in_progress(&self) -> Option<String> {
+        let members = || self.members.keys().copied();
+        let is_upgraded = |node: &NodeId| match members()
+            .any(|node| self.has_fault(node, ManagerFault::LaterRelease))
+        {
+            true => self.has_other_release(*node),
+            false => !self.has_other_release(*node) && !self.silent.contains_key(node),
+        };
+        members().find(|node| self.has_other_release(*node))?;
+        let (upgraded, others): (Vec<_>, Vec<_>) = members().partition(is_upgraded);
+        let votes = self.voters().filter(is_upgraded).count();
+        let (upgraded, others) = (self.names(upgraded), self.names(others));
+        Some(
+            match (self.voters().count() / 2 + 1).saturating_sub(votes) {
+                0 => format!(
+                    "the upgraded managers ({upgraded}) decide, and the others ({others}) rejoin after their upgrade"
+                ),
+                1 => format!(
+                    "the upgraded managers ({upgraded}) take over from the others ({others}) after the upgrade of one more voter"
+                ),
+                count => format!(
+                    "the upgraded managers ({upgraded}) take over from the others ({others}) after the upgrade of {count} more voters"
+                ),
+            },
+        )
+    }
+
     /// Returns whether the group has a leader, and as many voters as its members allow.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -148,10 +203,7 @@ impl GroupView {
     /// Returns the names of the voters that no longer count this manager as a member, if they are enough to be believed.
     #[must_use]
     pub fn removed_according_to(&self) -> Option<String> {
-        let refuses = |node: &NodeId| {
-            let problem = self.problems.get(node);
-            problem.is_some_and(|text| text == ManagerFault::RefusesThisManager.text())
-        };
+        let refuses = |node: &NodeId| self.has_fault(*node, ManagerFault::RefusesThisManager);
         let refusing = Vec::from_iter(self.voters().filter(refuses));
         // A minority may merely have been offline when this one joined.
         let is_removed = !refusing.is_empty() && refusing.len() * 2 >= self.voters().count();
@@ -179,6 +231,13 @@ impl GroupView {
                     "according to {others}, this manager was removed from the cluster"
                 ),
                 hint: Some("run `orc leave --force` on it, and join again".to_owned()),
+            });
+        }
+        if self.is_led_by_other_release() {
+            let others = self.names(self.voters().filter(|node| self.has_other_release(*node)));
+            return Err(Refusal::Conflict {
+                message: format!("this manager waits for the end of an upgrade, because most voters ({others}) run another release"),
+                hint: Some("containers keep running; upgrade the remaining managers, or run the command on one of those voters".to_owned()),
             });
         }
         let silent = failed
@@ -272,6 +331,32 @@ mod tests {
         check(
             "vvVVV",
             "no quorum, n3, n4 and n5 are silent since 14:02 UTC",
+        );
+    }
+
+    #[test]
+    fn each_manager_describes_an_upgrade_in_the_same_way() {
+        let seen = |letters, fault: ManagerFault, others: &[u64]| {
+            let mut group = group(letters);
+            let problems = others
+                .iter()
+                .map(|id| (NodeId(*id), fault.text().to_owned()));
+            group.problems.extend(problems);
+            (
+                group.upgrade_in_progress().unwrap_or_default(),
+                group.check_quorum().is_ok(),
+            )
+        };
+        let (earlier, later) = (ManagerFault::EarlierRelease, ManagerFault::LaterRelease);
+        let waiting = "the upgraded managers (n1) take over from the others (n2 and n3) after the upgrade of one more voter";
+        assert_eq!(seen("vvv", earlier, &[2, 3]), (waiting.to_owned(), false));
+        assert_eq!(seen("vvv", later, &[1]), (waiting.to_owned(), true));
+        let decided = "the upgraded managers (n1 and n2) decide, and the others (n3) rejoin after their upgrade";
+        assert_eq!(seen("vvv", earlier, &[3]), (decided.to_owned(), true));
+        assert_eq!(seen("vvv", later, &[1, 2]), (decided.to_owned(), false));
+        assert_eq!(
+            seen("vvv", ManagerFault::DiskFull, &[3]),
+            (String::new(), true)
         );
     }
 

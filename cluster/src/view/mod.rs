@@ -66,10 +66,10 @@ pub struct NodeAddresses {
     pub control: SocketAddr,
     /// The address for the packets of containers (UDP).
     pub data: SocketAddr,
-    /// `None` until the cluster has [`crate::ClusterVersion::ENCRYPTION`].
+    /// `None` if the node has no key, and the cluster is not encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<NodeLink>,
-    /// Whether the node's release answers probes that pass its firewall like container traffic.
+    /// Always true. Agents of release 0.5 send other probes without it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub forwards_probes: bool,
 }
@@ -295,8 +295,8 @@ pub struct Blocked {
     pub wait: Wait,
 }
 
-/// Everything that is waiting, according to the scheduler's last check of each service. Only the leader has it; it is
-/// not replicated.
+/// Everything that is waiting, according to the scheduler's last check of each service. Each manager works it out
+/// from its own state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waits(BTreeMap<ServiceKey, Vec<Blocked>>);
 
@@ -319,6 +319,11 @@ impl Waits {
             }
         }
         news
+    }
+
+    /// Returns the services in which something is waiting.
+    pub fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.0.keys()
     }
 
     /// Returns what is waiting in a service.

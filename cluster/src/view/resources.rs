@@ -151,9 +151,8 @@ impl State {
 
     /// Returns the services that use the content of a secret or config.
     pub(crate) fn users_of_file(&self, key: &str, file: &StoredFile) -> Vec<ServiceKey> {
-        let compares_keys = self.cluster_version >= crate::ClusterVersion::FILE_USERS;
         let uses = |stack: &StackName, service: &Service| {
-            let external = service.spec.external.as_deref().filter(|_| compares_keys);
+            let external = service.spec.external.as_deref();
             let keys = external.map_or(&[][..], |external| &external.keys);
             let mut files = service.spec.files.iter().enumerate();
             // orc 0.1 has stored no keys, so only the content identifies its files.

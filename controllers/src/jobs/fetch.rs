@@ -6,7 +6,7 @@ use api::node::ImageBytes;
 use api::now;
 use backup::{Restic, Running};
 use cluster::jobs::{Mark, Repository, Snapshot};
-use cluster::{State, Timestamp, stable_hash};
+use cluster::{State, Timestamp};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -141,7 +141,7 @@ impl Jobs {
     }
 }
 
-/// Returns the file of a state whose site neither removes the backups of its original, nor acts in its place in a drill.
+/// Returns the file of a state whose site does not act in its original's place in a drill.
 fn detach_from_original(
     file: &[u8],
     location: &str,
@@ -153,12 +153,6 @@ fn detach_from_original(
     let key = String::from_utf8_lossy(parts.next().unwrap_or_default());
     let mut backup = manager::Backup::decrypt(&key, parts.next().unwrap_or_default())
         .map_err(|error| format!("cannot read the saved state: {error}"))?;
-    // A newer state gets its series with the restore itself. No old node will rejoin this one.
-    if backup.state.cluster_version < cluster::ClusterVersion::CHECKED_BACKUPS {
-        backup
-            .state
-            .begin_series(stable_hash(manager::Backup::new_key().bytes()));
-    }
     if is_drill {
         backup.state.begin_drill(now());
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use api::convert::to_json;
+use cluster::State;
 use cluster::jobs::{Action, JobKey, Repository, Step, Target};
-use cluster::{ClusterVersion, State};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -92,10 +92,7 @@ impl Jobs {
         names: BTreeSet<String>,
     ) -> Result<Vec<String>, Status> {
         let nodes = |state: &State| {
-            let up = state
-                .nodes
-                .values()
-                .filter(|node| state.is_up(node.id) && node.release() >= ClusterVersion::JOBS);
+            let up = state.nodes.values().filter(|node| state.is_up(node.id));
             let name = |node: &cluster::Node| {
                 state
                     .cluster

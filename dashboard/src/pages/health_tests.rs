@@ -4,9 +4,8 @@
 use cluster::convergence::{Convergence, Goal, convergence};
 use cluster::problems::Survey;
 use cluster::{
-    ApplyStack, Change, ChangeKind, CheckResult, ClusterVersion, ContainerState, ContainerStatus,
-    Exit, Gate, NodeDescription, NodeId, Rollout, SentSignal, StackName, StackSpec, State,
-    UpdateState,
+    ApplyStack, Change, ChangeKind, CheckResult, ContainerState, ContainerStatus, Exit, Gate,
+    NodeDescription, NodeId, Rollout, SentSignal, StackName, StackSpec, State, UpdateState,
 };
 use serde_json::{Value, json};
 
@@ -73,7 +72,6 @@ impl Shop {
             state: State::new(),
             now: Timestamp(1_000),
         };
-        shop.state.cluster_version = ClusterVersion::CURRENT;
         let description = NodeDescription::default();
         shop.apply(ChangeKind::PutNode {
             node: NodeId(1),

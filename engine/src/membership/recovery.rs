@@ -117,7 +117,11 @@ impl MembershipService {
             let hint = format!("run `orc join {address}`");
             return Err(Refused::new("it was recovered on another node", &hint));
         }
-        let (_, changed_at) = state.newest().await?;
+        if view.is_led_by_other_release() {
+            let reason = "most managers respond, and run another release".to_owned();
+            return Err(Refused::new(reason, "finish the upgrade instead"));
+        }
+        let changed_at = state.newest().await?.changed_at;
         let epoch = match dry_run {
             true => view.epoch,
             false => state.recover().await?,
@@ -135,7 +139,7 @@ impl MembershipService {
             .state
             .as_ref()
             .ok_or_else(|| "the manager is not running".to_owned())?;
-        let (state, _) = own.newest().await?;
+        let state = own.newest().await?;
         let stacks = state.stacks.keys().filter(|name| !name.is_standalone());
         let found: Vec<String> = (stacks.map(|name| format!("stack `{name}`")))
             .chain(state.volumes.keys().map(|name| format!("volume `{name}`")))

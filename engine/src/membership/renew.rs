@@ -14,7 +14,7 @@ use api::managers::{CertificateReport, RenewRequest};
 use api::now;
 use api::pki::NodeKey;
 use api::{Identity, tls};
-use cluster::{ClusterVersion, Generation, Role};
+use cluster::{Generation, Role};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -118,16 +118,12 @@ impl Renewer {
     }
 }
 
-/// Reports each certificate to the leader, as soon as the version of the cluster can store that.
+/// Reports each certificate to the leader.
 pub(crate) async fn report_certificates(uplink: Uplink, manager: Channel) {
     let (mut identities, mut rosters) = (uplink.identity.subscribe(), uplink.roster.subscribe());
     let mut failures = 0;
     // The waits cannot fail: `uplink` has the senders.
-    while rosters
-        .wait_for(|roster| roster.cluster_version >= ClusterVersion::CERTIFICATES)
-        .await
-        .is_ok()
-    {
+    loop {
         let status_json = to_json(&identities.borrow_and_update().status());
         let mut leader = api::roster_client(manager.clone());
         if leader

@@ -1,6 +1,6 @@
 //! Brings the data directory to the format of this release, before the services open anything in it.
 //!
-//! Format 2 needs no migration: its state gets new fields only when [`ClusterVersion`] rises.
+//! The manager migrates the state in format 2 itself, because the managers of a cluster must agree on the result.
 
 mod format_1;
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use cluster::view::{ManagerFault, MemberView, Waits};
-use cluster::{ChangeKind, ManagersAction, NodeId, State, Timestamp, Touched};
+use cluster::{ChangeKind, ManagersAction, NodeId, Timestamp, Touched};
 
 use super::batch::Origin;
 use super::io::{Failure, Output};
 use super::members::Members;
-use super::stored::changes_of;
 use super::{ManagerCore, fail_requests};
 use crate::limits::ELECTION_TICKS;
 
@@ -63,23 +62,6 @@ impl ManagerCore {
         self.members().all().map(view).collect()
     }
 
-    /// Returns the state after the whole log, and the time of its last change. A recovery needs entries that this
-    /// manager does not know to be committed, because the leader may have acknowledged them.
-    ///
-    /// # Errors
-    /// An entry cannot be read.
-    pub fn newest_state(&self) -> Result<(State, Timestamp), serde_json::Error> {
-        let (mut state, mut changed_at) = (self.state.clone(), self.changed_at);
-        for entry in self.group.unapplied() {
-            for change in changes_of(&entry)? {
-                changed_at = change.at;
-                // The leader has refused the same changes.
-                let _ = state.apply(change);
-            }
-        }
-        Ok((state, changed_at))
-    }
-
     /// Returns the index of the last entry that the state and the members include.
     #[must_use]
     pub fn applied(&self) -> u64 {
@@ -89,7 +71,7 @@ impl ManagerCore {
     /// Returns whether the state includes all entries from before the start. The last ones must be committed again.
     #[must_use]
     pub fn has_replayed_log(&self) -> bool {
-        self.group.has_replayed_log()
+        self.group.has_replayed_log() && !self.awaits_migration() && !self.has_wrong_state()
     }
 
     /// Makes the members of the group match the managers in the state, one step at a time.
@@ -115,16 +97,14 @@ impl ManagerCore {
     }
 
     pub(super) fn update_leadership(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let is_leading = self.group.is_ready_to_lead();
+        let is_leading = self.group.is_ready_to_lead() && !self.awaits_migration();
         if is_leading && !self.is_leading {
             self.decide_everything();
             self.liveness.start_grace_period(&self.state, now);
         }
         if !self.group.is_leader() {
-            if let Some(proposal) = self.in_flight.take() {
-                fail_requests(proposal.origins, &Failure::Unconfirmed, out);
-            }
-            fail_requests(self.queue.take_origins(), &Failure::NotLeader, out);
+            self.discard_draft(out);
+            fail_requests(self.queue.take_requests(), &Failure::NotLeader, out);
             self.liveness.clear();
             self.reports = Default::default();
             out.extend(self.sessions.close_all().map(Output::EndSession));

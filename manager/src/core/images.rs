@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{ClusterVersion, Event, ImageOrders, NodeId, State, Timestamp};
+use cluster::{Event, ImageOrders, NodeId, State, Timestamp};
 
 use crate::limits::{HEAD_START_MS, PLANNED_PER_MS};
 
@@ -69,9 +69,6 @@ impl Orders {
             return Vec::new();
         }
         (self.is_outdated, self.outdated_at) = (false, None);
-        if state.cluster_version < ClusterVersion::LOST_NODES {
-            return Vec::new();
-        }
         let mut orders = scheduler::Images::of(state).orders();
         // An empty order matters only to a node that has something to give up.
         orders.retain(|node, own| !cluster::is_default(own) || state.stores.contains_key(node));

@@ -34,6 +34,8 @@ pub enum Input {
     Peer(PeerMessage),
     /// A message could not be sent to this manager.
     Unreachable(u64),
+    /// The manager on this node runs another release, so it gets and sends no messages.
+    OtherRelease(NodeId),
     /// A message with a snapshot was sent to a manager, or got lost.
     SnapshotSent {
         /// The receiver.

@@ -191,8 +191,8 @@ impl Storage for Log {
     }
 
     /// Returns the snapshot for a follower, or requests a newer one. A follower refuses a snapshot that does not list it.
-    fn snapshot(&self, request_index: u64, _: u64) -> raft::Result<RaftSnapshot> {
-        if self.saved.index >= request_index && members_in(&self.saved) == self.members {
+    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<RaftSnapshot> {
+        if self.saved.index >= request_index && members_in(&self.saved).all().any(|id| id == to) {
             return Ok(snapshot_to_raft(self.saved.clone()));
         }
         self.wanted.set(true);

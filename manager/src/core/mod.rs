@@ -4,16 +4,19 @@
 //! [`Output::WakeAt`], and a seed replaces raft's random numbers.
 //!
 //! Invariant: a request succeeds only after its change is durable and part of the state.
+//!
+//! Invariant: only the leader runs rules, and only on its draft. The state changes only by the rows in committed entries.
 
 mod batch;
-mod checksums;
 mod clock;
+mod draft;
 mod group;
 mod images;
 mod io;
 mod liveness;
 mod log;
 mod members;
+mod migration;
 mod peer_message;
 mod propose;
 mod raft;
@@ -22,11 +25,13 @@ mod rows;
 mod sessions;
 mod stored;
 
-use cluster::rows::{KnownRows, RowsError};
+use cluster::rows::RowsError;
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, ClockOffset, ClusterVersion, Refusal, State, Timestamp};
+use cluster::{Change, ChangeKind, ClockOffset, Refusal, State, Timestamp};
 
-use self::batch::{InFlight, Origin, Queue};
+use self::batch::{Origin, Queue};
+use self::draft::InFlight;
+pub use self::draft::Rules;
 pub use self::io::{
     Applied, AssignmentsMessage, Failure, Input, Output, Report, RequestId, SessionId, StateChanges,
 };
@@ -35,8 +40,7 @@ pub use self::members::Members;
 pub use self::peer_message::PeerMessage;
 use self::raft::{Group, RaftOutput};
 use self::sessions::Sessions;
-use self::stored::changes_of;
-pub use self::stored::{LogEntry, Persist, Snapshot, Stored, Vote};
+pub use self::stored::{Content, LogEntry, Persist, Snapshot, Stored, Vote};
 
 /// The reason why a manager cannot start with its stored data.
 #[derive(Debug, thiserror::Error)]
@@ -54,12 +58,13 @@ pub struct ManagerCore {
     group: Group,
     state: State,
     rows: rows::StateRows,
+    /// On the leader: the state with the changes that are not committed yet.
+    draft: Option<Box<State>>,
+    rules: Rules,
     /// The state in a snapshot, while raft decides whether to accept it.
-    received: Option<Box<(State, KnownRows)>>,
+    received: Option<Box<(rows::StateRows, State)>>,
     waits: Waits,
-    /// Changes that wait for the log.
     queue: Queue,
-    /// The entry that was proposed and is not committed yet.
     in_flight: Option<InFlight>,
     sessions: Sessions,
     reports: reports::Reports,
@@ -72,8 +77,6 @@ pub struct ManagerCore {
     decide_after: Option<Timestamp>,
     /// The time of the last [`Output::WakeAt`].
     wake_at: Option<Timestamp>,
-    /// The time of the last change that was applied since the start.
-    changed_at: Timestamp,
     /// The offset of the system clock, until it applies.
     new_clock: Option<ClockOffset>,
     /// See [`Input::Superseded`].
@@ -88,10 +91,15 @@ impl ManagerCore {
     /// # Errors
     /// The stored data is invalid.
     pub fn new(id: u64, seed: u64, stored: &Stored) -> Result<Self, StartError> {
-        let (state, known) = State::from_rows(&stored.snapshot.rows).map_err(StartError::State)?;
+        let committed = stored.entries.iter();
+        let committed = committed.take_while(|entry| entry.index <= stored.vote.committed);
+        let (rows, state) =
+            rows::StateRows::open(&stored.snapshot.rows, committed).map_err(StartError::State)?;
         Ok(Self {
             state,
-            rows: rows::StateRows::new(known),
+            rows,
+            draft: None,
+            rules: Box::new(State::apply),
             received: None,
             reports: reports::Reports::default(),
             group: Group::new(id, seed, stored).map_err(StartError::Log)?,
@@ -104,11 +112,17 @@ impl ManagerCore {
             next_check: None,
             decide_after: None,
             wake_at: None,
-            changed_at: Timestamp::default(),
+
             new_clock: None,
             is_superseded: false,
             stopped: false,
         })
+    }
+
+    /// Replaces [`State::apply`] for the changes that this manager runs as the leader. The simulator watches and varies it.
+    #[must_use]
+    pub fn with_rules(self, rules: Rules) -> Self {
+        Self { rules, ..self }
     }
 
     /// Starts the manager. The only voter becomes the leader as soon as it has compared its log with the standbys.
@@ -116,14 +130,13 @@ impl ManagerCore {
         let mut out = Vec::new();
         let committed = self.group.drain();
         self.handle_raft_outputs(committed, &mut out);
-        let started =
-            match self.is_alone() || self.state.cluster_version < ClusterVersion::LOG_CHECKS {
-                true => self.group.start(),
-                false => {
-                    self.group.compare_logs();
-                    Ok(())
-                }
-            };
+        let started = match self.is_alone() {
+            true => self.group.start(),
+            false => {
+                self.group.compare_logs();
+                Ok(())
+            }
+        };
         match started {
             Ok(()) => self.run_until_idle(now, &mut out),
             Err(e) => self.stop(format!("cannot become leader: {e}"), &mut out),
@@ -148,6 +161,7 @@ impl ManagerCore {
             Input::RestartAlone(state) => self.restart_alone(*state, now, &mut out),
             Input::Peer(message) => self.receive(message, &mut out),
             Input::Unreachable(id) => self.group.report_unreachable(id),
+            Input::OtherRelease(node) => self.group.report_other_release(node),
             Input::SnapshotSent { to, arrived } => self.group.report_snapshot(to, arrived),
             Input::Request { id, kind } => self.queue_request(id, kind, &mut out),
             Input::SessionOpened {
@@ -200,21 +214,10 @@ impl ManagerCore {
     }
 
     fn queue_request(&mut self, id: RequestId, kind: ChangeKind, out: &mut Vec<Output>) {
-        let failure = match (self.group.is_leader(), self.queue.has_room()) {
-            (false, _) => Some(Failure::NotLeader),
-            (true, false) => Some(Failure::Overloaded),
-            (true, true) => {
-                let checked = self.state.check_change(&kind);
-                let checked = checked.and_then(|()| self.state.check_forwarded(&kind));
-                checked.err().map(Failure::Refused)
-            }
-        };
-        match failure {
-            Some(failure) => out.push(Output::Reply {
-                id,
-                result: Err(failure),
-            }),
-            None => self.queue.push(kind, Origin::Request(id)),
+        match (self.group.is_leader(), self.queue.has_room()) {
+            (false, _) => fail_requests([id], &Failure::NotLeader, out),
+            (true, false) => fail_requests([id], &Failure::Overloaded, out),
+            (true, true) => self.queue.push(kind, Origin::Request(id)),
         }
     }
 
@@ -236,9 +239,7 @@ impl ManagerCore {
             self.explain_waits(now, out);
         }
         if self.is_leading {
-            let is_rising = self.in_flight.is_some() && self.state.next_cluster_version().is_some();
-            self.sessions
-                .send_assignments(&mut self.state, is_rising, now, out);
+            self.sessions.send_assignments(&mut self.state, now, out);
             self.liveness.send_notices(&self.state, now, out);
         }
         self.save_rows(out);
@@ -249,97 +250,12 @@ impl ManagerCore {
         for output in outputs {
             match output {
                 RaftOutput::Persist(persist) => out.push(Output::Persist(persist)),
-                RaftOutput::Send(message) => {
-                    out.push(Output::Send(self.rows.checksums.add_to(message)))
-                }
+                RaftOutput::Send(message) => out.push(Output::Send(message)),
+                RaftOutput::Confirmed(number) => self.finish_confirmation(number, out),
                 RaftOutput::Committed(entries) => self.apply(&entries, out),
                 RaftOutput::Restored => self.restore(out),
             }
         }
-    }
-
-    fn apply(&mut self, entries: &[LogEntry], out: &mut Vec<Output>) {
-        let mut changes = StateChanges::default();
-        for entry in entries {
-            let origins = self.match_proposal(entry, out);
-            match changes_of(entry) {
-                Ok(entry_changes) => self.apply_changes(entry_changes, &origins, &mut changes, out),
-                Err(e) => {
-                    return self.stop(
-                        format!("cannot read entry {} of the log: {e}", entry.index),
-                        out,
-                    );
-                }
-            }
-            self.rows.follow(entry, &mut self.state);
-        }
-        self.reports.follow(&changes.events);
-        self.sessions.follow(&self.state, &changes.events, out);
-        if !changes.events.is_empty() {
-            out.push(Output::Publish(changes));
-        }
-    }
-
-    /// Applies the changes of an entry and informs their origins. All managers refuse the same changes.
-    fn apply_changes(
-        &mut self,
-        changes: Vec<Change>,
-        origins: &[Origin],
-        effects: &mut StateChanges,
-        out: &mut Vec<Output>,
-    ) {
-        let mut origins = origins.iter();
-        let (mut decisions, mut refused) = (0, 0);
-        for change in changes {
-            let origin = origins.next().unwrap_or(&Origin::Manager);
-            self.changed_at = change.at;
-            let request = match change.kind {
-                ChangeKind::Once(id, _) => Some(id),
-                _ => None,
-            };
-            let result = self.state.apply(change);
-            let changed = result.as_ref().is_ok_and(|events| !events.is_empty());
-            match origin {
-                Origin::Request(id) => {
-                    let version = self.state.index;
-                    let changed = changed || request.is_some_and(|id| self.state.has_applied(id));
-                    let result = result.as_ref().map(|_| Applied { version, changed });
-                    let result = result.map_err(|refusal| Failure::Refused(refusal.clone()));
-                    out.push(Output::Reply { id: *id, result });
-                }
-                Origin::Report(node, session, sequence) => {
-                    self.finish_report(*node, *session, *sequence)
-                }
-                Origin::Decision => {
-                    decisions += 1;
-                    refused += u32::from(!changed);
-                }
-                Origin::Manager => {}
-            }
-            effects.events.extend(result.into_iter().flatten());
-        }
-        if decisions > 0 {
-            self.queue.all_refused = decisions == refused && effects.events.is_empty();
-        }
-        if !effects.events.is_empty() {
-            self.decide_after = None;
-        }
-    }
-
-    /// Returns the origins of an entry that this manager proposed. If another leader's entry took its place, the
-    /// requests fail.
-    fn match_proposal(&mut self, entry: &LogEntry, out: &mut Vec<Output>) -> Vec<Origin> {
-        let Some(proposal) = self
-            .in_flight
-            .take_if(|proposal| proposal.index <= entry.index)
-        else {
-            return Vec::new();
-        };
-        if (proposal.index, proposal.term) == (entry.index, entry.term) {
-            return proposal.origins;
-        }
-        fail_requests(proposal.origins, &Failure::Unconfirmed, out);
-        Vec::new()
     }
 
     fn stop(&mut self, reason: String, out: &mut Vec<Output>) {
@@ -348,15 +264,15 @@ impl ManagerCore {
     }
 }
 
-fn fail_requests(origins: Vec<Origin>, failure: &Failure, out: &mut Vec<Output>) {
-    for origin in origins {
-        if let Origin::Request(id) = origin {
-            out.push(Output::Reply {
-                id,
-                result: Err(failure.clone()),
-            });
-        }
-    }
+fn fail_requests(
+    requests: impl IntoIterator<Item = RequestId>,
+    failure: &Failure,
+    out: &mut Vec<Output>,
+) {
+    out.extend(requests.into_iter().map(|id| Output::Reply {
+        id,
+        result: Err(failure.clone()),
+    }));
 }
 
 #[cfg(test)]

@@ -1,34 +1,26 @@
-//! Runs the scheduler, and proposes its decisions and queued changes as log entries.
+//! Runs the scheduler, and starts the next batch of changes.
 
 use cluster::{CertificatesAction, ChangeKind, ManagersAction, Timestamp};
 
-use super::batch::InFlight;
-use super::io::{Failure, Output, StateChanges};
-use super::{ManagerCore, fail_requests};
+use super::ManagerCore;
+use super::io::{Output, StateChanges};
 use crate::limits::DECIDE_AGAIN_AFTER_MS;
 
 impl ManagerCore {
-    /// Proposes an entry with all decisions and queued changes, unless another entry is pending. Returns whether it
-    /// did.
+    /// Runs the next decisions and queued changes, unless another batch is pending. Returns whether one is pending now.
     pub(super) fn propose_next(&mut self, now: Timestamp, out: &mut Vec<Output>) -> bool {
-        if !self.is_leading || self.in_flight.is_some() || self.group.is_handing_over() {
+        if self.in_flight.is_some() || self.group.is_handing_over() {
             return false;
         }
-        if !self.queue.has_decisions() {
-            self.decide(now, out);
-        }
-        let Some((entry, origins)) = self.queue.next_batch(self.time_of_day(now)) else {
-            return false;
-        };
-        match self.group.propose(entry) {
-            Some((index, term)) => {
-                self.in_flight = Some(InFlight {
-                    index,
-                    term,
-                    origins,
-                })
+        if self.is_leading {
+            if !self.queue.has_decisions() {
+                self.decide(now, out);
             }
-            None => fail_requests(origins, &Failure::NotLeader, out),
+            if !self.queue.is_empty() {
+                self.propose_batch(self.time_of_day(now), out);
+            }
+        } else if self.group.is_ready_to_lead() {
+            self.start_migration(now, out);
         }
         self.in_flight.is_some()
     }

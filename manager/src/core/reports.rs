@@ -1,4 +1,4 @@
-//! Decides which parts of the agents' reports reach the log.
+//! Decides which parts of the agents' reports reach the state.
 //!
 //! No decision needs PIDs or the log of health checks, so the leader keeps them in memory. The next leader
 //! gets them again, because a session begins with the statuses in the log, and the agent reports all differences.
@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::StackView;
 use cluster::{
-    ChangeKind, CheckResult, ClusterVersion, Event, Node, NodeDescription, NodeId, NodeState,
-    TaskId, TaskStatus, Timestamp,
+    ChangeKind, CheckResult, Event, Node, NodeDescription, NodeId, NodeState, TaskId, TaskStatus,
+    Timestamp,
 };
 
 use super::batch::Origin;
@@ -135,13 +135,11 @@ impl ManagerCore {
         self.sessions.acknowledge(session, sequence);
     }
 
-    /// Drops a key that older managers would not store, or that another node has. A copy would cut that node off.
+    /// Drops a key that another node has. A copy would cut that node off.
     fn with_usable_key(&self, node: NodeId, mut description: NodeDescription) -> NodeDescription {
         let has_key = |node: &Node| node.description.wireguard_key == description.wireguard_key;
         let is_new = !self.state.nodes.get(&node).is_some_and(has_key);
-        if self.state.cluster_version < ClusterVersion::ENCRYPTION
-            || is_new && self.state.nodes.values().any(has_key)
-        {
+        if is_new && self.state.nodes.values().any(has_key) {
             description.wireguard_key = None;
         }
         description
@@ -175,19 +173,14 @@ impl ManagerCore {
                     }
         });
         ended.listening.retain(|id| self.state.awaits_listener(*id));
-        if self.state.cluster_version < ClusterVersion::DATA_CHECKS {
-            ended.shared.clear();
-        }
         let description = description
             .map(|new| self.with_usable_key(node, new))
             .filter(|new| known.is_none_or(|known| known.description != *new));
         let mut kinds = Vec::from_iter(
             description.map(|description| ChangeKind::PutNode { node, description }),
         );
-        if let Some(mut store) =
-            store.filter(|_| self.state.cluster_version >= ClusterVersion::LOST_NODES)
-        {
-            store.shorten_for(self.state.cluster_version);
+        if let Some(mut store) = store {
+            store.shorten();
             let stored = self.state.stores.get(&node);
             let is_same = stored.map_or(cluster::is_default(&store), |stored| *stored == store);
             let may_change = self.reports.pending.contains_key(&node);

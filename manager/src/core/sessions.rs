@@ -16,8 +16,6 @@ pub(super) struct Sessions {
     /// The nodes with durable reports that were not acknowledged yet.
     unacknowledged: BTreeSet<NodeId>,
     publisher: Publisher,
-    /// The cluster version at the last assignments.
-    version: Option<cluster::ClusterVersion>,
     /// The changes that the publisher has not seen yet.
     events: Vec<Event>,
     /// When the collected changes of endpoints must be sent.
@@ -106,25 +104,13 @@ impl Sessions {
         }
     }
 
-    /// Sends assignments and acknowledgements to agents. The acknowledgements wait while the cluster's version is rising: a
-    /// starting engine waits for one before it serves users, whose commands may need the new version.
+    /// Sends assignments and acknowledgements to agents.
     pub(super) fn send_assignments(
         &mut self,
         state: &mut State,
-        is_rising: bool,
         now: Timestamp,
         out: &mut Vec<Output>,
     ) {
-        if self
-            .version
-            .replace(state.cluster_version)
-            .is_some_and(|old| old != state.cluster_version)
-        {
-            // The old version has dropped the fields that it lacks, so the agents must report them again.
-            self.by_node
-                .keys()
-                .for_each(|node| self.publisher.subscribe(*node, 0));
-        }
         let touched = std::mem::take(&mut state.touched.nodes);
         let mut updates = self
             .publisher
@@ -136,16 +122,14 @@ impl Sessions {
                 self.publisher.flush(&mut updates);
             }
         }
-        if !is_rising {
-            for node in std::mem::take(&mut self.unacknowledged) {
-                updates.entry(node).or_default();
-            }
+        for node in std::mem::take(&mut self.unacknowledged) {
+            updates.entry(node).or_default();
         }
         out.extend(updates.into_iter().filter_map(|(node, parts)| {
             let session = self.by_node.get(&node)?;
             let message = AssignmentsMessage {
                 parts,
-                acknowledged: if is_rising { 0 } else { session.durable },
+                acknowledged: session.durable,
                 notice: None,
             };
             Some(Output::Assign {

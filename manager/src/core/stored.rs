@@ -1,8 +1,8 @@
 //! The data that a manager keeps on disk. These types are independent of raft, whose parser never reads data from
 //! outside.
 
+use cluster::State;
 use cluster::rows::Rows;
-use cluster::{Change, ChangeKind, State};
 use serde::{Deserialize, Serialize};
 
 use super::members::MemberChange;
@@ -54,9 +54,49 @@ pub struct LogEntry {
     pub index: u64,
     /// The term in which the entry was proposed.
     pub term: u64,
-    /// The JSON of its changes (a list), or of a change of the group's members (an object). Empty in the first entry of
-    /// a leader.
+    /// The encoded [`Content`].
     pub data: Vec<u8>,
+}
+
+/// The content of an entry. The first byte of its data tells the kinds apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content<'a> {
+    /// The first entry of a leader.
+    Empty,
+    /// A change of the group's members, as a JSON object.
+    Members(&'a [u8]),
+    /// The [`Rows`] that have changed.
+    Changes(&'a [u8]),
+    /// All [`Rows`] of a state that the leader has migrated. They replace the rows of the earlier release.
+    Migration(&'a [u8]),
+    /// An entry of an earlier release, for [`State::migrate`].
+    Old(&'a [u8]),
+}
+
+impl<'a> Content<'a> {
+    const CHANGES: u8 = b'c';
+    const MIGRATION: u8 = b'm';
+
+    /// Decodes the data of an entry.
+    #[must_use]
+    pub fn of(data: &'a [u8]) -> Self {
+        match data {
+            [] => Self::Empty,
+            [b'{', ..] => Self::Members(data),
+            [Self::CHANGES, rows @ ..] => Self::Changes(rows),
+            [Self::MIGRATION, rows @ ..] => Self::Migration(rows),
+            _ => Self::Old(data),
+        }
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        match self {
+            Self::Empty => Vec::new(),
+            Self::Members(data) | Self::Old(data) => data.to_vec(),
+            Self::Changes(rows) => [&[Self::CHANGES], rows].concat(),
+            Self::Migration(rows) => [&[Self::MIGRATION], rows].concat(),
+        }
+    }
 }
 
 /// Data to write: first the snapshot, then entries and vote. [`super::Input::Persisted`] confirms it.
@@ -133,25 +173,6 @@ impl Stored {
     }
 }
 
-/// Parses the changes in an entry.
-pub(super) fn changes_of(entry: &LogEntry) -> Result<Vec<Change>, serde_json::Error> {
-    match member_change_of(entry) {
-        Some(change) => change.map(|_| Vec::new()),
-        None if entry.data.is_empty() => Ok(Vec::new()),
-        None => serde_json::from_slice(&entry.data).and_then(check_version),
-    }
-}
-
-/// Refuses the entry with which the cluster moves to rules that this program lacks.
-fn check_version(changes: Vec<Change>) -> Result<Vec<Change>, serde_json::Error> {
-    for change in &changes {
-        if let ChangeKind::RaiseVersion(version) = change.kind {
-            version.check_known().map_err(serde::de::Error::custom)?;
-        }
-    }
-    Ok(changes)
-}
-
 /// Parses the change of members in an entry; `None` for other kinds of entries.
 pub(super) fn member_change_of(
     entry: &LogEntry,
@@ -161,7 +182,7 @@ pub(super) fn member_change_of(
 
 /// Returns whether an entry changes the members of the group.
 pub(super) fn is_member_change(data: &[u8]) -> bool {
-    data.starts_with(b"{")
+    matches!(Content::of(data), Content::Members(_))
 }
 
 /// Serializes a value for an entry.

@@ -7,6 +7,7 @@ mod error;
 mod file;
 mod mark;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
@@ -159,9 +160,9 @@ impl Disk {
             if replaces_all {
                 writer.table.retain(|_, _| false)?;
             }
-            snapshot
-                .rows
-                .iter()
+            // A row that several entries have changed is written once.
+            BTreeMap::from_iter(snapshot.rows.iter())
+                .into_iter()
                 .try_for_each(|(key, value)| match value {
                     [] => writer.table.remove(key).map(drop),
                     _ => writer.put(key, value.to_vec()),

@@ -35,7 +35,10 @@ impl Group {
             data: Some(content),
         };
         let mut copies = JoinSet::new();
-        for node in self.answering_members() {
+        let mut members = self.answering_members();
+        // The state of such a manager will not refer to the blob, so it would remove its copy.
+        members.retain(|node| !self.0.view.borrow().has_other_release(*node));
+        for node in members {
             let (mut client, blob) = (self.client(node), blob.clone());
             let limit = self.time_for(MAX_BLOB_BYTES);
             copies.spawn(async move {

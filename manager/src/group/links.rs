@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::managers::replication_client::ReplicationClient;
 use api::managers::{Batch, Delivered};
 use cluster::view::ManagerFault;
 use cluster::{NodeId, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tonic::transport::Channel;
 
-use super::{Group, lock, set};
+use super::{Group, lock, release, set};
 use crate::core::{Input, ManagerCore, PeerMessage};
 use crate::limits::{
-    MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES, PEER_TIMEOUT, PING_INTERVAL, SLOWEST_LINK,
+    MAX_PEER_MESSAGE_BYTES, MAX_PEER_MESSAGES, MAX_STATE_BYTES, PEER_TIMEOUT, PING_INTERVAL,
+    SLOWEST_LINK,
 };
 use crate::run::Job;
 
@@ -106,7 +109,7 @@ impl Links {
 impl Group {
     /// Delivers messages to a manager, one batch at a time. Returns when that manager has left the group.
     async fn run_link(self, node: NodeId, mut queue: mpsc::Receiver<PeerMessage>) {
-        let mut client = api::replication_client(self.connect(node));
+        let mut client = self.link_to(node);
         let mut answered_at = api::now();
         let mut was_refused = false;
         loop {
@@ -121,6 +124,7 @@ impl Group {
                 epoch: self.epoch(),
                 address,
                 messages,
+                release: release::own(),
             };
             let answer = timeout(self.time_for(bytes), client.deliver(batch)).await;
             let is_refused =
@@ -135,14 +139,22 @@ impl Group {
                 continue;
             }
             self.set_silent(node, Some(answered_at));
+            if self.0.view.borrow().has_other_release(node) {
+                // It may be in the middle of its own upgrade.
+                self.set_problem(node, None);
+            }
             if let Some(receiver) = receiver {
                 self.input(Input::Unreachable(receiver)).await;
             }
             // A manager cannot announce its return.
             tokio::time::sleep(PING_INTERVAL).await;
             while queue.try_recv().is_ok() {}
-            client = api::replication_client(self.connect(node));
+            client = self.link_to(node);
         }
+    }
+
+    fn link_to(&self, node: NodeId) -> ReplicationClient<Channel> {
+        api::replication_client(self.connect(node)).max_encoding_message_size(MAX_STATE_BYTES)
     }
 
     /// Returns how long another manager may take to receive data and answer. A shorter time would break the links between
@@ -154,7 +166,13 @@ impl Group {
 
     async fn record_answer(&self, node: NodeId, reply: Delivered) {
         self.set_silent(node, None);
-        self.set_problem(node, Some(reply.problem).filter(|text| !text.is_empty()));
+        match release::mismatch(&reply.release) {
+            Some(mismatch) => {
+                self.set_problem(node, Some(mismatch.of_other.text().to_owned()));
+                self.input(Input::OtherRelease(node)).await;
+            }
+            None => self.set_problem(node, Some(reply.problem).filter(|text| !text.is_empty())),
+        }
         if let Ok(address) = reply.address.parse()
             && reply.epoch > self.epoch()
         {

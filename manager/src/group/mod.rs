@@ -2,7 +2,8 @@
 //!
 //! `links` and `snapshots` carry Raft messages, and `service` receives them. `submit` takes requests to the leader, and
 //! `blobs` copies their secrets and configs. `forward` passes on calls that only the leader can answer. `roster` tells
-//! nodes about the managers, and `renewal` gives them new certificates.
+//! nodes about the managers, and `renewal` gives them new certificates. `release` keeps managers of different releases
+//! apart.
 //!
 //! A manager serves queries and watches from its own state, after catching up with the leader. A leader change
 //! therefore causes no gap in `orc events` or in a waiting `orc up`. Listings come from the leader as long as it
@@ -13,6 +14,7 @@ mod blobs;
 mod epoch;
 mod forward;
 mod links;
+mod release;
 mod renewal;
 mod roster;
 mod service;
@@ -36,7 +38,7 @@ pub(crate) use self::links::Links;
 use self::roster::Roster;
 use crate::blobs::Blobs;
 use crate::core::{Input, ManagerCore};
-use crate::limits::FORWARDING_CONNECTIONS;
+use crate::limits::{FORWARDING_CONNECTIONS, MAX_STATE_BYTES};
 use crate::run::Event;
 
 /// The part of a manager's configuration that it needs in a cluster.
@@ -140,7 +142,9 @@ impl Group {
     /// Returns the service for other managers.
     #[must_use]
     pub fn replication_service(&self) -> Router {
-        Router::new().with(api::replication_server(self.clone()))
+        // One change can affect any number of rows, and an entry cannot be split.
+        let server = api::replication_server(self.clone());
+        Router::new().with(server.max_decoding_message_size(MAX_STATE_BYTES))
     }
 
     /// Returns the service by which nodes find the managers.

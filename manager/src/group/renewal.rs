@@ -34,9 +34,9 @@ impl Group {
                 // After a restart, the last entries wait for a leader. The old certificate proves that those of its
                 // generation are committed.
                 let newest = (!has_own(core.state()))
-                    .then(|| core.newest_state().ok())
+                    .then(|| core.newest_state(api::now()).ok())
                     .flatten();
-                let newest = newest.map(|(state, _)| state).filter(has_own);
+                let newest = newest.filter(has_own);
                 let cluster = check(newest.as_ref().unwrap_or(core.state()), &request);
                 drop(answer.send((cluster, request)));
             }))

@@ -104,6 +104,7 @@ impl Group {
         let mut part = SnapshotPart {
             epoch: self.epoch(),
             message: Some(message),
+            release: super::release::own(),
             ..SnapshotPart::default()
         };
         let mut channel = self.connect(node);
@@ -165,6 +166,7 @@ mod tests {
                 is_last: data.len() < 2,
                 offset,
                 data: data.into(),
+                ..SnapshotPart::default()
             };
             let complete = incoming.add(part).map_err(|status| status.code())?;
             Ok(complete.map(|message| message.snapshot.unwrap().rows))

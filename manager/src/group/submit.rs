@@ -10,7 +10,7 @@ use cluster::{ChangeKind, ManagersAction, NodeId, Refusal, Role, Version};
 use tokio::time::timeout;
 
 use super::Group;
-use crate::ask::{ask, read};
+use crate::ask::ask;
 use crate::cipher::random;
 use crate::core::{Applied, Failure};
 use crate::limits::{LEADER_WAIT, PING_INTERVAL, QUERY_WAIT};
@@ -21,24 +21,11 @@ impl Group {
     ///
     /// # Errors
     /// The change was refused, or no leader has confirmed it.
-    pub async fn apply(&self, mut kind: ChangeKind) -> Result<Applied, Failure> {
+    pub async fn apply(&self, kind: ChangeKind) -> Result<Applied, Failure> {
         self.check_quorum().await.map_err(Failure::NoQuorum)?;
         if let ChangeKind::Managers(ManagersAction::SetRole(node, Role::Worker)) = kind {
             self.view()
                 .check_quorum_without(node)
-                .map_err(Failure::Refused)?;
-        }
-        // An older leader could not even read the request.
-        if kind.needed_version() > cluster::ClusterVersion::FIRST {
-            let checked = read(&self.0.events, |state| {
-                match state.is_about_to_allow(&kind) {
-                    true => Ok(kind),
-                    false => state.check_change(&kind).map(|()| kind),
-                }
-            });
-            kind = checked
-                .await
-                .map_err(|_| Failure::NotLeader)?
                 .map_err(Failure::Refused)?;
         }
         self.share_new_blobs().await.map_err(Failure::NoQuorum)?;
@@ -148,6 +135,7 @@ impl Group {
         let proposal = Proposal {
             epoch: self.epoch(),
             change_json: to_json(&kind),
+            release: super::release::own(),
         };
         let reply = self.client(node).submit(proposal).await;
         let result = reply.and_then(|reply| from_json(&reply.get_ref().result_json, "the result"));

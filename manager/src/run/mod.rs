@@ -50,7 +50,6 @@ pub(crate) struct Loop {
     pub(crate) status: watch::Sender<ManagerStatus>,
     /// The nodes of the cluster; `None` on a single machine.
     pub(crate) members: watch::Sender<Option<BTreeSet<NodeId>>>,
-    blobs: Blobs,
     may_have_unused_blobs: bool,
     is_disk_full: bool,
     full_disks: FullDisks,
@@ -76,12 +75,11 @@ impl Loop {
         full_disks: FullDisks,
     ) -> Self {
         let (used_blobs, checks) = mpsc::unbounded_channel();
-        host_ops::task::spawn(blobs.clone().keep_only(checks));
+        host_ops::task::spawn(blobs.keep_only(checks));
         Self {
             core,
             disk,
             used_blobs,
-            blobs,
             may_have_unused_blobs: true,
             status,
             members: watch::Sender::default(),
@@ -403,9 +401,6 @@ impl Loop {
 
     /// Removes the secrets and configs that no service uses.
     fn remove_unused_blobs(&mut self) {
-        self.may_have_unused_blobs |= self.core.state().cluster_version
-            >= cluster::ClusterVersion::SECRETS
-            && self.blobs.start_disguising();
         // Right after a start, the state may lack acknowledged changes, whose blobs must stay.
         if !self.core.has_replayed_log() || !std::mem::take(&mut self.may_have_unused_blobs) {
             return;

@@ -236,11 +236,14 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
             "Quorum": cluster.group.check_quorum().is_ok(), "Voters": cluster.group.voters().count(),
             "Version": cluster.version.to_string(), "CertExpirySeconds": cluster.certificates.life_ms / 1_000,
             "RootRotationInProgress": cluster.certificates.is_rotating, "Encrypted": cluster.is_encrypted,
-            "Losses": losses,
+            "Losses": losses, "UpgradeInProgress": cluster.group.upgrade_in_progress().is_some(),
         });
         return format.objects(&[object], output);
     }
     output.line(&headline(&cluster, now));
+    if let Some(upgrade) = cluster.group.upgrade_in_progress() {
+        output.line(&format!("upgrade in progress: {upgrade}"));
+    }
     output.table(&machines(&cluster, now));
     let (mut harmless, mut lines) = (Vec::new(), Vec::new());
     for (node, effects) in &losses {
@@ -278,6 +281,12 @@ fn headline(cluster: &ClusterView, now: Timestamp) -> String {
         Some(leader) => format!("leader {} for {since}", group.names([leader])),
         None => "no leader".to_owned(),
     };
+    if group.is_led_by_other_release() {
+        return format!(
+            "cluster {}   led by managers with another release",
+            cluster.id
+        );
+    }
     let quorum = group.check_quorum().map_or("no quorum", |()| "quorum ok");
     let ready = group.voters().filter(|node| group.is_ready(*node)).count();
     let voters = group.voters().count();

@@ -168,10 +168,7 @@ fn check_volumes(
     slot: u32,
 ) -> Result<(), WaitReason> {
     let own = cluster::Templates::of_slot(key, &service.spec, slot);
-    let own: BTreeMap<_, _> = own
-        .volumes()
-        .filter(|_| round.state.tracks_data())
-        .collect();
+    let own: BTreeMap<_, _> = own.volumes().collect();
     for declared in service.spec.volumes.values() {
         let name = own.get(declared).unwrap_or(declared);
         let is_external = || {

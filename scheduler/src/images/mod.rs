@@ -342,9 +342,7 @@ pub(crate) fn needed_emulator(state: &State, spec: &ServiceSpec) -> Option<HostN
 
 /// Returns whether a manager has yet to report the processor of a service's image.
 pub(crate) fn awaits_processor(state: &State, spec: &ServiceSpec) -> bool {
-    let is_asked = state.cluster_version >= cluster::ClusterVersion::LOST_NODES
-        && spec.one_off.is_none()
-        && !needed::is_built_in(spec);
+    let is_asked = spec.one_off.is_none() && !needed::is_built_in(spec);
     let id = id_among_processors(state, spec).filter(|_| is_asked);
     id.is_some_and(|id| {
         let mut managers = state.ready_managers();

@@ -13,7 +13,6 @@ use crate::testing::{Bench, found_cluster, lose, one, places, stack};
 fn cluster(nodes: u64) -> Bench {
     let mut bench = Bench::with_nodes(nodes);
     found_cluster(&mut bench);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let managers = &mut bench.state.cluster.as_mut().unwrap().managers;
     managers.numbers.insert(NodeId(1), 1);
     for id in 1..=nodes {

@@ -65,7 +65,6 @@ fn a_due_time_starts_one_run_and_a_late_one_replaces_all_missed_ones() {
 
 fn shop(image: &str) -> Bench {
     let mut bench = Bench::with_nodes(2);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let target = Target {
         location: "/vault".to_owned(),
         digest: String::new(),
@@ -136,7 +135,6 @@ fn deploy_database(bench: &mut Bench, image: &str, replicas: u32) {
 
 fn database() -> (Bench, JobKey) {
     let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let target = Target {
         location: "/vault".to_owned(),
         digest: String::new(),
@@ -155,15 +153,12 @@ fn set_run(bench: &mut Bench, action: cluster::RunAction) {
 }
 
 #[test]
-fn older_clusters_neither_wait_for_a_stopped_database_nor_record_that() {
-    for (version, waits) in [("0.4", false), ("0.5", true)] {
-        let (mut bench, job) = database();
-        bench.state.cluster_version = cluster::ClusterVersion::parse(version).unwrap();
-        set_run(&mut bench, cluster::RunAction::Stop(Default::default()));
-        deploy_database(&mut bench, "db:2", 1);
-        let job = &bench.state.jobs[&job];
-        assert_eq!((job.update.is_some(), job.count), (waits, 0), "{version}");
-    }
+fn an_update_waits_for_the_backup_of_a_stopped_database() {
+    let (mut bench, job) = database();
+    set_run(&mut bench, cluster::RunAction::Stop(Default::default()));
+    deploy_database(&mut bench, "db:2", 1);
+    let job = &bench.state.jobs[&job];
+    assert_eq!((job.update.is_some(), job.count), (true, 0));
 }
 
 #[test]

@@ -120,7 +120,6 @@ fn services_get_the_gpus_that_no_other_service_uses() {
 fn the_reservations_of_a_confined_stack_keep_only_other_confined_stacks_away() {
     let mut bench = Bench::with_nodes(1);
     found_cluster(&mut bench);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     let roles = [("guest*".to_owned(), Role::Deploy)].into();
     let (user, rights) = (
         "ci".to_owned(),

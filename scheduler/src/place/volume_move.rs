@@ -26,12 +26,6 @@ pub fn plan_volume_move(
     from: NodeId,
     to: Option<NodeId>,
 ) -> Result<VolumePlan, String> {
-    if !state.tracks_data() {
-        return Err(format!(
-            "this needs orc {} on all nodes",
-            cluster::ClusterVersion::DATA
-        ));
-    }
     let round = Round::new(state, Timestamp::default());
     let (volumes, users) = tied_to(&round, name, from)?;
     let mut nodes: Vec<_> = state

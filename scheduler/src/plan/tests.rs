@@ -125,7 +125,6 @@ fn services_that_fit_no_node_say_so() {
 #[test]
 fn routes_and_their_proxy_have_steps_of_their_own() {
     let mut bench = Bench::with_nodes(2);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     for (routes, expect) in [
         (json!([]), None),
         (

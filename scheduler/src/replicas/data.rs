@@ -46,10 +46,7 @@ impl ServicePass<'_> {
         let mut volumes = own
             .filter(|volume| !volume.is_per_node(&task.spec))
             .chain(moving);
-        if state.tracks_data()
-            && (volumes.any(|volume| volume.is_away_from(task))
-                || is_away_from_inherited(state, task))
-        {
+        if volumes.any(|volume| volume.is_away_from(task)) || is_away_from_inherited(state, task) {
             self.set_removed(round, task);
             return true;
         }

@@ -1,7 +1,7 @@
 //! Replaces the tasks of nodes that are down. A node that returns removes every task that is not among its assignments, so
 //! a working task stays assigned until its successor works. Both have the same addresses, so only one of them can serve.
 
-use cluster::{ChangeKind, ClusterVersion, Forgotten, NodeId, RunState, Task};
+use cluster::{ChangeKind, Forgotten, NodeId, RunState, Task};
 
 use super::{ServicePass, Vacancy, replace, set_outdated};
 use crate::decide::Round;
@@ -90,8 +90,7 @@ impl ServicePass<'_> {
     /// Returns whether a task stays while its successor starts, so that it can serve again if its node returns.
     pub(super) fn outlasts_start_of(&self, round: &Round<'_>, task: &Task, next: &Task) -> bool {
         let state = round.state;
-        state.cluster_version >= ClusterVersion::HOSTS
-            && next.replaces == Some(task.id)
+        next.replaces == Some(task.id)
             && is_copy(task, next)
             && self.service.is_current(next)
             && !next.is_rehearsal()

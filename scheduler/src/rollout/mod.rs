@@ -100,10 +100,7 @@ fn judge_rollout<'a>(
     }
     let has_deadline = guard.paused_at.is_none() && guard.pause.is_none();
     // No leader was running at the deadline, so the containers may not have been running either.
-    if has_deadline
-        && round.state.supervises()
-        && round.now.ms_since(guard.deadline) > MISSED_DEADLINE_MS
-    {
+    if has_deadline && round.now.ms_since(guard.deadline) > MISSED_DEADLINE_MS {
         return Some(Transition::Supervise(Supervision::Resume));
     }
     let is_late = has_deadline && has_passed(round, guard.deadline);
@@ -182,7 +179,6 @@ fn judge_watch<'a>(
 /// Returns whether a failed revision works after all. One that crash-loops is ready between its crashes.
 fn has_recovered(round: &mut Round<'_>, stack: &StackName) -> bool {
     let state = round.state;
-    state.supervises()
-        && is_ready(round, stack)
+    is_ready(round, stack)
         && (state.instability(stack, round.now)).is_none_or(|(_, until)| has_passed(round, until))
 }

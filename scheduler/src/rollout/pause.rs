@@ -64,13 +64,7 @@ pub(super) struct Blame<'a> {
 impl<'a> Blame<'a> {
     pub(super) fn of(round: &mut Round<'a>, stack: &'a StackName) -> Self {
         let state = round.state;
-        if !state.supervises() {
-            let own = state.judged_services(stack).collect();
-            return Self {
-                own,
-                ..Self::default()
-            };
-        }
+
         let outages = state.outages(stack, round.now);
         let Victims {
             waiting,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::access::{Caller, Credential, Role};
 use cluster::compose_spec::manifest::{PreviewRule, StackEntry};
 use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, Commit, Definition, Refusal, SourceAction,
-    SourceSettings, StackName, Task,
+    ApplyStack, ChangeKind, Commit, Definition, Refusal, SourceAction, SourceSettings, StackName,
+    Task,
 };
 use serde_json::json;
 
@@ -107,10 +107,8 @@ impl File {
 impl World {
     /// Creates a machine whose source `infra` has one preview.
     pub(super) fn new() -> Self {
-        let mut bench = Bench::with_nodes(1);
-        bench.state.cluster_version = ClusterVersion::CURRENT;
         let mut world = Self {
-            bench,
+            bench: Bench::with_nodes(1),
             preview: String::new(),
             images: BTreeMap::new(),
             builds: BTreeMap::new(),

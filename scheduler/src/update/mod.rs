@@ -227,7 +227,7 @@ impl RolloutPass<'_> {
     /// Returns how many more ready replicas may stop, if they have their own data. Such replicas often need a majority, so
     /// those that are down for any reason count against `parallelism`.
     fn spare_replicas(&self) -> Option<usize> {
-        if self.service.update.is_none() || !self.state.has_replica_data(&self.service.spec) {
+        if self.service.update.is_none() || !self.service.spec.has_data_per_replica() {
             return None;
         }
         let is_ready = |slot: &Slot<'_>| {

@@ -103,9 +103,7 @@ impl RolloutPass<'_> {
     /// Returns whether a new task works well enough to stop an old one for it.
     pub(super) fn can_take_over(&self, task: &Task) -> bool {
         match &self.service.update {
-            Some(update)
-                if update.is_active() && self.state.has_facts() && self.belongs_to_update(task) =>
-            {
+            Some(update) if update.is_active() && self.belongs_to_update(task) => {
                 match self.has_failed(task.slot) {
                     true => self.evidence(task).verdict(Judge::Update, self.now) == Verdict::Pass,
                     false => self.verdict(task) == Verdict::Pass,

@@ -64,6 +64,9 @@ fn check_slots(state: &State) {
                 .find(|endpoint| other.endpoints.contains(endpoint));
             // A successor that has not started does not use its address yet.
             let shared = shared.filter(|_| !one.is_successor() && !other.is_successor());
+            // A task on a lost node keeps its address until its replacement works.
+            let is_lost = |task: &cluster::Task| task.outdated && one.node != other.node;
+            let shared = shared.filter(|_| !is_lost(one) && !is_lost(other));
             assert_eq!(
                 shared, None,
                 "two tasks with one address in {service}.{slot}"

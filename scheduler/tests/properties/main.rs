@@ -2,12 +2,13 @@
 //! are respected, and `decide` finds everything that `decide_all` finds.
 
 mod events;
+mod follower;
 mod invariants;
 mod nodes;
 mod simulation;
 
 use cluster::State;
-use cluster::rows::{KnownRows, Rows};
+use cluster::rows::Rows;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use scheduler::decide_all;
@@ -77,16 +78,15 @@ proptest! {
     }
 
     #[test]
-    fn the_changed_rows_add_up_to_the_state(events in prop::collection::vec(event(), 1..25), together in 1..5_usize) {
+    fn a_follower_gets_the_same_state_and_views_from_the_changed_rows(events in prop::collection::vec(event(), 1..25), together in 1..5_usize) {
         let mut simulation = Simulation::new();
-        let (mut known, mut changes) = (KnownRows::default(), Rows::default());
+        let mut follower = follower::Follower::of(&simulation.state);
         for events in events.chunks(together) {
             events.iter().for_each(|event| simulation.handle(event));
-            known.write_changes(&mut simulation.state, &mut changes);
+            follower.follow(&mut simulation.state);
         }
-        let rows = Rows::default().with(&changes);
-        let (read, _) = State::from_rows(&rows).unwrap();
-        prop_assert_eq!(&read, &simulation.state);
+        let (read, rows) = (follower.state, follower.rows);
+        prop_assert_eq!(&State::from_rows(&rows).unwrap().0, &simulation.state);
         prop_assert_eq!(decide_all(&read, simulation.now), decide_all(&simulation.state, simulation.now));
         prop_assert!(Rows::default().with(&read.into_rows()) == rows);
     }

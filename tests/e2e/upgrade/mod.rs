@@ -1,5 +1,6 @@
 //! Upgrades from earlier releases, see `tests/upgrade/README.md`. This file has the stack that they all use.
 
+mod cluster;
 mod record;
 mod record_kills;
 mod releases;

@@ -1,12 +1,10 @@
-//! Upgrades from running programs of earlier releases. A single machine may skip releases, but a cluster may not.
-
-use std::fs;
+//! Upgrades from running programs of earlier releases. A single machine may skip releases.
 
 use super::{
     CURRENT, FORMAT_1, FORMAT_2, VERSION_0_2, VERSION_0_3, VERSION_0_4, VERSION_0_5, check, fill,
     go_through_daily_work, prepare, program_of, rights, site, team,
 };
-use crate::support::{Cluster, GitServer, Load, Machine, eventually};
+use crate::support::{GitServer, Machine, eventually};
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
@@ -44,18 +42,6 @@ fn containers_of_each_release_keep_running() {
         go_through_daily_work(&machine);
         machine.leaves_nothing();
     }
-}
-
-#[test]
-#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn a_cluster_is_upgraded_with_its_leader_first() {
-    upgrade_cluster([1, 2, 3, 4]);
-}
-
-#[test]
-#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
-fn a_cluster_is_upgraded_with_its_leader_last() {
-    upgrade_cluster([4, 3, 2, 1]);
 }
 
 #[test]
@@ -119,106 +105,6 @@ fn upgrade_site(release: &str) {
     site::check_routes_and_jobs(&machine, "third");
     assert_eq!(machine.pids_of("/tools/demo"), before);
     site::check_backups(&machine);
-}
-
-const DATABASE: &str = "
-name: books
-services:
-  db:
-    image: postgres:17
-    environment: {POSTGRES_PASSWORD: word}
-    volumes: ['data:/var/lib/postgresql/data']
-    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s, start_period: 1m}
-  job: {image: orc/demo, command: [demo, count], environment: {STEP: 'NUMBER'}, volumes: [/scratch]}
-volumes: {data: {}}
-";
-
-fn upgrade_cluster(order: [usize; 4]) {
-    let cluster = Cluster::machines(&format!("upgrade-from-n{}", order[0]), 5);
-    cluster.serve_images();
-    (1..=4).for_each(|node| cluster.on(node).install(Some(&program_of(VERSION_0_5))));
-    cluster.create_with_managers(3, 1);
-    cluster.start_shop(4);
-    let (n1, outside) = (cluster.on(1), cluster.on(5));
-    let server = GitServer::new(outside, "10.0.0.15:3000");
-    server.push(DATABASE, "Start");
-    n1.run(&format!("git add --insecure {} --interval 1s", server.url))
-        .ok();
-    let sql = |text: &str| {
-        n1.orc(&[
-            "-p", "books", "exec", "-T", "db", "psql", "-U", "postgres", "-tAc", text,
-        ])
-        .ok()
-        .to_owned()
-    };
-    sql("create table steps (node int)");
-    let processes = || {
-        (
-            cluster.pids(1..=4),
-            sql("select pg_postmaster_start_time()"),
-        )
-    };
-    let before = processes();
-    assert_eq!(cluster.leader(1), 1);
-    for node in order {
-        assert_eq!(cluster.status(1)["Version"], "0.5");
-        search_logs(n1);
-        // Each request looks up a name, and most cross the network between nodes.
-        let load = Load::of_path(outside, &format!("10.0.0.1{node}:8080"), "/kv/colour");
-        std::thread::scope(|scope| {
-            let restart = scope.spawn(|| {
-                cluster.on(node).install(None);
-                cluster.on(node).run("engine restart")
-            });
-            while !restart.is_finished() {
-                add_two_entries(cluster.on(node % 3 + 1));
-            }
-            restart.join().expect("no panic").ok();
-        });
-
-        cluster.becomes_healthy(1, 3);
-        server.push(&DATABASE.replace("NUMBER", &node.to_string()), "Step");
-        eventually("the commit runs", || {
-            n1.run("-p books exec -T job demo env STEP").stdout.trim() == node.to_string()
-        });
-
-        assert_eq!(load.failures().len(), 0);
-        sql(&format!("insert into steps values ({node})"));
-        if node == order[1] {
-            // Managers of both releases compare their checksums every 1,000 entries.
-            (0..500).for_each(|_| add_two_entries(n1));
-        }
-    }
-    search_logs(n1);
-    n1.run("cluster ca rotate").ok();
-    eventually("the version rises", || {
-        cluster.status(1)["Version"] == CURRENT
-    });
-    assert_eq!(
-        (processes(), sql("select count(*) from steps")),
-        (before, "4".to_owned())
-    );
-    for node in 1..=3 {
-        let log = fs::read_to_string(cluster.on(node).data().join("engine.log")).expect("a log");
-        assert!(
-            !log.contains("another state") && !log.contains("panicked"),
-            "{log}"
-        );
-    }
-}
-
-/// Checks that the new client can search the logs on nodes of both releases.
-fn search_logs(node: &Machine) {
-    let words = ["-p", "books", "logs", "--all", "--grep", "ready to accept"];
-    node.program(crate::support::program().as_ref(), &words)
-        .exits(0)
-        .says("accept connections")
-        .never_says("listening");
-}
-
-fn add_two_entries(manager: &Machine) {
-    manager.run("cluster token worker").ok();
-    manager.run("cluster token revoke --all").ok();
 }
 
 #[test]
@@ -323,7 +209,10 @@ fn server_upgrade_takes_a_cluster_of_the_last_release_to_this_one_under_load() {
         .exits(0)
         .says("n3: upgrade orc 0.5");
     crate::servers::interrupt(&servers, "upgrade prod", "/usr/local/bin/.orc-previous");
-    servers.run("upgrade prod").ok();
+    servers
+        .run("upgrade prod")
+        .exits(0)
+        .says("rejoin after their upgrade");
     eventually("the cluster version rises", || {
         let status = servers
             .laptop

@@ -2,16 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::State;
-use cluster::view::ManagerFault;
+use cluster::view::{Blocked, ManagerFault};
+use cluster::{State, Timestamp};
 use manager::core::{Applied, Failure, ManagerCore, Members, Stored};
 
 use super::Violation;
+use crate::world::{World, host_of};
 
 /// The number of recent states that managers are compared with.
 const KEPT_STATES: usize = 200;
 /// More entries on a disk mean that no snapshots replace them.
 const MAX_ENTRIES: usize = 1_000;
+const MAX_WRONG_WAITS: u32 = 20;
+const WAITS_CHECKED_EVERY: u64 = 16;
 
 /// All observations of managers so far.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(crate) struct GroupChecks {
     states: BTreeMap<u64, (State, Members)>,
     /// The last entry that was checked for each member.
     checked: BTreeMap<u64, u64>,
+    /// The steps of followers in a row in which the wrong slots were waiting, by member.
+    wrong_waits: BTreeMap<u64, u32>,
 }
 
 impl GroupChecks {
@@ -36,7 +41,7 @@ impl GroupChecks {
     pub(super) fn manager(&mut self, core: &ManagerCore, disk: &Stored) -> Result<(), Violation> {
         let (term, index) = (disk.vote.term, core.applied());
         if core.has_wrong_state() {
-            return Err("the checksums of equal states differ".to_owned());
+            return Err("an entry does not fit the state".to_owned());
         }
         match core.fault() {
             Some(ManagerFault::LostEntries) if self.restored_members.contains(&disk.member) => {}
@@ -57,6 +62,9 @@ impl GroupChecks {
             if disk.entries.len() > MAX_ENTRIES {
                 return Err("the log grows without end".to_owned());
             }
+        }
+        if core.awaits_migration() {
+            return Ok(());
         }
         if self
             .checked
@@ -85,6 +93,38 @@ impl GroupChecks {
         Ok(())
     }
 
+    /// Checks that a follower knows which slots wait, although it does not run the rules that touch their services.
+    pub(super) fn waits(
+        &mut self,
+        core: &ManagerCore,
+        member: u64,
+        now: Timestamp,
+    ) -> Result<(), Violation> {
+        let wrong = self.wrong_waits.entry(member).or_default();
+        if core.is_leading() || core.awaits_migration() || core.leader().is_none() {
+            *wrong = 0;
+            return Ok(());
+        }
+        // A full round of the scheduler after each step would make the simulator several times slower.
+        if *wrong == 0 && !core.applied().is_multiple_of(WAITS_CHECKED_EVERY) {
+            return Ok(());
+        }
+        let slot = |blocked: &Blocked| (blocked.service.clone(), blocked.slot);
+        let waits = core.waits();
+        let found = waits.services().flat_map(|service| waits.of(service));
+        let found = BTreeSet::from_iter(found.map(slot));
+        let expected = scheduler::decide_all(core.state(), now).blocked;
+        let expected = BTreeSet::from_iter(expected.values().flatten().map(slot));
+        // Some waits begin or end with time, which a follower notices only at its next step.
+        *wrong = if found == expected { 0 } else { *wrong + 1 };
+        if *wrong > MAX_WRONG_WAITS {
+            return Err(format!(
+                "{found:?} wait on a follower, instead of {expected:?}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that the request for a secret has its effect once, and is durable when it is acknowledged (I1).
     pub(crate) fn answer(
         &mut self,
@@ -92,10 +132,11 @@ impl GroupChecks {
         result: &Result<Applied, Failure>,
         disk: &Stored,
     ) -> Result<(), Violation> {
-        let mut entries = disk.entries.iter().rev();
+        let entries = disk.entries.iter().rev().map(|entry| &entry.data);
+        let mut written = entries.chain([&disk.snapshot.rows.0]);
         let key = format!("secret/{number}\"");
         match result {
-            Ok(_) if entries.any(|entry| String::from_utf8_lossy(&entry.data).contains(&key)) => {
+            Ok(_) if written.any(|data| String::from_utf8_lossy(data).contains(&key)) => {
                 self.acknowledged = self.acknowledged.max(number);
                 Ok(())
             }
@@ -104,6 +145,47 @@ impl GroupChecks {
             )),
             Err(Failure::Refused(why)) => Err(format!("request {number} was applied twice: {why}")),
             Err(_) => Ok(()),
+        }
+    }
+}
+
+impl World {
+    /// Checks that half of the voters have written the entry that a manager is the first to apply. That entry may have
+    /// added a voter, or it would be a majority.
+    pub(super) fn check_durable(&self, host: usize) -> Result<(), Violation> {
+        let manager = &self.managers[host];
+        let core = manager.core.as_ref().expect("it has made a step");
+        // A disk may have lost the entry since it has confirmed it.
+        let Some(entry) = manager
+            .entry(core.applied())
+            .filter(|_| !self.setup.loses_disks)
+        else {
+            return Ok(());
+        };
+        let has_entry = |member: &&u64| {
+            self.managers[host_of(**member)]
+                .disk
+                .as_ref()
+                .is_some_and(|disk| {
+                    disk.snapshot.index >= entry.index
+                        || disk
+                            .entries
+                            .iter()
+                            .any(|own| (own.index, own.term) == (entry.index, entry.term))
+                })
+        };
+        let members = core.members();
+        let copies = members
+            .voters
+            .iter()
+            .chain(&members.standbys)
+            .filter(has_entry);
+        match copies.count() * 2 >= members.voters.len() {
+            true => Ok(()),
+            false => Err(format!(
+                "entry {} is visible before it is on the disk",
+                entry.index
+            )),
         }
     }
 }

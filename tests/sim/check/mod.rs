@@ -59,7 +59,8 @@ pub(crate) struct Checks {
     started: BTreeSet<TaskId>,
     /// Tasks that had to leave their node. Their successors start beside them.
     moved: BTreeSet<TaskId>,
-    version: cluster::Version,
+    /// The newest version that a manager has committed.
+    pub(crate) version: cluster::Version,
     timers_due_at: cluster::Timestamp,
     /// The leader, its state and its timers at the last check of those.
     timer_inputs: Option<(usize, cluster::Version, Option<cluster::Timestamp>, bool)>,
@@ -75,15 +76,17 @@ impl World {
         };
         let mut result = self.checks.group.manager(core, disk);
         if let Some(single) = &mut self.checks.single {
-            result = result.and_then(|()| single.follow(manager, core));
+            result = result.and_then(|()| single.follow(manager, core, &self.proposals));
         }
-        if result.is_ok() && core.state().index > self.checks.version {
+        self.has_had_new_leader |= core.leader() == Some(disk.member) && !self.is_old(host);
+        result = result.and_then(|()| self.checks.group.waits(core, disk.member, self.now));
+        if result.is_ok() && core.state().index > self.checks.version && !core.awaits_migration() {
+            result = self.check_durable(host);
             let machines = self.agents.iter().map(|agent| &agent.machine);
             self.checks.markers.observe(core.state(), self.now);
             let state = sabotage::corrupt_state(core.state(), self.setup.sabotage);
-            result = self
-                .checks
-                .state(&state)
+            result = result
+                .and_then(|()| self.checks.state(&state))
                 .and_then(|()| self.checks.machines(machines));
             self.occurred.extend(
                 self.checks

@@ -8,9 +8,9 @@ use manager::core::{Applied, ManagerCore};
 use super::Violation;
 use crate::managers::ManagerHost;
 use crate::mix::Kind;
-use crate::world::World;
 
 /// A manager that receives each committed change directly, and each request with an effect only once.
+#[derive(Clone)]
 pub(crate) struct SingleManager {
     state: State,
     /// The index of the last entry that the state includes.
@@ -34,24 +34,27 @@ impl SingleManager {
         &mut self,
         host: &ManagerHost,
         core: &ManagerCore,
+        proposals: &crate::rules::Proposals,
     ) -> Result<(), Violation> {
         if core.applied() <= self.applied {
             return Ok(());
         }
         let mut requests = Vec::new();
         for index in self.applied + 1..=core.applied() {
-            let data = &host.entry(index).expect("a new entry is in the log").data;
+            let term = host.entry(index).expect("a new entry is in the log").term;
             // Other entries concern only the group.
-            if data.starts_with(b"[") {
-                let changes: Vec<Change> = serde_json::from_slice(data).expect("changes");
-                requests.extend(changes.into_iter().filter_map(|change| self.apply(change)));
+            if let Some(proposal) = proposals.get(&(term, index)) {
+                requests.extend(
+                    proposal
+                        .changes
+                        .iter()
+                        .filter_map(|change| self.apply(change.clone())),
+                );
             }
         }
         self.applied = core.applied();
         // A single manager remembers no ids.
-        if let Some((own, managers)) = self.state.cluster.as_mut().zip(core.state().managers()) {
-            own.managers.requests.clone_from(&managers.requests);
-        }
+        self.state.requests.clone_from(&core.state().requests);
         match self.state == *core.state() {
             true => Ok(()),
             false => Err(format!(
@@ -76,24 +79,22 @@ impl SingleManager {
         class
     }
 
-    /// Checks the answer to a forwarded request.
+    /// Checks the answer to a forwarded request. `unwritten` is its run on the leader, if that has led to no entry.
     pub(crate) fn check_answer(
         &self,
         id: u64,
-        kind: &ChangeKind,
+        unwritten: Option<Change>,
         answer: &Result<Applied, Refusal>,
     ) -> Result<(), Violation> {
-        let results = self.results.get(&id).map_or(&[][..], Vec::as_slice);
-        // A leader may refuse a request before it enters the log.
-        let is_refused_early = |refusal: &Refusal| {
-            let (at, kind) = (World::START, kind.clone());
-            self.state.clone().apply(Change { at, kind }).as_ref() == Err(refusal)
-        };
-        match results.contains(answer) || answer.as_ref().is_err_and(is_refused_early) {
+        let mut single = self.clone();
+        if let Some(change) = unwritten {
+            single.apply(change);
+        }
+        let results = single.results.remove(&id).unwrap_or_default();
+        match results.contains(answer) {
             true => Ok(()),
             false => Err(format!(
-                "a follower answers {:?} with {answer:?}, and a single manager with {results:?}",
-                Kind::of(kind)
+                "a follower answers with {answer:?}, and a single manager with {results:?}"
             )),
         }
     }

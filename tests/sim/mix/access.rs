@@ -1,15 +1,12 @@
 //! Creates random changes of users, of the shared dashboard and of the audit log.
 
+use cluster::ChangeKind;
 use cluster::access::{Action, AuditEntry, AuditResult, DashboardSettings, Role, User};
-use cluster::{ChangeKind, ClusterVersion, State};
 
 use crate::rng::Rng;
 
-/// Returns a request, unless the cluster would refuse it before it enters the log.
-pub(super) fn request(rng: &mut Rng, state: &State) -> Option<ChangeKind> {
-    if state.cluster_version < ClusterVersion::CURRENT {
-        return None;
-    }
+/// Returns a request about users or logins.
+pub(super) fn request(rng: &mut Rng) -> Option<ChangeKind> {
     let user = rng.choose(&["ci", "alice"]).to_owned();
     let [link, session] = ["link", "session"].map(|kind| format!("{kind}-{}", rng.index(2)));
     let action = match rng.index(8) {

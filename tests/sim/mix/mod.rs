@@ -93,10 +93,7 @@ fn names() -> [StackName; 2] {
 impl World {
     fn run_mix(&mut self) -> Result<(), Violation> {
         self.break_forever(SPARE_HOST);
-        self.converge(REQUEST_MS, |world| {
-            let has_risen = world.leader_state()?.tracks_data();
-            has_risen.then_some(()).ok_or("the version is low".into())
-        })?;
+        self.converge(REQUEST_MS, |world| world.leader_state().map(drop))?;
         self.checks.single = self.leader().map(|(_, core)| SingleManager::new(core));
         self.faults = true;
         self.create_secrets();
@@ -320,7 +317,7 @@ fn each_kind_of_request_has_the_same_result_through_a_follower() {
 fn every_sabotage_of_requests_is_caught() {
     for (sabotage, expect) in [
         // Its state or its answer to a request differs, whichever comes first.
-        (Sabotage::OldRules, "a single manager"),
+        (Sabotage::RulesSeeWrappers, "a single manager"),
         (Sabotage::RollbacksScaleAll, "a rollback is refused"),
     ] {
         let caught = (0..20).find_map(|seed| run(seed, Some(sabotage)).err());

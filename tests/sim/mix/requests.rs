@@ -67,8 +67,7 @@ impl Requests<'_> {
             Kind::Container => SetResource(self.container()),
             Kind::ConnectTask => SetResource(self.connect_task(network)?),
             Kind::GrantDockerApi => SetResource(GrantDockerApi(self.service(|_| true)?, false)),
-            Kind::Trust | Kind::Routes | Kind::Jobs | Kind::Permit if self.is_old() => return None,
-            Kind::Access => super::access::request(self.rng, self.state)?,
+            Kind::Access => super::access::request(self.rng)?,
             Kind::Trust => SetResource(self.trust()),
             Kind::Routes => SetResource(self.routes()),
             Kind::Jobs => SetResource(crate::jobs::toggle_target(self.state)),
@@ -105,11 +104,6 @@ impl Requests<'_> {
     /// Some of these timeouts are too low.
     fn set_node_timeout(&mut self) -> ManagersAction {
         ManagersAction::SetNodeTimeout(cluster::NodeTimeout(self.rng.range(1_000, 30_000)))
-    }
-
-    /// Returns whether the cluster would refuse permits and the labels of tokens before they enter its log.
-    fn is_old(&self) -> bool {
-        self.state.cluster_version < cluster::ClusterVersion::BOUNDARIES
     }
 
     fn choose<T>(&mut self, values: impl Iterator<Item = T>) -> Option<T> {
@@ -177,8 +171,7 @@ impl Requests<'_> {
 
     fn connect_task(&mut self, network: NetworkName) -> Option<ResourceAction> {
         let key = self.service(|spec| spec.one_off.is_none())?;
-        let is_allowed = self.state.cluster_version == cluster::ClusterVersion::CURRENT;
-        let task = self.state.tasks_of(&key).next().filter(|_| is_allowed)?;
+        let task = self.state.tasks_of(&key).next()?;
         let is_connected = task.spec.networks.contains_key(&network);
         Some(ResourceAction::ConnectTask {
             task: task.id,
@@ -302,13 +295,11 @@ impl Requests<'_> {
     fn previews(&mut self) -> Option<ChangeKind> {
         let version = self.state.sources.values().next()?.version;
         let commits = [("topic".to_owned(), self.rng.next().to_string())].into();
-        let is_known = self.state.cluster_version == cluster::ClusterVersion::CURRENT;
         self.on_source(SourceAction::Branches {
             version,
             commits,
             at: self.now,
         })
-        .filter(|_| is_known)
     }
 
     fn reject(&self) -> Option<ChangeKind> {
@@ -330,7 +321,7 @@ impl Requests<'_> {
         };
         let id = "token".to_owned();
         let labels = [("zone".to_owned(), "a".to_owned())].into();
-        match self.is_old() || self.rng.percent(50) {
+        match self.rng.percent(50) {
             true => MembershipAction::AddToken { id, token },
             false => MembershipAction::AddLabelledToken { id, token, labels },
         }
@@ -433,7 +424,7 @@ fn spare_step(kind: Kind) -> MembershipAction {
             key: String::new(),
             labels: Default::default(),
             resources: Default::default(),
-            description: description(SPARE_HOST),
+            description: description(SPARE_HOST, false),
             import,
         })),
         Kind::Import => MembershipAction::Import { node, import },

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::VersionRequest;
 use cluster::view::TaskView;
-use cluster::{ApplyStack, ClusterVersion, RevisionOrigin, StopOptions};
-use compose_spec::{LoadRequest, Loaded, Project};
+use cluster::{ApplyStack, RevisionOrigin, StopOptions};
+use compose_spec::{LoadRequest, Loaded};
 
 use super::{guarded, selected_services};
 use crate::failure::{Failure, Outcome};
@@ -172,7 +171,7 @@ pub async fn load(
         no_deps: options.no_deps,
         ..to_load.clone()
     };
-    let (mut loaded, findings) = site.load_runnable(&to_load, &files, &[], output)?;
+    let (loaded, findings) = site.load_runnable(&to_load, &files, &[], output)?;
     let services = project::project(&loaded)?.services.keys();
     check(
         &services
@@ -180,12 +179,6 @@ pub async fn load(
             .cloned()
             .collect(),
     )?;
-    if options.no_deps && can_skip_dependencies(site).await != Some(true) {
-        // Such an engine would wait for them. The next `up` without the flag restores them.
-        for project in loaded.project.iter_mut() {
-            remove_container_dependencies(project, &options.services);
-        }
-    }
     let mut request = build_request(site, options, &loaded, &ProviderVariables::default())?;
     project::refuse_errors(&findings)?;
     if site
@@ -205,33 +198,6 @@ pub async fn load(
     // This is needed with `--no-deps`, too: without the variables, the services would seem changed.
     let request = build_request(site, options, &loaded, &providers.up(output).await?)?;
     Ok((request, loaded))
-}
-
-/// Returns whether the engine starts services without waiting for the dependencies that a request leaves out.
-async fn can_skip_dependencies(site: &Site) -> Option<bool> {
-    let mut client = site.connect().await.ok()?;
-    let version = match site.is_node() {
-        true => client.cluster().await.ok()?.version,
-        false => {
-            let engine = client.control.version(VersionRequest {}).await.ok()?;
-            ClusterVersion::parse(&engine.get_ref().program)?
-        }
-    };
-    Some(version >= ClusterVersion::SKIPPED_DEPENDENCIES)
-}
-
-/// Leaves these services only their dependencies on providers, whose variables they need.
-fn remove_container_dependencies(project: &mut Project, names: &[String]) {
-    let services = project.services.iter();
-    let providers = services.filter(|(_, service)| service.provider.is_some());
-    let providers = BTreeSet::from_iter(providers.map(|(name, _)| name.clone()));
-    for name in names {
-        if let Some(service) = project.services.get_mut(name) {
-            service
-                .depends_on
-                .retain(|name, _| providers.contains(name));
-        }
-    }
 }
 
 fn build_request(

@@ -7,8 +7,7 @@ use api::limits::CHUNK_BYTES;
 use api::node::{VolumePart, VolumePath, VolumeSendRequest};
 use cluster::view::{Resources, VolumeView};
 use cluster::{
-    ApplyStack, ClusterVersion, DataAction, Node, NodeId, Place, ResourceAction, VolumeName,
-    hidden_homes,
+    ApplyStack, DataAction, Node, NodeId, Place, ResourceAction, VolumeName, hidden_homes,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -264,15 +263,8 @@ async fn import_target(
     name: &str,
     chosen: Option<NodeId>,
 ) -> Outcome<NodeId> {
-    let version = match client.site.is_node() {
-        true => client.cluster().await?.version,
-        false => ClusterVersion::CURRENT,
-    };
     let cannot = |reason: String| Failure::new(format!("cannot import volume `{name}`: {reason}"));
-    let needs = |version| cannot(format!("this needs orc {version} on all nodes"));
-    if version < ClusterVersion::DATA {
-        return Err(needs(ClusterVersion::DATA));
-    }
+
     let mut known = None;
     if let Ok(view) = find(resources, name) {
         let is_lost = |node: Option<&Node>| node.is_none_or(|node| node.state.is_down());
@@ -288,8 +280,6 @@ async fn import_target(
                 let home = resources.node_names.get(&home).map_or("", String::as_str);
                 return Err(cannot(format!("its node {home} is lost"))
                     .hint("choose a replacement node with `--node NODE`"));
-            } else if version < ClusterVersion::LOST_NODES {
-                return Err(needs(ClusterVersion::LOST_NODES));
             }
             usable.volume.node = None;
             usable.volume.further_nodes.clear();

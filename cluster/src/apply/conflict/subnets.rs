@@ -4,7 +4,7 @@ use crate::apply::{conflict, conflict_with_hint, lan};
 use crate::{Network, NetworkSpec, NodeId, Refusal, State};
 
 /// Refuses a network without IPv4 and IPv6, invalid subnets, and subnets that overlap with other networks or with nodes.
-pub(in crate::apply) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Refusal> {
+pub(crate) fn check_subnets(state: &State, spec: &NetworkSpec) -> Result<(), Refusal> {
     let name = &spec.name;
     if !spec.has_ipv4() && !spec.has_ipv6() {
         return Err(conflict_with_hint(
@@ -80,13 +80,13 @@ pub(in crate::apply) fn check_subnets(state: &State, spec: &NetworkSpec) -> Resu
 /// Describes a subnet whose bridge would take the packets that nodes send to each other.
 ///
 /// A `joining` node does not count. Its stacks are checked before and after its admission, and both checks must agree.
-pub(in crate::apply) fn node_conflict(
+pub(crate) fn node_conflict(
     state: &State,
     network: &NetworkSpec,
     subnet: ipnet::IpNet,
     joining: Option<NodeId>,
 ) -> Option<String> {
-    let cluster = state.cluster.as_ref().filter(|_| state.has_boundaries())?;
+    let cluster = state.cluster.as_ref()?;
     let range = cluster.node_subnet;
     let cause = if crate::overlap(subnet, range.into()) {
         format!("overlaps with {range}, which the nodes use in the overlay network")

@@ -3,10 +3,10 @@
 use crate::apply::conflict_with_hint;
 use crate::{ApplyStack, Refusal, State};
 
-pub(super) fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
+pub(crate) fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), Refusal> {
     for spec in request.spec.volumes.values() {
         let name = &spec.name;
-        if state.tracks_data() && crate::has_template(&name.0) {
+        if crate::has_template(&name.0) {
             check_template(state, &request.spec.name, spec)?;
             continue;
         }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Marks all specs, and drops what could start other specs or reach other services.
-pub(super) fn confine(import: &mut Import, node: NodeId) {
+pub(crate) fn confine(import: &mut Import, node: NodeId) {
     import.histories.clear();
     let own = BTreeSet::from_iter(services(import).map(|(key, _)| key));
     for stack in import.stacks.values_mut() {
@@ -41,7 +41,7 @@ pub(super) fn confine(import: &mut Import, node: NodeId) {
 }
 
 /// Returns all references to objects of the cluster.
-pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<String> {
+pub(crate) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<String> {
     let mut found = BTreeSet::new();
     if !is_consistent(import) {
         found.insert("they refer to objects that they do not contain".to_owned());
@@ -114,7 +114,7 @@ pub(super) fn conflicts(state: &State, node: NodeId, import: &Import) -> Vec<Str
     found.into_iter().collect()
 }
 
-pub(super) fn services(import: &Import) -> impl Iterator<Item = (ServiceKey, &Service)> {
+pub(crate) fn services(import: &Import) -> impl Iterator<Item = (ServiceKey, &Service)> {
     import.stacks.iter().flat_map(|(name, stack)| {
         let services = stack.services.iter();
         services.map(move |(service, value)| (ServiceKey::new(name, service), value))

@@ -30,8 +30,7 @@ impl State {
             spec,
             ..service.clone()
         };
-        let is_possible = self.has_facts()
-            && !self.is_up(task.node)
+        let is_possible = !self.is_up(task.node)
             && task.is_serving()
             && self.migration_of(task).is_none()
             && self.nodes.get(&successor.node)?.state == NodeState::Ready
@@ -41,7 +40,7 @@ impl State {
 }
 
 impl Step<'_> {
-    pub(in crate::apply) fn restart_elsewhere(
+    pub(crate) fn restart_elsewhere(
         &mut self,
         id: TaskId,
         version: Version,

@@ -8,13 +8,13 @@ use crate::apply::{Step, conflict};
 use crate::rollout::RolloutProgress;
 use crate::rollout::history::{Content, RevisionOrigin};
 use crate::{
-    ApplyStack, ClusterVersion, History, Refusal, RevisionNote, Rollout, ServiceKey, ServiceSpec,
-    StackName, State, Timestamp, limits,
+    ApplyStack, History, Refusal, RevisionNote, Rollout, ServiceKey, ServiceSpec, StackName, State,
+    Timestamp, limits,
 };
 
 /// What a stack was like before a change.
 #[derive(Default)]
-pub(in crate::apply) struct Before {
+pub(crate) struct Before {
     /// The progress of its newest revision, if that was being applied or watched.
     progress: Option<RolloutProgress>,
     /// See [`State::broken_services`].
@@ -23,11 +23,7 @@ pub(in crate::apply) struct Before {
 
 impl Step<'_> {
     /// Records the facts that a change will overwrite, but that decide the results of revisions.
-    pub(in crate::apply) fn before_change(
-        &self,
-        name: &StackName,
-        origin: &RevisionOrigin,
-    ) -> Before {
+    pub(crate) fn before_change(&self, name: &StackName, origin: &RevisionOrigin) -> Before {
         let state = &*self.state;
         let progress = match state.histories.get(name) {
             Some(history) if history.is_rolling_out() => Some(state.judged_progress(name, self.at)),
@@ -40,11 +36,7 @@ impl Step<'_> {
     }
 
     /// Adds a revision if a request has changed the spec of its stack. Returns whether it did.
-    pub(in crate::apply) fn record_request(
-        &mut self,
-        request: &ApplyStack,
-        before: Before,
-    ) -> bool {
+    pub(crate) fn record_request(&mut self, request: &ApplyStack, before: Before) -> bool {
         self.record_left_places(request);
         let name = &request.spec.name;
         let content = content(self.state, name);
@@ -72,7 +64,6 @@ impl Step<'_> {
         self.add_revision(name, content, new_images, request.note.clone(), before);
         // The rest that `down` leaves of a stack must not become the target of a rollback.
         if request.spec.services.is_empty()
-            && self.state.cluster_version >= ClusterVersion::ANY_ORDER
             && let Some(history) = self.state.histories.get_mut(name)
             && let Some(newest) = history.revisions.last_mut()
         {
@@ -83,7 +74,7 @@ impl Step<'_> {
     }
 
     /// Adds a revision for a stack that has run without a history.
-    pub(in crate::apply) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
+    pub(crate) fn start_history(&mut self, name: &StackName, config_files: Vec<String>) {
         let is_ready = self.state.rollout_progress(name, self.at) == RolloutProgress::Ready;
         let content = content(self.state, name);
         self.add_revision(
@@ -104,11 +95,7 @@ impl Step<'_> {
     }
 
     /// Adds a revision after a service returned to its previous spec (`failure_action: rollback`).
-    pub(in crate::apply) fn record_automatic_rollback(
-        &mut self,
-        name: &StackName,
-        failure: String,
-    ) {
+    pub(crate) fn record_automatic_rollback(&mut self, name: &StackName, failure: String) {
         self.audit_rollout(name, AuditResult::Failed);
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
@@ -134,7 +121,7 @@ impl Step<'_> {
             self.outdate_saved_states(name);
         }
         let images = running_images(self.state, name);
-        let supervises = self.state.supervises();
+
         let unchanged = before.broken.into_iter().filter(|(service, version)| {
             let service = self.state.service(&ServiceKey::new(name, service));
             service.is_some_and(|service| service.version_id() == *version)
@@ -145,7 +132,7 @@ impl Step<'_> {
         if let Some((last, failure)) = history.revisions.last_mut().zip(note.failure.clone()) {
             last.rollout = Rollout::RolledBack(failure);
         }
-        end_rollout(history, before.progress, supervises);
+        end_rollout(history, before.progress);
         history.assessment.is_late &= note.failure.is_some();
         history.add(content, new_images, note, self.at);
         history.assessment.excused = excused;
@@ -155,18 +142,17 @@ impl Step<'_> {
     }
 
     /// Records that all services of a stack have reached its newest revision.
-    pub(in crate::apply) fn finish_rollout(
+    pub(crate) fn finish_rollout(
         &mut self,
         name: &StackName,
         revision: u64,
     ) -> Result<(), Refusal> {
         let images = running_images(self.state, name);
         let watch = self.new_watch(name);
-        let may_recover = self.state.supervises();
         let history = self.state.histories.get_mut(name);
         let is_current = |history: &&mut History| {
             let has_failed = history.is_undecided() && history.assessment.watch.is_none();
-            (history.is_rolling_out() || may_recover && has_failed)
+            (history.is_rolling_out() || has_failed)
                 && history
                     .newest()
                     .is_some_and(|newest| newest.number == revision)
@@ -192,10 +178,10 @@ impl Step<'_> {
 
     /// Records that a stack will be removed. Its history remains for a while, unless the user removes all data.
     /// Returns whether there was a history to remove.
-    pub(in crate::apply) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
+    pub(crate) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {
         let images = running_images(self.state, name);
         let before = self.before_change(name, &RevisionOrigin::Up);
-        let supervises = self.state.supervises();
+
         let at = self.at;
         if forget {
             let removed = self.state.histories.remove(name).is_some();
@@ -204,7 +190,7 @@ impl Step<'_> {
         }
         if let Some(history) = self.state.histories.get_mut(name) {
             record_images(history, images);
-            end_rollout(history, before.progress, supervises);
+            end_rollout(history, before.progress);
             history.guard = None;
             history.removed_at.get_or_insert(at);
         }
@@ -243,7 +229,7 @@ impl State {
 }
 
 /// Records that the newest revision no longer runs. `progress` is its last progress.
-fn end_rollout(history: &mut History, progress: Option<RolloutProgress>, supervises: bool) {
+fn end_rollout(history: &mut History, progress: Option<RolloutProgress>) {
     let was_watched = history.assessment.watch.take().is_some();
     history.assessment.excused.clear();
     let Some(last) = history.revisions.last_mut() else {
@@ -264,7 +250,7 @@ fn end_rollout(history: &mut History, progress: Option<RolloutProgress>, supervi
         None if was_watched => Rollout::Succeeded,
         _ => Rollout::Replaced,
     };
-    if supervises && last.rollout == Rollout::Succeeded {
+    if last.rollout == Rollout::Succeeded {
         history.assessment.unproven.insert(last.number);
     }
 }
@@ -326,12 +312,9 @@ fn running_images(state: &State, name: &StackName) -> BTreeMap<(String, String),
     // chosen must not give way to a worker's claim, because managers later trust it for the name of the image.
     let is_fixed = |service: &String| {
         let image = newest.and_then(|newest| newest.services.get(service)?.image.as_ref());
-        state.cluster_version >= crate::ClusterVersion::PLATFORMS
-            && image.is_some_and(|image| {
-                image.is_digest()
-                    || image.is_per_architecture()
-                    || state.supervises() && state.cluster.is_some()
-            })
+        image.is_some_and(|image| {
+            image.is_digest() || image.is_per_architecture() || state.cluster.is_some()
+        })
     };
     let mut images = BTreeMap::new();
     for service in services.filter(|service| !is_fixed(service)) {

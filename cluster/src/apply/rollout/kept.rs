@@ -5,7 +5,7 @@ use compose_spec::manifest::ManualCommand;
 use crate::apply::Step;
 use crate::apply::conflict::check_replicas;
 use crate::view::StackView;
-use crate::{ApplyStack, ClusterVersion, RunState, ServiceKey, ServiceSpec};
+use crate::{ApplyStack, RunState, ServiceKey, ServiceSpec};
 
 impl StackView {
     /// Makes a user's rollback keep the numbers of `orc scale`. Unchanged jobs and ended profiles do not run again.
@@ -32,7 +32,7 @@ impl StackView {
 
 impl Step<'_> {
     /// Makes an automatic request keep the results of some commands. Unchanged jobs do not run again either.
-    pub(in crate::apply) fn keep_manual_changes(
+    pub(crate) fn keep_manual_changes(
         &self,
         request: &mut ApplyStack,
         keeps: impl Fn(ManualCommand) -> bool,
@@ -42,14 +42,7 @@ impl Step<'_> {
             let Some(old) = self.state.service(&key).filter(|old| !old.removing) else {
                 continue;
             };
-            let is_scaled = match self.state.cluster_version >= ClusterVersion::KEPT_REPLICAS {
-                true => keeps_replicas(&key, &old.spec, self.state.present_size(old), spec),
-                false => {
-                    !old.spec.is_global()
-                        && !spec.is_global()
-                        && old.replicas != old.spec.replicas()
-                }
-            };
+            let is_scaled = keeps_replicas(&key, &old.spec, self.state.present_size(old), spec);
             if keeps(ManualCommand::Scale) && is_scaled {
                 request
                     .scale
@@ -80,7 +73,7 @@ fn keeps_replicas(key: &ServiceKey, old: &ServiceSpec, replicas: u32, new: &Serv
 }
 
 /// Keeps a rollback away from services with a profile that a user has stopped or removed. `up` leaves them alone, too.
-pub(in crate::apply) fn leave_ended_profiles<'a>(
+pub(crate) fn leave_ended_profiles<'a>(
     request: &mut ApplyStack,
     run_of: impl Fn(&String) -> Option<&'a RunState>,
 ) {

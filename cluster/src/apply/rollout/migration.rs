@@ -6,13 +6,14 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::apply::decision::service_mut;
 use crate::{
-    ApplyStack, DesiredState, MigrationKind, NodeState, Phase, RevisionOrigin, RevisionService,
-    Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, State, Task, TaskId,
+    ApplyStack, ClusterVersion, DesiredState, MigrationKind, NodeState, Phase, RevisionOrigin,
+    RevisionService, Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, State, Task,
+    TaskId,
 };
 
 impl Step<'_> {
     /// Remembers the migrations that were running before a request, whose spec may no longer identify them.
-    pub(in crate::apply) fn record_migrations(
+    pub(crate) fn record_migrations(
         &mut self,
         request: &ApplyStack,
         mut running: BTreeMap<TaskId, MigrationKind>,
@@ -38,7 +39,7 @@ impl Step<'_> {
     }
 
     /// Decides whether the new state of a service skips its migration, and if so, takes away its container.
-    pub(in crate::apply) fn skip_migration(
+    pub(crate) fn skip_migration(
         &self,
         key: &ServiceKey,
         old: Option<&Service>,
@@ -78,18 +79,14 @@ impl Step<'_> {
     }
 
     /// Does the same for a service that `failure_action: rollback` has given its previous spec.
-    pub(in crate::apply) fn skip_previous_migration(
-        &self,
-        key: &ServiceKey,
-        service: &mut Service,
-    ) {
+    pub(crate) fn skip_previous_migration(&self, key: &ServiceKey, service: &mut Service) {
         let has_migrated = self.state.has_succeeded_with(key, &service.spec);
         let is_awaited = self.state.is_migration(key, service) && !service.spec.is_global();
         service.mark_migrated(has_migrated && is_awaited, has_migrated);
     }
 
     /// Ends a migration that a restore has started, because the previous data is back.
-    pub(in crate::apply) fn skip_repeated_migration(&mut self, key: &ServiceKey) {
+    pub(crate) fn skip_repeated_migration(&mut self, key: &ServiceKey) {
         if let Some(mut service) = self.state.service(key).cloned()
             && self.state.has_unfinished_migration(key)
         {
@@ -99,12 +96,8 @@ impl Step<'_> {
     }
 
     /// Remembers whether the next task of a slot continues the work of this one, which is being forgotten.
-    pub(in crate::apply) fn record_move_of(&mut self, task: &Task) {
-        let Some(service) = self
-            .state
-            .service(&task.service)
-            .filter(|_| self.state.supervises())
-        else {
+    pub(crate) fn record_move_of(&mut self, task: &Task) {
+        let Some(service) = self.state.service(&task.service) else {
             return;
         };
         let Some(slot) = service.slots.get(&task.slot) else {
@@ -126,7 +119,7 @@ impl Step<'_> {
 
     /// Returns whether a request for another start could hit a migration that has begun since its last report, and so
     /// interrupt or repeat it. Its agent retries automatically. A user's request is worth that risk while the node answers.
-    pub(in crate::apply) fn may_be_migrating(&self, key: &ServiceKey, is_automatic: bool) -> bool {
+    pub(crate) fn may_be_migrating(&self, key: &ServiceKey, is_automatic: bool) -> bool {
         self.state.tasks_of(key).any(|task| {
             let is_silent = || {
                 self.state
@@ -148,7 +141,7 @@ impl Step<'_> {
     }
 
     /// Makes the scheduler check the services that may be waiting for a migration, if this task is one.
-    pub(in crate::apply) fn touch_waiters(&mut self, stack: &StackName, id: TaskId) {
+    pub(crate) fn touch_waiters(&mut self, stack: &StackName, id: TaskId) {
         let found = self.state.stacks.get(stack);
         if found.is_some_and(|stack| stack.migrations.contains_key(&id)) {
             self.touch_services_of(stack);
@@ -172,8 +165,8 @@ impl State {
     /// Returns whether a service had this spec in a successful revision, and the stack and that data still exist.
     fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let history = self.histories.get(&key.stack);
-        let Some(history) =
-            history.filter(|history| self.supervises() && history.removed_at.is_none())
+        let Some(history) = history
+            .filter(|history| !self.predates(ClusterVersion::V0_4) && history.removed_at.is_none())
         else {
             return false;
         };
@@ -194,8 +187,8 @@ impl State {
     }
 
     /// Returns the tasks of a service whose start would run the migration of an earlier version.
-    pub(in crate::apply) fn superseded_migrations(&self, key: &ServiceKey) -> Vec<TaskId> {
-        let Some(service) = self.service(key).filter(|_| self.supervises()) else {
+    pub(crate) fn superseded_migrations(&self, key: &ServiceKey) -> Vec<TaskId> {
+        let Some(service) = self.service(key) else {
             return Vec::new();
         };
         let has_pending_steps =
@@ -208,25 +201,24 @@ impl State {
     }
 
     /// Returns whether restarting a task would run its `pre_start` steps during or after a newer release's migration.
-    pub(in crate::apply) fn has_outdated_steps(&self, id: TaskId) -> bool {
+    pub(crate) fn has_outdated_steps(&self, id: TaskId) -> bool {
         self.tasks.get(&id).is_some_and(|task| {
             let is_outdated =
                 |service: &Service| service.has_migrated || !service.has_version_of(task);
-            self.supervises()
-                && self.migration_of(task).is_none()
+            self.migration_of(task).is_none()
                 && self.service(&task.service).is_some_and(is_outdated)
         })
     }
 
     /// Removes the `pre_start` steps that have already run for the service from the spec of a new task.
-    pub(in crate::apply) fn drop_completed_steps(
+    pub(crate) fn drop_completed_steps(
         &self,
         key: &ServiceKey,
         service: &Service,
         slot: u32,
         spec: &mut Arc<ServiceSpec>,
     ) {
-        if self.supervises() && (service.has_migrated || self.is_failover(key, service, slot)) {
+        if service.has_migrated || self.is_failover(key, service, slot) {
             drop_shared_steps(spec);
         }
     }
@@ -234,14 +226,14 @@ impl State {
 
 impl Task {
     /// Keeps the next start from repeating the shared `pre_start` steps, if they have completed before.
-    pub(in crate::apply) fn drop_completed_steps(&mut self) {
+    pub(crate) fn drop_completed_steps(&mut self) {
         if self.status.phase >= Phase::Started {
             drop_shared_steps(&mut self.spec);
         }
     }
 }
 
-pub(super) fn drop_shared_steps(spec: &mut Arc<ServiceSpec>) {
+pub(crate) fn drop_shared_steps(spec: &mut Arc<ServiceSpec>) {
     if spec.has_shared_pre_start() {
         let steps = &mut Arc::make_mut(spec).compose.pre_start;
         steps.retain(|step| step.per_replica == Some(true));

@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use self::kept::leave_ended_profiles;
 use crate::apply::{Step, conflict};
 use crate::{
-    ClusterVersion, Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep,
-    ServiceKey, StackName, limits,
+    Event, Guard, Refusal, RevisionNote, Rollout, RolloutPolicy, RolloutStep, ServiceKey,
+    StackName, limits,
 };
 
 impl Step<'_> {
     /// Gives the newest revision a deadline, unless it has one or has succeeded. Returns whether it did.
-    pub(super) fn guard_rollout(&mut self, name: &StackName, mut policy: RolloutPolicy) -> bool {
+    pub(crate) fn guard_rollout(&mut self, name: &StackName, mut policy: RolloutPolicy) -> bool {
         let waits_ms = self.planned_waits_ms(name);
         let Some(history) = self.state.histories.get_mut(name) else {
             return false;
@@ -49,7 +49,7 @@ impl Step<'_> {
 
     /// Stops the clocks of the changed stacks while they pull images, stop old containers or save data. None of that says
     /// anything about the new release.
-    pub(super) fn update_deadlines(&mut self) {
+    pub(crate) fn update_deadlines(&mut self) {
         let changed = self.events.iter().filter_map(|event| match event {
             Event::Task(_, key) | Event::TaskGone(_, key) | Event::Service(key) => Some(&key.stack),
             Event::Stack(name) => Some(name),
@@ -85,7 +85,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn step_rollout(
+    pub(crate) fn step_rollout(
         &mut self,
         name: &StackName,
         revision: u64,
@@ -151,11 +151,8 @@ impl Step<'_> {
         });
         if let Some(mut request) = request {
             request.rollout = Some(policy);
-            if self.state.cluster_version >= ClusterVersion::ANY_ORDER {
-                let service =
-                    |service: &String| self.state.service(&ServiceKey::new(name, service));
-                leave_ended_profiles(&mut request, |name| Some(&service(name)?.run));
-            }
+            let service = |service: &String| self.state.service(&ServiceKey::new(name, service));
+            leave_ended_profiles(&mut request, |name| Some(&service(name)?.run));
             self.keep_manual_changes(&mut request, |_| true);
             match self.apply_stack(request, crate::access::Deployer::Engine) {
                 Ok(()) => return,
@@ -171,7 +168,7 @@ impl Step<'_> {
     }
 
     /// Returns whether a failed update of one service is left to the rollout of its stack.
-    pub(super) fn rollout_decides(&self, name: &StackName) -> bool {
+    pub(crate) fn rollout_decides(&self, name: &StackName) -> bool {
         let newest = self
             .state
             .histories

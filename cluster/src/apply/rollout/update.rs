@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use crate::apply::{Step, check_version, conflict, decision};
 use crate::{
-    ClusterVersion, Former, NetworkName, Refusal, Service, ServiceKey, ServiceSpec, StackName,
-    State, TaskId, Update, UpdateState, UpdateStep, Version,
+    Former, NetworkName, Refusal, Service, ServiceKey, ServiceSpec, StackName, State, TaskId,
+    Update, UpdateState, UpdateStep, Version,
 };
 
 impl State {
     /// Returns whether the rollback of an update changes the image behind a name.
     #[must_use]
     pub fn returns_to_image(&self, failed: &ServiceSpec, previous: &ServiceSpec) -> bool {
-        self.cluster_version >= ClusterVersion::IMAGE_ROLLBACK
-            && previous.compose.image == failed.compose.image
+        previous.compose.image == failed.compose.image
             && previous.image_id.is_some()
             && previous.image_id != failed.image_id
     }
@@ -23,7 +22,7 @@ impl State {
 impl Step<'_> {
     /// Returns the update that a service has after a new spec was applied. `replaced` means that its tasks will be
     /// replaced.
-    pub(in crate::apply) fn update_of(
+    pub(crate) fn update_of(
         &self,
         key: &ServiceKey,
         old: &Service,
@@ -60,10 +59,7 @@ impl Step<'_> {
             .nodes
             .values()
             .map(|node| &node.description.architecture);
-        if spec.image_id.is_none()
-            && BTreeSet::from_iter(processors).len() == 1
-            && self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK
-        {
+        if spec.image_id.is_none() && BTreeSet::from_iter(processors).len() == 1 {
             let tasks = self
                 .state
                 .tasks_of(key)
@@ -74,7 +70,7 @@ impl Step<'_> {
         }
     }
 
-    pub(in crate::apply) fn step_update(
+    pub(crate) fn step_update(
         &mut self,
         key: &ServiceKey,
         version: Version,
@@ -139,8 +135,7 @@ impl Step<'_> {
 
     /// `orc up` returns once all replicas are replaced, so it may not report the rollback of such an update.
     fn note_late_rollback(&mut self, key: &ServiceKey) {
-        if self.state.has_facts()
-            && self.has_only_new_tasks(key)
+        if self.has_only_new_tasks(key)
             && let Some(history) = self.state.histories.get_mut(&key.stack)
         {
             history.assessment.is_late = true;
@@ -157,12 +152,10 @@ impl Step<'_> {
     }
 
     /// Ends the paused updates that have nothing left to replace, because their revision works after all.
-    pub(super) fn end_paused_updates(&mut self, stack: &StackName) {
+    pub(crate) fn end_paused_updates(&mut self, stack: &StackName) {
         let is_paused = |update: &Update| matches!(update.state, UpdateState::Paused(_));
         let ended = self.state.judged_services(stack).filter(|(key, service)| {
-            self.state.has_facts()
-                && service.update.as_ref().is_some_and(is_paused)
-                && self.has_only_new_tasks(key)
+            service.update.as_ref().is_some_and(is_paused) && self.has_only_new_tasks(key)
         });
         for (key, service) in Vec::from_iter(ended.map(|(key, service)| (key, service.clone()))) {
             self.store_service(
@@ -199,15 +192,13 @@ impl Step<'_> {
     }
 
     /// Forces the replacement of all tasks. After a rollback, the failed ones have a higher count than their service.
-    pub(in crate::apply) fn outdate_tasks(&self, key: &ServiceKey, service: &mut Service) {
-        if self.state.cluster_version >= ClusterVersion::IMAGE_ROLLBACK {
-            let counts = self.state.tasks_of(key).map(|task| task.force_update + 1);
-            service.force_update = counts.fold(service.force_update, u64::max);
-        }
+    pub(crate) fn outdate_tasks(&self, key: &ServiceKey, service: &mut Service) {
+        let counts = self.state.tasks_of(key).map(|task| task.force_update + 1);
+        service.force_update = counts.fold(service.force_update, u64::max);
     }
 
     /// Clears the record of a rollback. The user has seen it when they send the next request for the service.
-    pub(in crate::apply) fn forget_rollback(&mut self, key: &ServiceKey) {
+    pub(crate) fn forget_rollback(&mut self, key: &ServiceKey) {
         let is_rolled_back = |update: &Update| matches!(update.state, UpdateState::RolledBack(_));
         let service = self
             .state
@@ -226,7 +217,7 @@ impl Step<'_> {
 
     /// Makes the names and ports of the new version effective. This happens when the first task of the old version is
     /// replaced, or the last one is removed.
-    pub(in crate::apply) fn end_former(&mut self, id: TaskId, replaced: bool) {
+    pub(crate) fn end_former(&mut self, id: TaskId, replaced: bool) {
         let Some(task) = self.state.tasks.get(&id) else {
             return;
         };
@@ -270,7 +261,7 @@ impl Step<'_> {
     }
 
     /// Restarts the dependents of a service with `restart: true` when the first replaced task was removed.
-    pub(in crate::apply) fn restart_dependents_once(&mut self, key: &ServiceKey) {
+    pub(crate) fn restart_dependents_once(&mut self, key: &ServiceKey) {
         let Some(service) = decision::service_mut(self.state, key) else {
             return;
         };
@@ -298,7 +289,7 @@ impl Step<'_> {
 
     /// Marks the networks that the stack no longer declares for removal, and keeps those that it declares again.
     /// Returns whether a network changed.
-    pub(in crate::apply) fn mark_unused_networks(&mut self, name: &StackName) -> bool {
+    pub(crate) fn mark_unused_networks(&mut self, name: &StackName) -> bool {
         let Some(stack) = self.state.stacks.get(name) else {
             return false;
         };
@@ -350,7 +341,7 @@ impl Step<'_> {
     }
 
     /// Keeps the network that all stacks share as long as one of them uses it. Returns whether that changed.
-    pub(in crate::apply) fn update_shared_network(&mut self) -> bool {
+    pub(crate) fn update_shared_network(&mut self) -> bool {
         let name = NetworkName::shared();
         let mut stacks = self.state.stacks.values().filter(|stack| !stack.removing);
         let wanted = stacks.any(|stack| stack.networks.values().any(|spec| spec.name == name));

@@ -6,7 +6,6 @@ use crate::apply::stack::request_start;
 use crate::apply::{Step, conflict};
 use crate::health::Condition;
 use crate::limits::{NODE_LOSS_MS, WATCH_MS};
-use crate::rollout::released;
 use crate::rollout::watch::Watch;
 use crate::{
     DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPolicy, RunState,
@@ -15,11 +14,9 @@ use crate::{
 
 impl Step<'_> {
     /// Returns the watch for the newest revision, whose services have just become ready.
-    pub(in crate::apply) fn new_watch(&self, name: &StackName) -> Option<Watch> {
+    pub(crate) fn new_watch(&self, name: &StackName) -> Option<Watch> {
         let state = &*self.state;
-        if !state.supervises() {
-            return None;
-        }
+
         let remaining_ms = |task: &Task| {
             state
                 .monitor_end(task, self.at)
@@ -31,25 +28,18 @@ impl Step<'_> {
         let tasks = changed.flat_map(|(key, service)| state.tasks_to_start(&key, service));
         let servers = tasks.filter(|task| !task.has_completed());
         let period_ms = servers.map(remaining_ms).max().unwrap_or(WATCH_MS);
-        let restarts = released::restarts(state.judged_tasks(name).filter(|_| !state.has_facts()));
         let has_servers = state.judged_tasks(name).any(|task| !task.has_completed());
         (has_servers && period_ms > 0).then(|| Watch {
             since: self.at,
             period_ms,
             policy: state.guard_of(name).map(|guard| guard.policy),
-            restarts,
+            restarts: Default::default(),
             reports_due_at: None,
         })
     }
 
     /// Turns a watch back into a rollout, so that its revision can fail or be paused.
-    pub(in crate::apply) fn reopen_rollout(
-        &mut self,
-        name: &StackName,
-        revision: u64,
-        needs_guard: bool,
-    ) {
-        let has_facts = self.state.has_facts();
+    pub(crate) fn reopen_rollout(&mut self, name: &StackName, revision: u64, needs_guard: bool) {
         let history = self.state.histories.get_mut(name);
         let Some(history) = history.filter(|history| is_newest(history, revision)) else {
             return;
@@ -57,7 +47,7 @@ impl Step<'_> {
         let Some(watch) = history.assessment.watch.take() else {
             return;
         };
-        history.assessment.is_late |= has_facts;
+        history.assessment.is_late = true;
         let policy = watch.policy.or(needs_guard.then(RolloutPolicy::default));
         history.guard = policy.map(|policy| Guard::new(policy, self.at));
         if let Some(newest) = history.revisions.last_mut() {
@@ -66,7 +56,7 @@ impl Step<'_> {
     }
 
     /// Gives the watches that could observe nothing during the outage of a node their full time again.
-    pub(in crate::apply) fn restart_interrupted_watches(&mut self) {
+    pub(crate) fn restart_interrupted_watches(&mut self) {
         let stacks = self.state.undecided_stacks();
         let interrupted = stacks.filter(|name| self.state.is_release_interrupted(name));
         for name in Vec::from_iter(interrupted.cloned()) {
@@ -79,22 +69,7 @@ impl Step<'_> {
         }
     }
 
-    /// Keeps a watch from rolling back, because a user restarts a service that others need. From cluster version 0.5, the
-    /// faults that this causes are excused instead.
-    pub(in crate::apply) fn disarm_watch(&mut self, key: &ServiceKey) {
-        let history = self.state.histories.get(&key.stack);
-        let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
-        if is_watched
-            && !self.state.has_facts()
-            && self.state.dependents(key).next().is_some()
-            && let Some(history) = self.state.histories.get_mut(&key.stack)
-            && let Some(watch) = &mut history.assessment.watch
-        {
-            watch.policy = None;
-        }
-    }
-
-    pub(in crate::apply) fn supervise(
+    pub(crate) fn supervise(
         &mut self,
         name: &StackName,
         revision: u64,
@@ -170,11 +145,11 @@ impl Step<'_> {
     }
 
     /// Returns the time that running updates spend on `monitor` and `delay`. It is not part of a rollout's timeout.
-    pub(super) fn planned_waits_ms(&self, name: &StackName) -> u64 {
+    pub(crate) fn planned_waits_ms(&self, name: &StackName) -> u64 {
         let mut monitor_ms = 0;
         let mut delays_ms = 0;
         for (_, service) in self.state.services_of_revision(name) {
-            if self.state.supervises() && service.update.is_some() {
+            if service.update.is_some() {
                 monitor_ms = service
                     .spec
                     .monitor_ms()
@@ -184,11 +159,11 @@ impl Step<'_> {
                 delays_ms = service.update_delays_ms().saturating_add(delays_ms);
             }
         }
-        monitor_ms.saturating_add(if self.state.has_facts() { delays_ms } else { 0 })
+        monitor_ms.saturating_add(delays_ms)
     }
 
     /// Starts the stopped, exited and crashed containers of a service, as far as a request with this origin may.
-    pub(in crate::apply) fn start_for(
+    pub(crate) fn start_for(
         &mut self,
         key: &ServiceKey,
         spec: &ServiceSpec,
@@ -207,8 +182,8 @@ impl Step<'_> {
     }
 
     /// Restarts the crashed containers of a service at once, because a user may have just fixed the cause.
-    pub(in crate::apply) fn retry_crashed(&mut self, key: &ServiceKey) -> bool {
-        let Some(service) = self.state.service(key).filter(|_| self.state.supervises()) else {
+    pub(crate) fn retry_crashed(&mut self, key: &ServiceKey) -> bool {
+        let Some(service) = self.state.service(key) else {
             return false;
         };
         let tasks = self.state.tasks_to_start(key, service);
@@ -218,9 +193,6 @@ impl Step<'_> {
 
     /// Returns whether a container has crashed, and is waiting for its restart.
     fn is_backing_off(&self, task: &Task) -> bool {
-        if !self.state.has_facts() {
-            return released::is_backing_off(task);
-        }
         match self.state.replica(task).present() {
             Condition::Restarting | Condition::Delayed => true,
             // `request_start` handles the problems that an agent reports.

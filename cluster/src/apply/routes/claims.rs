@@ -13,7 +13,7 @@ type Owners = BTreeMap<ServiceKey, bool>;
 
 impl State {
     /// Refuses the routes of a stack if they are too many, or if another stack has one of them.
-    pub(super) fn check_claims(&self, stack: &StackName, routes: &[Route]) -> Result<(), Refusal> {
+    pub(crate) fn check_claims(&self, stack: &StackName, routes: &[Route]) -> Result<(), Refusal> {
         let claims = self.claimed_routes();
         let is_other = |key: &ServiceKey| key.stack != *stack;
         let of_others = claims.values().filter(|owners| owners.keys().any(is_other));
@@ -65,7 +65,7 @@ impl State {
     }
 
     /// Refuses a host for the dashboard if a stack has a route for any of its paths.
-    pub(in crate::apply) fn check_host_is_unused(&self, host: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_host_is_unused(&self, host: &str) -> Result<(), Refusal> {
         let claims = self.claimed_routes().into_iter();
         let of_host = claims.filter(|(claim, _)| claim.split('/').next() == Some(host));
         match of_host

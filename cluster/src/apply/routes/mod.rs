@@ -20,7 +20,7 @@ const OTHER_PORTS: &str = "stop publishing that port, or choose others with `orc
 
 impl State {
     /// Refuses routes that another stack has, that lack a secret, or whose proxy cannot get its ports.
-    pub(super) fn check_routes(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_routes(&self, request: &ApplyStack) -> Result<(), Refusal> {
         let stack = &request.spec.name;
         let selected = request
             .spec
@@ -44,7 +44,7 @@ impl State {
         }
         let others = self
             .services()
-            .filter(|(key, service)| is_unaffected(self, key, service, request));
+            .filter(|(key, service)| is_unaffected(key, service, request));
         self.check_proxy_ports(&self.routing.settings, selected, others)
     }
 
@@ -73,11 +73,11 @@ impl State {
     }
 
     /// Returns whether the proxy is still needed after a request. If not, the request may take its ports.
-    pub(super) fn has_routes_after(&self, request: &ApplyStack) -> bool {
+    pub(crate) fn has_routes_after(&self, request: &ApplyStack) -> bool {
         let mut new = request.spec.services.iter();
         let stays = |key: &ServiceKey| {
             self.service(key)
-                .is_some_and(|own| is_unaffected(self, key, own, request))
+                .is_some_and(|own| is_unaffected(key, own, request))
         };
         new.any(|(name, spec)| request.selects(name) && spec.has_routes())
             || self.lookup.routes.all().any(|(key, _)| stays(key))
@@ -106,7 +106,7 @@ impl State {
     }
 
     /// Refuses the ports of these settings if a new or an existing service publishes one of them.
-    pub(super) fn check_proxy_ports<'a>(
+    pub(crate) fn check_proxy_ports<'a>(
         &self,
         settings: &Settings,
         new: Vec<(ServiceKey, &ServiceSpec)>,
@@ -136,7 +136,7 @@ impl State {
 }
 
 impl Step<'_> {
-    pub(super) fn change_routing(&mut self, action: Action) -> Result<(), Refusal> {
+    pub(crate) fn change_routing(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
             Action::Set(settings) => self.set_route_settings(settings)?,
             Action::Retry => self.end_pauses(),
@@ -221,7 +221,7 @@ impl Step<'_> {
     }
 
     /// Records a changed service for its routes.
-    pub(super) fn touch_routes_of(&mut self, key: &ServiceKey) {
+    pub(crate) fn touch_routes_of(&mut self, key: &ServiceKey) {
         let state = &mut *self.state;
         let service = state
             .stacks
@@ -237,7 +237,7 @@ impl Step<'_> {
     }
 
     /// Records that the orders of the proxies have changed.
-    pub(super) fn touch_routes(&mut self) {
+    pub(crate) fn touch_routes(&mut self) {
         self.state.routing.version = self.version;
         let nodes = Vec::from_iter(
             self.state

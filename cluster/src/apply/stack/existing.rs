@@ -9,13 +9,13 @@ use crate::{
 };
 
 /// The spec and the size of a service whose containers stay.
-pub(super) struct Kept {
-    pub(super) spec: Arc<ServiceSpec>,
-    pub(super) replicas: u32,
+pub(crate) struct Kept {
+    pub(crate) spec: Arc<ServiceSpec>,
+    pub(crate) replicas: u32,
 }
 
 /// Returns the number of replicas of a service with a new spec. `scaled` is the number that the request asks for.
-pub(super) fn replicas(
+pub(crate) fn replicas(
     old: Option<&Service>,
     spec: &ServiceSpec,
     scaled: Option<u32>,
@@ -34,12 +34,8 @@ pub(super) fn replicas(
 }
 
 impl Step<'_> {
-    fn knows_any_order(&self) -> bool {
-        self.state.cluster_version >= ClusterVersion::ANY_ORDER
-    }
-
     /// Returns what `--no-recreate` keeps of a service, or `None` if the new spec applies.
-    pub(super) fn kept(
+    pub(crate) fn kept(
         &self,
         key: &ServiceKey,
         old: &Service,
@@ -53,7 +49,7 @@ impl Step<'_> {
             spec: old.spec.clone(),
             replicas: old.replicas,
         };
-        if !self.knows_any_order() || old.is_skipped() {
+        if self.state.predates(ClusterVersion::V0_3) || old.is_skipped() {
             return Some(kept);
         }
         kept.replicas = old.wanted_slots().next_back()?;
@@ -78,22 +74,17 @@ impl Step<'_> {
 
     /// Returns whether `--no-recreate --scale` adds replicas to existing ones. The added replicas follow the file, which is
     /// how deployment scripts start a new release.
-    pub(in crate::apply) fn adds_replicas(
-        &self,
-        name: &str,
-        old: &Service,
-        request: &ApplyStack,
-    ) -> bool {
+    pub(crate) fn adds_replicas(&self, name: &str, old: &Service, request: &ApplyStack) -> bool {
         let existing = old.existing_replicas();
         let grows = |wanted: &u32| existing > 0 && existing < *wanted;
-        self.state.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+        !self.state.predates(ClusterVersion::V0_5)
             && request.no_recreate
             && !old.spec.is_global()
             && request.scale.get(name).is_some_and(grows)
     }
 
     /// Returns whether a service's next state no longer keeps some running tasks of an earlier version.
-    pub(super) fn replaces_kept_tasks(&self, key: &ServiceKey, new: &Service) -> bool {
+    pub(crate) fn replaces_kept_tasks(&self, key: &ServiceKey, new: &Service) -> bool {
         let kept = self
             .state
             .service(key)
@@ -104,7 +95,7 @@ impl Step<'_> {
     }
 
     /// Refuses to add replicas whose version cannot run next to the existing ones.
-    pub(super) fn check_added_replicas(&self, request: &ApplyStack) -> Result<(), Refusal> {
+    pub(crate) fn check_added_replicas(&self, request: &ApplyStack) -> Result<(), Refusal> {
         for (name, spec) in &request.spec.services {
             let key = ServiceKey::new(&request.spec.name, name);
             let is_added = |old: &&Service| self.adds_replicas(name, old, request);
@@ -150,13 +141,8 @@ impl Step<'_> {
 
     /// Takes back a forced replacement for the tasks that have the requested image already. A rollback finds such tasks if
     /// the failed update has not reached them.
-    pub(in crate::apply) fn keep_tasks_with_image(&self, key: &ServiceKey, new: &mut Service) {
-        let Some(image) = new
-            .spec
-            .image_id
-            .as_ref()
-            .filter(|_| self.knows_any_order())
-        else {
+    pub(crate) fn keep_tasks_with_image(&self, key: &ServiceKey, new: &mut Service) {
+        let Some(image) = new.spec.image_id.as_ref() else {
             return;
         };
         let has_image = |task: &Task| {
@@ -185,14 +171,16 @@ impl Step<'_> {
 
     /// Keeps the containers that `create` adds or replaces from starting. `keeps_containers` means that the existing
     /// containers stay although the spec changes.
-    pub(super) fn stop_new_slots(
+    pub(crate) fn stop_new_slots(
         &self,
         old: Option<&Service>,
         new: &mut Service,
         keeps_containers: bool,
         request: &ApplyStack,
     ) {
-        let Some(old) = old.filter(|_| request.no_start && self.knows_any_order()) else {
+        let Some(old) =
+            old.filter(|_| request.no_start && !self.state.predates(ClusterVersion::V0_3))
+        else {
             return;
         };
         let is_same = keeps_containers
@@ -214,8 +202,8 @@ impl Step<'_> {
     }
 
     /// Returns the services that `create` stops, because it replaces a dependency with `restart: true` and does not start it.
-    pub(super) fn dependents_to_stop(&self, request: &ApplyStack) -> Vec<ServiceKey> {
-        if !request.no_start || request.no_recreate || !self.knows_any_order() {
+    pub(crate) fn dependents_to_stop(&self, request: &ApplyStack) -> Vec<ServiceKey> {
+        if !request.no_start || request.no_recreate || self.state.predates(ClusterVersion::V0_3) {
             return Vec::new();
         }
         let key = |name: &String| ServiceKey::new(&request.spec.name, name);
@@ -236,14 +224,14 @@ impl Step<'_> {
 
     /// Lets containers that have never run start with `restart --no-deps`, like those that have. The caller knows the
     /// dependencies from the file, and the stored ones may be outdated.
-    pub(in crate::apply) fn skip_dependencies(
+    pub(crate) fn skip_dependencies(
         &mut self,
         key: &ServiceKey,
         action: &RunAction,
         has_slot: impl Fn(u32) -> bool,
     ) {
         let state = &*self.state;
-        let applies = matches!(action, RunAction::RestartNoDeps(_)) && self.knows_any_order();
+        let applies = matches!(action, RunAction::RestartNoDeps(_));
         // The gate also holds a task back while its predecessor runs, or while its data moves.
         let waits_for_dependencies = |task: &&Task| {
             let mut volumes = state.volumes_of(task);

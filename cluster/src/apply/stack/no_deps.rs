@@ -26,7 +26,7 @@ impl Service {
 
 impl Step<'_> {
     /// Lets the starts that a request has caused skip the dependencies that it leaves out. Returns whether that is a change.
-    pub(super) fn skip_unselected_dependencies(
+    pub(crate) fn skip_unselected_dependencies(
         &mut self,
         key: &ServiceKey,
         request: &ApplyStack,
@@ -35,10 +35,7 @@ impl Step<'_> {
             return false;
         };
         let mut skipped = BTreeSet::new();
-        if self.state.cluster_version >= ClusterVersion::SKIPPED_DEPENDENCIES
-            && request.partial
-            && !request.services.is_empty()
-            && self.state.awaits_start(key, service)
+        if request.partial && !request.services.is_empty() && self.state.awaits_start(key, service)
         {
             let dependencies = service.spec.compose.depends_on.keys();
             skipped.extend(dependencies.filter(|name| !request.selects(name)).cloned());
@@ -47,7 +44,7 @@ impl Step<'_> {
     }
 
     /// Makes all dependencies count again once the containers have started.
-    pub(in crate::apply) fn expire_skipped_dependencies(&mut self, key: &ServiceKey) {
+    pub(crate) fn expire_skipped_dependencies(&mut self, key: &ServiceKey) {
         if let Some(service) = self.state.service(key)
             && !service.skipped_dependencies.is_empty()
             && !self.state.awaits_start(key, service)

@@ -26,7 +26,7 @@ impl ServiceSpec {
 
 /// Returns the key under which a stack keeps a volume or network that old containers still use. The file may have given
 /// its key to another one.
-pub(in crate::apply) fn former_key(key: &str, name: &str, is_taken: bool) -> String {
+pub(crate) fn former_key(key: &str, name: &str, is_taken: bool) -> String {
     match is_taken {
         true => format!("{key}.{name}"),
         false => key.to_owned(),
@@ -34,8 +34,8 @@ pub(in crate::apply) fn former_key(key: &str, name: &str, is_taken: bool) -> Str
 }
 
 impl Step<'_> {
-    pub(super) fn recreate_redirected(&self, request: &mut ApplyStack) {
-        if request.no_recreate || self.state.cluster_version < ClusterVersion::VOLUME_IDS {
+    pub(crate) fn recreate_redirected(&self, request: &mut ApplyStack) {
+        if request.no_recreate || self.state.predates(ClusterVersion::V0_4) {
             return;
         }
         for (name, spec) in &request.spec.services {

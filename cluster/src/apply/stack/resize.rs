@@ -15,14 +15,14 @@ impl Service {
     }
 
     /// Returns the number of replicas whose containers were not removed.
-    pub(in crate::apply) fn existing_replicas(&self) -> u32 {
+    pub(crate) fn existing_replicas(&self) -> u32 {
         self.wanted_slots().map(|_| 1).sum()
     }
 }
 
 impl State {
     /// Returns the number of replicas that a request must ask for to leave a service as it is.
-    pub(in crate::apply) fn present_size(&self, service: &Service) -> u32 {
+    pub(crate) fn present_size(&self, service: &Service) -> u32 {
         match self.may_have_gaps(service) {
             true => service.size_without_gaps(),
             false => service.replicas,
@@ -31,9 +31,9 @@ impl State {
 
     /// Returns whether a service's slots need not be consecutive. The nodes or the load decide the slots of some services,
     /// and shared `pre_start` steps need the first slot.
-    pub(in crate::apply) fn may_have_gaps(&self, service: &Service) -> bool {
+    pub(crate) fn may_have_gaps(&self, service: &Service) -> bool {
         let spec = &service.spec;
-        self.cluster_version >= ClusterVersion::EXISTING_REPLICAS
+        !self.predates(ClusterVersion::V0_5)
             && !spec.is_global()
             && spec.autoscale().is_none()
             && !spec.has_shared_pre_start()
@@ -44,7 +44,7 @@ impl Step<'_> {
     /// Turns `new.replicas` from the requested number of replicas into the last slot. Returns the gaps below that slot,
     /// which the caller adds to [`Service::stopped_slots`]. `adds_release` says that added replicas follow a new
     /// release.
-    pub(in crate::apply) fn keep_existing_slots(
+    pub(crate) fn keep_existing_slots(
         &self,
         key: &ServiceKey,
         new: &mut Service,

@@ -2,8 +2,8 @@
 
 use super::restricted::{mount, site};
 use super::*;
+use crate::StoredFile;
 use crate::access::{Action, Caller, Credential, Role, Target, User};
-use crate::{ClusterVersion, StoredFile};
 
 pub(super) fn change(state: &mut State, action: Action) -> Result<Vec<Event>, Refusal> {
     apply(state, ChangeKind::Access(Box::new(action)))
@@ -231,12 +231,6 @@ fn a_secret_belongs_to_the_longest_stack_name_even_before_its_first_deployment()
             assert_eq!(result.is_ok(), user == owner, "{user} {name}: {result:?}");
         }
     }
-}
-
-#[test]
-fn roles_need_the_new_version_on_all_nodes() {
-    let kind = ChangeKind::Access(Box::new(grant("ci", Role::Read, "*")));
-    assert_eq!(kind.needed_version(), ClusterVersion::ROLES);
 }
 
 #[test]

@@ -2,16 +2,13 @@
 
 use super::membership::{add_token, candidate, change, cluster, join, text};
 use super::*;
-use crate::{
-    ClusterVersion, Import, MembershipAction, Network, NetworkName, NetworkSpec, Role, Volume,
-};
+use crate::{Import, MembershipAction, Network, NetworkName, NetworkSpec, Role, Volume};
 
 const WORKER: NodeId = NodeId(2);
 
 /// Returns a cluster with the stack `shop`, its network and its volume.
 fn site() -> State {
     let mut state = cluster();
-    state.cluster_version = ClusterVersion::CURRENT;
     let db = json!({"image": "db", "volumes": [{"type": "volume", "source": "data", "target": "/data"}]});
     up(
         &mut state,
@@ -239,10 +236,9 @@ fn no_new_network_has_addresses_of_nodes() {
 
     // Earlier releases accept such a network, and its stack can still be changed after the upgrade.
     let mut state = cluster();
-    up(&mut state, with_subnet("10.255.0.0/24")).unwrap();
+    up(&mut state, with_subnet("10.255.1.0/24")).unwrap();
     let old = network("blog", "blog_default", "10.255.0.0/24");
     state.networks.insert(old.spec.name.clone(), old);
-    state.cluster_version = ClusterVersion::CURRENT;
     up(&mut state, with_subnet("10.255.0.0/24")).unwrap();
 }
 

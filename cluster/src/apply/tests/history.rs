@@ -198,14 +198,13 @@ fn a_rollback_restores_the_exact_image() {
 #[test]
 fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
     let old = Some("sha256:old");
-    for (image, version, is_deployed_again, expect) in [
-        ("x", ClusterVersion::CURRENT, false, old),
-        ("x", ClusterVersion::CURRENT, true, None),
-        ("x", ClusterVersion::SUPERVISION, false, None),
-        ("orc/demo", ClusterVersion::CURRENT, false, None),
+    for (image, is_deployed_again, expect) in [
+        ("x", false, old),
+        ("x", true, None),
+        ("orc/demo", false, None),
     ] {
         let mut state = running_as(json!({"image": image, "network_mode": "host"}));
-        state.cluster_version = version;
+
         report_image(&mut state, "sha256:old");
         let mut put = web(image);
         put.scale.insert("web".to_owned(), 2);
@@ -235,7 +234,7 @@ fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
                 .as_ref()
                 .and_then(crate::PinnedImage::single),
             expect,
-            "{image} {version}"
+            "{image}"
         );
     }
 }
@@ -246,8 +245,8 @@ fn a_restore_names_the_services_whose_image_is_unknown_and_follows_changed_ids()
     for (version, loaded, expect, is_named) in [
         (ClusterVersion::CURRENT, None, Some(old), false),
         (ClusterVersion::CURRENT, Some(new), Some(new), false),
-        (ClusterVersion::SUPERVISION, None, None, true),
-        (ClusterVersion::SUPERVISION, Some(old), None, false),
+        (ClusterVersion::V0_4, None, None, true),
+        (ClusterVersion::V0_4, Some(old), None, false),
     ] {
         let mut state = running();
         state.cluster_version = version;
@@ -298,7 +297,6 @@ fn a_replaced_revision_keeps_the_reason_of_its_failure() {
 /// Runs `old`, then `new` with this number of replicas, then fails or rolls back. Returns the number afterwards.
 fn replicas_after_rollback(old: &Value, new: &Value, replicas: u32, is_automatic: bool) -> u32 {
     let (mut state, stack) = (State::new(), key("web").stack);
-    state.cluster_version = ClusterVersion::KEPT_REPLICAS;
     let with_image = |service: &Value, image: &str| {
         let mut service = service.clone();
         service["image"] = image.into();
@@ -338,14 +336,8 @@ fn replicas_after_rollback(old: &Value, new: &Value, replicas: u32, is_automatic
 #[test]
 fn a_rollback_makes_a_saved_state_due_again() {
     use crate::jobs::{Job, JobKey, Target};
-    for (version, saves, is_automatic, expect) in [
-        (ClusterVersion::CURRENT, 1, true, true),
-        (ClusterVersion::CURRENT, 1, false, true),
-        (ClusterVersion::CURRENT, 0, true, false),
-        (ClusterVersion::SUPERVISION, 1, true, false),
-    ] {
+    for (saves, is_automatic, expect) in [(1, true, true), (1, false, true), (0, true, false)] {
         let (mut state, stack) = (State::new(), key("web").stack);
-        state.cluster_version = version;
         let (location, digest) = Default::default();
         let target = Target { location, digest };
         state.targets.insert("vault".to_owned(), target);
@@ -378,7 +370,7 @@ fn a_rollback_makes_a_saved_state_due_again() {
             roll_back(&mut state);
         }
         assert_eq!(newest(&state).number, 3);
-        assert_eq!(state.jobs[&job].is_outdated, expect, "{version} {saves}");
+        assert_eq!(state.jobs[&job].is_outdated, expect, "{saves}");
     }
 }
 

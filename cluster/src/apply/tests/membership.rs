@@ -305,13 +305,6 @@ fn data_is_given_up_only_on_request() {
         "node n2 is connected; run `orc leave` on n2; or stop its engine, and wait until `orc node ls` shows n2 as down"
     );
     disconnect(&mut state, 2);
-    let mut older = state.clone();
-    older.cluster_version = crate::ClusterVersion::DATA;
-    state.cluster_version = crate::ClusterVersion::LOST_NODES;
-    assert_eq!(
-        text(change(&mut older, 2, remove(false, false))),
-        "node n2 has the data of volume `shop_data` of service `shop/web`; `--lose-volumes` gives up this data"
-    );
     // Another machine with the same name does not have the data either.
     add_token(&mut state, "a", Role::Worker);
     let other = text(join(&mut state, 2, candidate("a", 7, "n2", "key 7")));
@@ -406,32 +399,22 @@ fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
         .unwrap();
         state.next_cluster_version()
     };
-    let (new, raise) = (
-        certificates(CertificatesAction::FinishRotation),
-        ChangeKind::RaiseVersion(ClusterVersion(0, 2)),
-    );
+    let raise = ChangeKind::RaiseVersion(ClusterVersion::CURRENT);
+    state.cluster_version = ClusterVersion::PREVIOUS;
+    assert_eq!(run(&mut state, 2, "0.5.3"), None);
     assert_eq!(run(&mut state, 1, "9.0.0"), None);
     assert!(apply(&mut state, raise.clone()).is_err());
-    assert!(
-        state
-            .check_change(&new)
-            .unwrap_err()
-            .hint()
-            .unwrap()
-            .starts_with("upgrade n2;")
-    );
-    assert_eq!(run(&mut state, 2, "0.2.5"), Some(ClusterVersion(0, 2)));
+    assert_eq!(run(&mut state, 2, "9.0.0"), Some(ClusterVersion::CURRENT));
     apply(&mut state, raise).unwrap();
-    assert_eq!(
-        (run(&mut state, 2, "0.1.0"), state.check_change(&new)),
-        (None, Ok(()))
-    );
+    assert_eq!(run(&mut state, 2, "0.1.0"), None);
+    assert_eq!(state.cluster_version, ClusterVersion::CURRENT);
     assert_eq!(
         State::from_rows(&state.clone().into_rows()).unwrap().0,
         state
     );
-    state.cluster_version = ClusterVersion(9, 0);
-    let refused = State::from_rows(&state.into_rows())
+    let mut rows = crate::rows::Rows::default();
+    rows.push(br#""needs_newer_orc""#, b"[9,0]");
+    let refused = State::migrate(&rows, std::iter::empty(), Timestamp(1))
         .unwrap_err()
         .to_string();
     assert!(
@@ -441,23 +424,15 @@ fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
 }
 
 #[test]
-fn only_the_first_higher_version_records_homes() {
+fn only_the_migration_from_the_first_release_records_homes() {
     let mount = json!([{"type": "bind", "source": "/srv", "target": "/data"}]);
     let mut state = running_as(json!({"image": "x", "network_mode": "host", "volumes": mount}));
-    state.nodes.get_mut(&NodeId(1)).unwrap().description.program = "9.0.0".into();
-    apply(&mut state, ChangeKind::RaiseVersion(ClusterVersion::DATA)).unwrap();
-    let forget = crate::DataAction::Forget(crate::Place::Host("/srv".into()));
-    apply(
-        &mut state,
-        ChangeKind::SetResource(ResourceAction::Data(forget)),
-    )
-    .unwrap();
-    apply(
-        &mut state,
-        ChangeKind::RaiseVersion(ClusterVersion::CURRENT),
-    )
-    .unwrap();
-    assert_eq!(state.homes.values().flatten().next(), None);
+    state.homes = Default::default();
+    let converted = |version| state.clone().converted_from(version).homes.len();
+    assert_eq!(
+        [ClusterVersion::FIRST, ClusterVersion::V0_2].map(converted),
+        [1, 0]
+    );
 }
 
 fn certificates(action: CertificatesAction) -> ChangeKind {

@@ -48,7 +48,6 @@ fn import(state: &mut State, name: &str) {
 /// Returns a state whose first revision has succeeded. The volumes `old` and `new` have data.
 fn deployed(image: &str, settings: &str) -> State {
     let mut state = State::new();
-    state.cluster_version = crate::ClusterVersion::CURRENT;
     let (node, description) = (NodeId(1), NodeDescription::default());
     apply(&mut state, ChangeKind::PutNode { node, description }).unwrap();
     import(&mut state, "old");

@@ -30,7 +30,6 @@ fn a_status_only_moves_forward() {
 #[test]
 fn a_container_that_its_node_has_lost_no_longer_runs() {
     let mut state = running();
-    state.cluster_version = crate::ClusterVersion::CURRENT;
     let mut started = status(Phase::Started, Some((ContainerState::Running, 1)));
     started.at = Timestamp(20);
     report(&mut state, 1, started).unwrap();

@@ -18,7 +18,6 @@ pub(super) fn mount(key: &str) -> Value {
 /// Returns a state with the stack `shop`, the data of the removed stack `old`, a secret, and the restricted source `guest`.
 pub(super) fn site() -> State {
     let mut state = State::new();
-    state.cluster_version = ClusterVersion::CURRENT;
     let db = json!({"image": "shop-db", "build": {"context": "."}, "volumes": mount("db_data")});
     for name in ["shop", "old"] {
         let project = json!({"name": name, "services": {"db": db}, "volumes": {"db_data": {}}});
@@ -278,9 +277,7 @@ fn low_ports_and_the_host_need_a_permit_unless_an_earlier_release_has_restricted
     assert_eq!(push(&mut state, "blog", (json!({}), json!({}))), "");
     assert!(super::rights::spec_of_new_task(&state, "blog").is_kept_from_host());
 
-    let mut state = site();
-    state.cluster_version = ClusterVersion::DATA;
-    apply(&mut state, ChangeKind::RaiseVersion(ClusterVersion::ROLES)).unwrap();
+    let mut state = site().converted_from(ClusterVersion::V0_3);
     assert_eq!(push(&mut state, "blog", project()), "");
     assert!(!super::rights::spec_of_new_task(&state, "blog").is_kept_from_host());
 }

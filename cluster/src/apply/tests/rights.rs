@@ -156,7 +156,7 @@ fn an_admin_keeps_the_confinement_until_lifting_it() {
 /// `dev` can deploy `blog` and `wiki`, and `gone` has built an image for `blog` before losing that role.
 fn upgraded() -> State {
     let mut state = site();
-    state.cluster_version = ClusterVersion(0, 4);
+    state.cluster_version = ClusterVersion::V0_4;
     for (user, stack) in [
         ("ci", "blog"),
         ("dev", "blog"),
@@ -169,17 +169,13 @@ fn upgraded() -> State {
     give(&mut state, "ci", "domain:test");
     give(&mut state, "ci", "secret:key");
     for user in ["gone", "ci"] {
-        for action in state
-            .admit_build(&caller(&state, user), "blog-web")
-            .unwrap()
-        {
-            change(&mut state, action).unwrap();
-        }
+        give(&mut state, user, "build:blog-web");
     }
-    assert_eq!(
-        deploy_as(&mut state, "ci", routed("blog", "blog-web", "blog.test")),
-        ""
-    );
+    let mut request = routed("blog", "blog-web", "blog.test");
+    for spec in request.spec.services.values_mut() {
+        std::sync::Arc::make_mut(spec).confine(crate::HostAccess::Denied);
+    }
+    up(&mut state, request).unwrap();
     up(&mut state, one_service("wiki", json!({"image": "a"}))).unwrap();
     let Action::Grant { user, rights } = grant("gone", Role::Deploy, "blog") else {
         unreachable!()
@@ -193,12 +189,7 @@ fn upgraded() -> State {
     )
     .unwrap();
     assert!(state.rights.is_empty());
-    apply(
-        &mut state,
-        ChangeKind::RaiseVersion(ClusterVersion::CURRENT),
-    )
-    .unwrap();
-    state
+    state.converted_from(ClusterVersion::V0_4)
 }
 
 #[test]

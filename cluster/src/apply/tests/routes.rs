@@ -4,16 +4,7 @@ use serde_json::{Value, json};
 
 use super::{apply, one_service, refusal, request, up};
 use crate::routes::{Action, Certificate, Issued};
-use crate::{
-    ChangeKind, ClusterVersion, NodeDescription, NodeId, ResourceAction, ServiceKey, StackName,
-    State,
-};
-
-fn site() -> State {
-    let mut state = State::new();
-    state.cluster_version = ClusterVersion::CURRENT;
-    state
-}
+use crate::{ChangeKind, NodeDescription, NodeId, ResourceAction, ServiceKey, StackName, State};
 
 fn routed(routes: Value) -> Value {
     json!({"image": "web", "x-routes": routes})
@@ -51,7 +42,7 @@ fn served(state: &State) -> String {
 
 #[test]
 fn the_proxy_exists_while_a_route_does_and_users_cannot_remove_it() {
-    let (mut state, proxy) = (site(), ServiceKey::proxy());
+    let (mut state, proxy) = (State::new(), ServiceKey::proxy());
     let runs = |state: &State| state.service(&proxy).is_some_and(|own| !own.removing);
     up(&mut state, one_service("shop", routed(json!([])))).unwrap();
     assert!(state.service(&proxy).is_none());
@@ -84,7 +75,7 @@ fn the_proxy_exists_while_a_route_does_and_users_cannot_remove_it() {
 
 #[test]
 fn the_proxy_is_replaced_once_when_the_last_node_is_upgraded() {
-    let mut state = site();
+    let mut state = State::new();
     up(&mut state, one_service("shop", routed(json!(["a.test"])))).unwrap();
     let mut hash_after = |node: u64, program: &str| {
         let description = NodeDescription {
@@ -116,7 +107,7 @@ fn the_proxy_is_replaced_once_when_the_last_node_is_upgraded() {
 
 #[test]
 fn a_share_needs_its_route_and_an_orphan_loses_a_moved_one() {
-    let mut state = site();
+    let mut state = State::new();
     let share = || routed(json!([{"host": "a.test", "share": "70%"}]));
     for (services, expect) in [
         (json!({"next": share()}), ""),
@@ -146,10 +137,6 @@ fn routes_are_no_part_of_a_container_and_count_only_from_their_release_on() {
         one.spec.services["web"].hash,
         other.spec.services["web"].hash
     );
-    assert_eq!(
-        ChangeKind::ApplyStack(one.into()).needed_version(),
-        ClusterVersion::ROUTES
-    );
     // This is the spec that an earlier release makes of the same file.
     let web = std::sync::Arc::make_mut(other.spec.services.get_mut("web").unwrap());
     web.marks.route_secrets = None;
@@ -160,7 +147,7 @@ fn routes_are_no_part_of_a_container_and_count_only_from_their_release_on() {
 
 #[test]
 fn certificates_and_settings_survive_in_rows_and_only_routed_ones_reach_proxies() {
-    let mut state = site();
+    let mut state = State::new();
     up(
         &mut state,
         one_service("shop", routed(json!(["a.test", "a.localhost"]))),
@@ -193,7 +180,7 @@ fn certificates_and_settings_survive_in_rows_and_only_routed_ones_reach_proxies(
 
 #[test]
 fn the_ports_of_the_proxy_are_free_for_the_request_that_removes_its_last_route() {
-    let mut state = site();
+    let mut state = State::new();
     let own_proxy = || {
         one_service(
             "shop",
@@ -214,7 +201,7 @@ fn the_ports_of_the_proxy_are_free_for_the_request_that_removes_its_last_route()
 
 #[test]
 fn a_host_has_one_certificate_in_all_stacks() {
-    let mut state = site();
+    let mut state = State::new();
     let stack = |name: &str, digest: &str| {
         let route = json!({"host": "a.test", "path": format!("/{name}"), "certificate": "site"});
         let mut request = one_service(name, routed(json!(["a.test"])));
@@ -234,7 +221,7 @@ fn a_host_has_one_certificate_in_all_stacks() {
 
 #[test]
 fn the_certificate_of_a_wildcard_saves_the_orders_of_its_hosts() {
-    let mut state = site();
+    let mut state = State::new();
     let ordered = |state: &State| Vec::from_iter(state.certified_hosts()).join(" ");
     let in_use =
         |state: &State| Vec::from_iter(state.proxy_orders().certificates.into_keys()).join(" ");
@@ -268,28 +255,8 @@ fn the_certificate_of_a_wildcard_saves_the_orders_of_its_hosts() {
 }
 
 #[test]
-fn options_of_routes_wait_for_their_release() {
-    let needed = |route: Value| {
-        let request = one_service("shop", routed(json!([route])));
-        request
-            .spec
-            .services
-            .values()
-            .map(|spec| spec.needed_version())
-            .max()
-    };
-    assert_eq!(needed(json!("a.test")), Some(ClusterVersion::ROUTES));
-    for option in [
-        json!({"host": "a.test", "tls": true}),
-        json!({"host": "a.test", "protocol": "https"}),
-    ] {
-        assert_eq!(needed(option), Some(ClusterVersion::ROUTE_OPTIONS));
-    }
-}
-
-#[test]
 fn a_route_moves_to_the_one_stack_that_takes_it_over() {
-    let mut state = site();
+    let mut state = State::new();
     let owner = |state: &State| state.proxy_orders().routes["a.test"].owner.stack.0.clone();
     let with = |stack, mut route: Value| {
         route["host"] = json!("a.test");

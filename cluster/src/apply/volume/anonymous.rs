@@ -1,11 +1,11 @@
 //! What happens to anonymous volumes when their containers are removed or renewed.
 
 use crate::apply::Step;
-use crate::{ClusterVersion, Service, ServiceKey, SlotOwner, Task};
+use crate::{Service, ServiceKey, SlotOwner, Task};
 
 impl Step<'_> {
     /// Keeps the anonymous volumes of a forgotten task for its slot, unless the user has asked for their removal.
-    pub(in crate::apply) fn release_anonymous(&mut self, task: &Task) {
+    pub(crate) fn release_anonymous(&mut self, task: &Task) {
         self.remember_last_slot(task);
         let is_renewed = self
             .state
@@ -36,7 +36,7 @@ impl Step<'_> {
     }
 
     /// Removes the anonymous volumes that no remaining container has.
-    pub(in crate::apply) fn remove_anonymous(&mut self, key: &ServiceKey, slot: Option<u32>) {
+    pub(crate) fn remove_anonymous(&mut self, key: &ServiceKey, slot: Option<u32>) {
         self.remove_unused(key, slot, |_| true);
     }
 
@@ -60,13 +60,13 @@ impl Step<'_> {
     }
 
     /// Returns whether something still uses an anonymous volume of a service, so that it cannot be removed.
-    pub(in crate::apply) fn has_anonymous_in_use(&self, key: &ServiceKey) -> bool {
+    pub(crate) fn has_anonymous_in_use(&self, key: &ServiceKey) -> bool {
         let mut volumes = self.state.anonymous_volumes(key, None);
         volumes.any(|(_, volume)| !self.state.users_of_volume(&volume.spec.name).is_empty())
     }
 
     /// Removes the volumes that `up -V` renews. Those of replicas that the service no longer has stay.
-    pub(in crate::apply) fn remove_renewed(&mut self, key: &ServiceKey) {
+    pub(crate) fn remove_renewed(&mut self, key: &ServiceKey) {
         let service = self.state.service(key);
         // Otherwise the slots may not be known yet.
         let service = service.filter(|service| self.state.may_have_gaps(service));
@@ -78,21 +78,19 @@ impl Step<'_> {
 
     /// Marks the volumes of a removed task if it was one of the last containers of its service.
     fn remember_last_slot(&mut self, task: &Task) {
-        if self.state.cluster_version >= ClusterVersion::EXISTING_REPLICAS
-            && !self.state.service(&task.service).is_some_and(has_slots)
-        {
+        if !self.state.service(&task.service).is_some_and(has_slots) {
             self.set_last_slot(&task.service, Some(task.slot), true);
         }
     }
 
     /// Removes those marks once a service has slots again.
-    pub(in crate::apply) fn settle_last_slots(&mut self, key: &ServiceKey) {
+    pub(crate) fn settle_last_slots(&mut self, key: &ServiceKey) {
         if self.state.service(key).is_some_and(has_slots) {
             self.forget_last_slots(key);
         }
     }
 
-    pub(in crate::apply) fn forget_last_slots(&mut self, key: &ServiceKey) {
+    pub(crate) fn forget_last_slots(&mut self, key: &ServiceKey) {
         self.set_last_slot(key, None, false);
     }
 

@@ -10,9 +10,6 @@ use crate::{
 impl State {
     /// Returns the services other than its owner that mount an anonymous volume, except those that are being removed.
     pub(crate) fn borrowers(&self, name: &VolumeName, owner: &SlotOwner) -> Vec<ServiceKey> {
-        if self.cluster_version < ClusterVersion::DATA_CHECKS {
-            return Vec::new();
-        }
         let mounts = |key: &ServiceKey, service: &Service| {
             // Docker's API turns `--volumes-from` into mounts by name.
             let mut names = service.specs().flat_map(|spec| spec.volumes.values());
@@ -29,7 +26,7 @@ impl State {
 
     /// Returns whether a task has run with volumes from another service that `up -V` has renewed since.
     pub(crate) fn borrows_renewed_volume(&self, task: &Task) -> bool {
-        if self.cluster_version < ClusterVersion::DATA_CHECKS
+        if self.predates(ClusterVersion::V0_5)
             || task.spec.compose.volumes_from.is_empty()
             || task.ready_at.is_none()
         {

@@ -4,7 +4,7 @@ use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
 use cluster::jobs::{Action, Cause, Mark, NoBackup, Save, Snapshot, Step};
-use cluster::{ClusterVersion, DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
+use cluster::{DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
 
 use super::run::{Flow, Runner, check_node, ready_replica};
 use super::{Effect, Reply, Stage};
@@ -47,8 +47,7 @@ impl Runner<'_> {
                 database: spec
                     .shared_database_mount()
                     .map(|mount| mount.target.clone()),
-                dump_scope: (state.cluster_version >= ClusterVersion::CHECKED_BACKUPS)
-                    .then_some(dump_scope),
+                dump_scope: Some(dump_scope),
                 is_health_unknown: !is_proven(&state.replica(container), runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
@@ -63,8 +62,7 @@ impl Runner<'_> {
                     declared => declared,
                 },
                 keep: rule.keep,
-                checks_size: state.cluster_version >= ClusterVersion::DATA_CHECKS
-                    && !runner.run.options.accepts_size,
+                checks_size: !runner.run.options.accepts_size,
                 schedule: Some(rule.schedule),
                 is_replicated: state.is_replicated(service),
                 node: Some(node),
@@ -79,7 +77,6 @@ impl Runner<'_> {
     fn record_warnings(&mut self, reply: &Reply) -> Flow<()> {
         if let Reply::Saved { warnings, .. } = reply
             && !warnings.is_empty()
-            && self.state.cluster_version >= ClusterVersion::DATA_CHECKS
         {
             let action = Action::Warn {
                 job: self.job.clone(),

@@ -5,7 +5,7 @@ use cluster::compose_spec::Backup;
 use cluster::jobs::{
     Action, BACKUP, Cause, Destination, Fetch, Location, RestorePhase, Snapshot, Step,
 };
-use cluster::{ClusterVersion, NodeId, RolloutProgress, RunState, ServiceKey, State, Task};
+use cluster::{NodeId, RolloutProgress, RunState, ServiceKey, State, Task};
 
 use super::Stage;
 use super::backup::is_restarting;
@@ -70,9 +70,7 @@ impl Runner<'_> {
     /// Starts the stopped services, and waits until the restored one works. Returns a note if it cannot wait for that.
     fn await_service(&mut self, snapshot: &Snapshot, node: NodeId) -> Flow<Option<&'static str>> {
         let (state, key) = (self.state, &self.job.service);
-        if state.cluster_version < ClusterVersion::CHECKED_BACKUPS {
-            return Ok(None);
-        }
+
         if self.run.restore.phase == RestorePhase::Replacing {
             let resume = Action::Resume {
                 job: self.job.clone(),

@@ -2,8 +2,8 @@
 //!
 //! If the data may still be incomplete, the services stay stopped and orc reports a problem.
 
+use cluster::NodeId;
 use cluster::jobs::{Action, Cause, Order, RestorePhase, Step, Verdict};
-use cluster::{ClusterVersion, NodeId};
 
 use super::restore::{check_stopped, location_note, volumes_among};
 use super::run::{Flow, Halt, Runner};
@@ -29,9 +29,7 @@ impl Runner<'_> {
         if self.run.restore.is_in_place {
             return self.recover_in_place(error);
         }
-        let can_revert = self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS
-            && self.run.has_switched
-            && self.has_previous_data(*node);
+        let can_revert = self.run.has_switched && self.has_previous_data(*node);
         if !can_revert && phase < RestorePhase::Reverting {
             return Ok(self.explain_failed_restore(error));
         }
@@ -128,12 +126,7 @@ impl Runner<'_> {
         };
         let reason = error.reason;
         let note = self.kept_data_note();
-        // Until all nodes run orc 0.4, the state starts the services again unless it has a record of the switch.
-        let is_loaded = self.run.restore.phase == RestorePhase::Starting;
-        let stays_stopped = snapshot.is_dump()
-            && !is_loaded
-            && (self.run.has_switched
-                || self.state.cluster_version >= ClusterVersion::DATA_ROLLBACK);
+        let stays_stopped = snapshot.is_dump() && self.run.restore.phase != RestorePhase::Starting;
         let advice = match stays_stopped {
             // A rollback has its own advice.
             _ if self.state.is_rolling_back(&self.job.service.stack) => "",

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster::jobs::{Action, Snapshot, Step, Verdict};
 use cluster::{
-    ChangeKind, ClusterVersion, DataAction, NodeId, Phase, ResourceAction, RolloutProgress,
-    ServiceKey, TaskId,
+    ChangeKind, DataAction, NodeId, Phase, ResourceAction, RolloutProgress, ServiceKey, TaskId,
 };
 
 use super::Stage;
@@ -159,24 +158,22 @@ impl Runner<'_> {
             return Ok(chosen);
         }
         let mut chosen = None;
-        if self.state.cluster_version >= ClusterVersion::CHECKED_BACKUPS {
-            let bytes = backups.values().map(expected_bytes).sum();
-            let stack = &self.job.service.stack;
-            let needed = self.state.needed_in_copy(stack, backups.keys());
-            let nodes = scheduler::nodes_for_copy(self.state, stack, &needed);
-            for node in nodes.into_iter().take(NODES_ASKED_FOR_ROOM) {
-                match self.check_room(node, bytes) {
-                    Err(Halt::Pending) => return Err(Halt::Pending),
-                    Err(Halt::Ended(_)) => {}
-                    Ok(_) => {
-                        chosen = Some(node);
-                        break;
-                    }
+        let bytes = backups.values().map(expected_bytes).sum();
+        let stack = &self.job.service.stack;
+        let needed = self.state.needed_in_copy(stack, backups.keys());
+        let nodes = scheduler::nodes_for_copy(self.state, stack, &needed);
+        for node in nodes.into_iter().take(NODES_ASKED_FOR_ROOM) {
+            match self.check_room(node, bytes) {
+                Err(Halt::Pending) => return Err(Halt::Pending),
+                Err(Halt::Ended(_)) => {}
+                Ok(_) => {
+                    chosen = Some(node);
+                    break;
                 }
             }
-            if chosen.is_none() && backups.len() > 1 {
-                self.check_room_beside_data(backups)?;
-            }
+        }
+        if chosen.is_none() && backups.len() > 1 {
+            self.check_room_beside_data(backups)?;
         }
         self.memory.spare_node = Some(chosen);
         Ok(chosen)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use cluster::problems::{Kind, Survey};
 use cluster::view::GroupView;
-use cluster::{ClusterVersion, FileKind, NodeId, State};
+use cluster::{FileKind, NodeId, State};
 use serde_json::Value;
 
 use self::commits::Commits;
@@ -196,15 +196,10 @@ impl NotifyController {
             );
         }
         // Survivors that reach each other agree on one sender.
-        let can_send = |node: &&NodeId| {
-            let is_outdated = input
-                .state
-                .nodes
-                .get(node)
-                .is_some_and(|node| node.release() < ClusterVersion::QUORUM_ALERTS);
-            !is_outdated && !group.silent.contains_key(node)
-        };
-        let sender = group.members.keys().find(can_send);
+        let sender = group
+            .members
+            .keys()
+            .find(|node| !group.silent.contains_key(node));
         if sender != Some(this_node) && !problems.is_empty() {
             return Vec::new();
         }

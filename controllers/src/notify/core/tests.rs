@@ -4,9 +4,9 @@ use cluster::problems::Observations;
 use cluster::routes::ProxyStatus;
 use cluster::view::{MemberView, Waits};
 use cluster::{
-    ApplyStack, CertificateStatus, Change, ChangeKind, ClusterVersion, ContainerState,
-    ContainerStatus, Exit, FileDigests, Health, Node, NodeDescription, NodeState, SourceAction,
-    SourceCheck, SourceSettings, StackSpec, StoredFile, TaskId, TaskStatus, Timestamp,
+    ApplyStack, CertificateStatus, Change, ChangeKind, ContainerState, ContainerStatus, Exit,
+    FileDigests, Health, Node, NodeDescription, NodeState, SourceAction, SourceCheck,
+    SourceSettings, StackSpec, StoredFile, TaskId, TaskStatus, Timestamp,
 };
 use serde_json::json;
 
@@ -38,7 +38,6 @@ impl Bench {
             refusals: 0,
             statuses: BTreeMap::new(),
         };
-        bench.state.cluster_version = ClusterVersion::CURRENT;
         let description = NodeDescription {
             name: "n1".to_owned(),
             program: env!("CARGO_PKG_VERSION").to_owned(),

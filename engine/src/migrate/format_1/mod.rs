@@ -87,7 +87,7 @@ fn read_manager(directory: &Path, id: NodeId) -> Outcome<Backup> {
         blobs.extend(read(&path)?);
     }
     Ok(Backup {
-        state: State::with_stacks(node, replayed.objects, Timestamp(client::now_ms())),
+        state: State::from_format_1(node, replayed.objects, Timestamp(client::now_ms())),
         blobs,
     })
 }

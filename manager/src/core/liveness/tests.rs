@@ -61,7 +61,6 @@ impl Bench {
     /// Turns the nodes into a cluster, as `orc cluster init` does.
     fn new_cluster() -> Self {
         let mut bench = Self::new();
-        bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
         let cluster = serde_json::json!({
             "id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24",
             "tokens": {}, "created_at": 0,

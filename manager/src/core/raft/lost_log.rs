@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster::Timestamp;
 use cluster::view::ManagerFault;
+use cluster::{NodeId, Timestamp};
 use raft::eraftpb::{Message, MessageType};
 
 use super::Group;
@@ -17,7 +17,7 @@ use crate::core::peer_message::PeerMessage;
 use crate::core::stored::member_change_of;
 use crate::limits::COMPARISON_TICKS;
 
-// These message kinds are numbered after raft's own. Earlier releases drop them.
+// These message kinds are numbered after raft's own.
 /// A manager has started, and asks for the end of the receiver's log.
 const HELLO: i32 = 101;
 /// The answer to [`HELLO`].
@@ -48,8 +48,18 @@ struct Comparison {
     ticks_left: u64,
     /// The members that have not answered.
     silent: BTreeSet<u64>,
+    /// The nodes whose managers cannot answer, because they run another release.
+    other_release: BTreeSet<NodeId>,
     /// The term and index of the newest entry that a voter has.
     newest: (u64, u64),
+}
+
+impl Comparison {
+    /// Returns whether only answers are missing that will never come.
+    fn is_in_vain(&self) -> bool {
+        let cannot_answer = |id: &u64| self.other_release.contains(&NodeId::of_member(*id));
+        !self.silent.is_empty() && self.silent.iter().all(cannot_answer)
+    }
 }
 
 impl Group {
@@ -61,9 +71,17 @@ impl Group {
         self.doubts.comparison = Some(Comparison {
             ticks_left: COMPARISON_TICKS,
             silent,
+            other_release: BTreeSet::new(),
             newest: self.log_end(),
         });
         self.greet();
+    }
+
+    /// Stops waiting for the log of a manager that runs another release.
+    pub(crate) fn report_other_release(&mut self, node: NodeId) {
+        if let Some(comparison) = &mut self.doubts.comparison {
+            comparison.other_release.insert(node);
+        }
     }
 
     pub(crate) fn fault(&self) -> Option<ManagerFault> {
@@ -97,7 +115,7 @@ impl Group {
             return;
         };
         comparison.ticks_left -= 1;
-        if comparison.ticks_left == 0 || is_current {
+        if comparison.ticks_left == 0 || is_current || comparison.is_in_vain() {
             let voters = &self.members().voters;
             let answers = voters.iter().filter(|id| !comparison.silent.contains(id));
             self.doubts.may_repeat_term =

@@ -29,6 +29,8 @@ pub(super) enum RaftOutput {
     Committed(Vec<LogEntry>),
     /// The manager was too far behind. The snapshot that it has just received replaces its state.
     Restored,
+    /// Most voters have answered the call of [`Group::confirm_lead`] that returned this number.
+    Confirmed(u64),
 }
 
 /// A manager's membership in its group.
@@ -39,6 +41,8 @@ pub(super) struct Group {
     elections: u64,
     /// The sequence number of the last [`Persist`].
     sequence: u64,
+    /// The number of the last [`Group::confirm_lead`].
+    confirmations: u64,
     /// The index of the last entry that was returned as committed.
     applied: u64,
     /// The index of the last entry that was on the disk at the start.
@@ -87,6 +91,7 @@ impl Group {
             seed,
             elections: 0,
             sequence: 0,
+            confirmations: 0,
             applied,
             writing: VecDeque::new(),
             silent_ticks: BTreeMap::new(),
@@ -153,6 +158,20 @@ impl Group {
     /// Returns the entries that were not returned as committed yet.
     pub(super) fn unapplied(&self) -> impl Iterator<Item = LogEntry> {
         self.node.store().entries_after(self.applied)
+    }
+
+    /// Returns the entries that the rows on the disk do not include.
+    pub(super) fn unsaved(&self) -> impl Iterator<Item = LogEntry> {
+        let log = self.node.store();
+        log.entries_after(log.saved_index())
+    }
+
+    /// Asks the voters whether this manager still leads, without writing an entry.
+    pub(super) fn confirm_lead(&mut self) -> u64 {
+        self.confirmations += 1;
+        self.node
+            .read_index(self.confirmations.to_le_bytes().into());
+        self.confirmations
     }
 
     /// Proposes an entry. Returns its index and term, or `None` if this manager is not the leader.
@@ -252,6 +271,9 @@ impl Group {
             .map(from_raft)
             .collect();
 
+        let confirmed = ready.take_read_states().into_iter();
+        let confirmed = confirmed.filter_map(|read| read.request_ctx.try_into().ok());
+        outputs.extend(confirmed.map(|number| RaftOutput::Confirmed(u64::from_le_bytes(number))));
         let (must_sync, number) = (ready.must_sync(), ready.number());
         self.node.advance_append_async(ready);
         let restored = snapshot.as_ref().map(|snapshot| snapshot.index);

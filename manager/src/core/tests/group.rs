@@ -1,7 +1,7 @@
 //! Groups of three managers.
 
 use super::*;
-use crate::limits::{COMPARE_AFTER_ENTRIES, KEPT_ENTRIES};
+use crate::limits::KEPT_ENTRIES;
 
 /// Three managers whose messages arrive immediately, except those of a disconnected one.
 pub(super) struct Group3 {
@@ -10,6 +10,8 @@ pub(super) struct Group3 {
     trace: Vec<String>,
     /// The manager whose disk does not complete the write of a snapshot.
     stalled: Option<usize>,
+    /// The manager whose entries arrive damaged.
+    damages: Option<usize>,
 }
 
 impl Group3 {
@@ -40,6 +42,7 @@ impl Group3 {
             benches,
             cut: None,
             stalled: None,
+            damages: None,
             trace: Vec::new(),
         }
     }
@@ -73,6 +76,14 @@ impl Group3 {
                 *snapshot = self.benches[from].disk.snapshot.clone().into();
             }
             let to = usize::try_from(NodeId::of_member(message.to).0).unwrap() - 1;
+            for entry in message
+                .entries
+                .iter_mut()
+                .filter(|_| self.damages == Some(to))
+            {
+                let position = entry.data.windows(7).position(|word| word == b"content");
+                entry.data[position.unwrap()] = b'C';
+            }
             if self.cut != Some(from) && self.cut != Some(to) {
                 self.input(to, Input::Peer(message));
             }
@@ -111,13 +122,13 @@ impl Group3 {
         leaders[0]
     }
 
-    fn request(&mut self, id: u64, stack: &str) -> bool {
+    fn request(&mut self, id: u64, kind: ChangeKind) -> bool {
         let leader = self.leader();
         self.input(
             leader,
             Input::Request {
                 id: RequestId(id),
-                kind: apply_change(stack, "a"),
+                kind,
             },
         );
         self.benches[leader]
@@ -133,7 +144,7 @@ fn three_managers_survive_the_loss_of_one() {
         let mut group = Group3::new(seed);
         group.tick(50);
         assert!(group.benches[0].core.tick_ms().is_some());
-        assert!(group.request(1, "first"));
+        assert!(group.request(1, apply_change("first", "a")));
         let first = group.leader();
         group.cut = Some(first);
         group.tick(80);
@@ -143,7 +154,7 @@ fn three_managers_survive_the_loss_of_one() {
             "a disconnected leader must step down"
         );
         for id in 0..KEPT_ENTRIES.0 as u64 + SAVE_AFTER_ENTRIES {
-            assert!(group.request(10 + id, &format!("s{}", id % 3)));
+            assert!(group.request(10 + id, create_secret(id)));
             if seed > 0 {
                 // Only one seed needs enough entries for a snapshot.
                 break;
@@ -171,41 +182,49 @@ fn three_managers_survive_the_loss_of_one() {
 }
 
 #[test]
-fn a_manager_with_another_state_fetches_that_of_the_majority() {
-    // Each manager has the wrong state once, including the leader.
-    for wrong in 0..3 {
-        let mut group = Group3::new(1);
-        group.tick(50);
-        let salt = group.benches[wrong].core.state.salt;
-        group.benches[wrong].core.state.salt += 1;
-        let leader = group.leader();
-        for id in (0..COMPARE_AFTER_ENTRIES).map(RequestId) {
-            let kind = ChangeKind::Scale {
-                replicas: [].into(),
-            };
-            group.input(leader, Input::Request { id, kind });
-        }
-        let cores = group.benches.iter().map(|bench| &bench.core);
-        assert!(
-            cores
-                .map(ManagerCore::has_wrong_state)
-                .eq((0..3).map(|at| at == wrong))
+fn a_follower_whose_entry_is_damaged_fetches_the_state_of_the_leader() {
+    let mut group = Group3::new(1);
+    group.tick(50);
+    let wrong = (group.leader() + 1) % 3;
+    group.damages = Some(wrong);
+    assert!(group.request(1, create_secret(1)));
+    group.damages = None;
+    let cores = group.benches.iter().map(|bench| &bench.core);
+    assert!(
+        cores
+            .map(ManagerCore::has_wrong_state)
+            .eq((0..3).map(|at| at == wrong))
+    );
+    assert!(group.benches[wrong].core.state().files.is_empty());
+
+    assert!(group.request(2, create_secret(2)));
+    group.tick(80);
+    for bench in &group.benches {
+        let (saved, _) = State::from_rows(&bench.disk.snapshot.rows).unwrap();
+        assert!(saved.files.values().all(|file| file.digest == "content"));
+        assert_eq!(
+            (bench.core.state().files.len(), bench.core.has_wrong_state()),
+            (2, false)
         );
-        assert!(!group.benches[wrong].core.is_leading());
-        group.tick(80);
-        assert!(group.request(COMPARE_AFTER_ENTRIES, "shop"));
-        for bench in &group.benches {
-            let (saved, _) = State::from_rows(&bench.disk.snapshot.rows).unwrap();
-            assert_eq!(
-                (
-                    bench.core.state.salt,
-                    saved.salt,
-                    bench.core.has_wrong_state()
-                ),
-                (salt, salt, false)
-            );
-        }
     }
+}
+
+#[test]
+fn a_leader_that_is_cut_off_does_not_answer_from_its_own_state() {
+    let mut group = Group3::new(1);
+    group.tick(50);
+    assert!(group.request(1, apply_change("shop", "a")));
+    assert!(group.request(2, apply_change("shop", "a")));
+
+    let old = group.leader();
+    group.cut = Some(old);
+    let (id, kind) = (RequestId(3), apply_change("shop", "a"));
+    group.input(old, Input::Request { id, kind });
+    group.tick(80);
+    assert_eq!(
+        group.benches[old].replies.last(),
+        Some(&(id, Err(Failure::NotLeader)))
+    );
 }
 
 #[test]
@@ -215,7 +234,7 @@ fn a_voter_that_loses_its_leader_while_it_writes_a_snapshot_waits_for_the_disk()
     let (leader, slow) = (group.leader(), (group.leader() + 1) % 3);
     (group.cut, group.stalled) = (Some(slow), Some(slow));
     for id in 0..KEPT_ENTRIES.0 as u64 + SAVE_AFTER_ENTRIES {
-        assert!(group.request(id, "shop"));
+        assert!(group.request(id, create_secret(id)));
     }
     group.cut = None;
     group.tick(10);
@@ -232,7 +251,7 @@ fn a_voter_that_loses_its_leader_while_it_writes_a_snapshot_waits_for_the_disk()
     group.tick(80);
     group.stalled = None;
     group.tick(80);
-    assert!(group.request(u64::MAX, "blog"));
+    assert!(group.request(u64::MAX, apply_change("blog", "a")));
 }
 
 #[test]
@@ -240,7 +259,7 @@ fn the_same_seed_gives_the_same_outputs() {
     let course = |seed| {
         let mut group = Group3::new(seed);
         group.tick(40);
-        group.request(1, "shop");
+        group.request(1, apply_change("shop", "a"));
         group.cut = Some(group.leader());
         group.tick(60);
         group.trace

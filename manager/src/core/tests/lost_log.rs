@@ -1,6 +1,5 @@
 //! Managers whose disk is set back to an earlier copy.
 
-use cluster::ClusterVersion;
 use cluster::view::ManagerFault;
 
 use super::group::{Group3, admit};
@@ -12,9 +11,7 @@ impl Group3 {
         let mut first = Bench::with_manager_token();
         (2..=managers).for_each(|id| drop(first.request(100 + id, admit(id))));
         first.write_all();
-        // The nodes of these tests report no release.
-        let mut state = first.core.state().clone();
-        state.cluster_version = ClusterVersion::CURRENT;
+        let state = first.core.state().clone();
         let numbers = state.managers().unwrap().numbers.clone();
         let mut disk = Stored::first(&[1]);
         disk.snapshot.rows = state.into_rows();

@@ -122,26 +122,3 @@ fn strangers_get_no_session() {
     let mut bench = Bench::with_two_nodes();
     check(&bench.open_as(9, 9), &["end session 9"]);
 }
-
-#[test]
-fn a_report_that_raises_the_version_is_acknowledged_after_the_rise() {
-    let mut bench = Bench::new();
-    bench.open_as(1, 1);
-    let description = NodeDescription {
-        program: cluster::ClusterVersion::CURRENT.to_string(),
-        ..NodeDescription::default()
-    };
-    let report = Report {
-        sequence: 2,
-        description: Some(description),
-        ..Report::default()
-    };
-    let mut lines = bench.report(1, report);
-    while !lines.iter().any(|line| line.ends_with("ack 2")) {
-        lines = bench.write();
-    }
-    assert_eq!(
-        bench.core.state().cluster_version,
-        cluster::ClusterVersion::CURRENT
-    );
-}

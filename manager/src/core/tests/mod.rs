@@ -137,14 +137,7 @@ impl Bench {
 fn describe(output: &Output) -> String {
     match output {
         Output::Persist(persist) => {
-            let changes = |entry| {
-                changes_of(entry)
-                    .unwrap()
-                    .iter()
-                    .map(|change| kind(&change.kind))
-                    .collect()
-            };
-            let entries: Vec<Vec<String>> = persist.entries.iter().map(changes).collect();
+            let entries = Vec::from_iter(persist.entries.iter().map(tables));
             let snapshot = if persist.snapshot.is_some() {
                 " snapshot"
             } else {
@@ -201,13 +194,29 @@ fn describe(output: &Output) -> String {
     }
 }
 
-/// Returns the name of the variant.
-fn kind(kind: &ChangeKind) -> String {
-    let text = format!("{kind:?}");
-    text.split(['(', ' ', '{'])
-        .next()
-        .unwrap_or_default()
-        .to_owned()
+/// Returns the table of each row in an entry, except for the rows that every change has.
+fn tables(entry: &LogEntry) -> Vec<String> {
+    let Content::Changes(rows) = Content::of(&entry.data) else {
+        return Vec::new();
+    };
+    let rows = cluster::rows::Rows(rows.into());
+    let keys = rows.iter().map(|(key, _)| String::from_utf8_lossy(key));
+    let tables = keys.map(|key| key.split('"').nth(1).unwrap().to_owned());
+    let is_object =
+        |table: &String| !["head", "counters", "spec", "history"].contains(&table.as_str());
+    tables.filter(is_object).collect()
+}
+
+/// Returns a change that has an effect once for each number.
+fn create_secret(number: u64) -> ChangeKind {
+    ChangeKind::SetResource(cluster::ResourceAction::CreateFile {
+        key: format!("secret/{number}"),
+        file: cluster::StoredFile {
+            digest: "content".to_owned(),
+            size: 0,
+            created_at: Timestamp(1),
+        },
+    })
 }
 
 fn check(got: &[String], expect: &[&str]) {
@@ -234,7 +243,7 @@ fn requests_are_answered_once_they_are_durable_and_applied() {
     bench.open(1);
     check(
         &bench.request(1, apply_change("shop", "a")),
-        &["persist ApplyStack"],
+        &["persist service+stack"],
     );
     check(
         &bench.write(),
@@ -242,7 +251,9 @@ fn requests_are_answered_once_they_are_durable_and_applied() {
         &[
             "reply 1 changed=true",
             "publish 2 events, 0 waits",
-            "persist CreateTask",
+            "persist service+task",
+            // The order to keep the image.
+            "assign 1 ack 0",
         ],
     );
     assert_eq!(bench.core.state().tasks.len(), 0);
@@ -251,11 +262,40 @@ fn requests_are_answered_once_they_are_durable_and_applied() {
         lines.contains(&"assign 1 delta of 1 ack 1".to_owned()),
         "{lines:?}"
     );
+}
+
+#[test]
+fn refused_and_unchanged_requests_write_nothing() {
+    let mut bench = Bench::new();
+    bench.request(1, apply_change("shop", "a"));
+    bench.request(2, create_secret(1));
+    bench.write_all();
+    let disk = bench.disk.clone();
+
     check(
-        &bench.request(2, apply_change("shop", "a")),
-        &["persist ApplyStack"],
+        &bench.request(3, apply_change("shop", "a")),
+        &["reply 3 changed=false"],
     );
-    assert_eq!(bench.write_all()[0], "reply 2 changed=false");
+    let lines = bench.request(4, create_secret(1));
+    assert!(
+        lines.len() == 1 && lines[0].starts_with("reply 4 Refused"),
+        "{lines:?}"
+    );
+    assert!(bench.writing.is_empty() && bench.disk == disk);
+}
+
+#[test]
+fn a_restart_runs_no_rule() {
+    let mut bench = Bench::new();
+    bench.request(1, apply_change("shop", "a"));
+    bench.write_all();
+
+    let core = ManagerCore::new(1, 7, &bench.disk).unwrap();
+    let mut core = core.with_rules(Box::new(|_, change| panic!("{change:?} runs again")));
+    core.start(bench.now);
+    core.step(Input::Persisted(1), bench.now);
+    assert!(core.is_leading());
+    assert_eq!(core.state(), bench.core.state());
 }
 
 #[test]
@@ -263,7 +303,7 @@ fn changes_wait_while_an_entry_is_being_written() {
     let mut bench = Bench::new();
     check(
         &bench.request(1, apply_change("a", "x")),
-        &["persist ApplyStack"],
+        &["persist service+stack"],
     );
     for id in 2..=4 {
         check(
@@ -273,7 +313,7 @@ fn changes_wait_while_an_entry_is_being_written() {
     }
     let lines = bench.write();
     assert!(
-        lines.contains(&"persist ApplyStack+ApplyStack+ApplyStack".to_owned()),
+        lines.contains(&"persist service+stack+service+stack+service+stack".to_owned()),
         "{lines:?}"
     );
     bench.write_all();
@@ -353,7 +393,7 @@ fn durable_reports_are_acknowledged_and_not_sent_back() {
         statuses: vec![(task, status.clone())],
         ..Report::default()
     };
-    check(&bench.report(1, report), &["persist Report"]);
+    check(&bench.report(1, report), &["persist task"]);
     check(
         &bench.write(),
         &["publish 1 events, 0 waits", "assign 1 ack 2"],
@@ -372,7 +412,14 @@ fn durable_reports_are_acknowledged_and_not_sent_back() {
         session: SessionId(2),
         node: NodeId(1),
     });
-    check(&outputs, &["end session 1", "assign 2 complete of 1 ack 0"]);
+    check(
+        &outputs,
+        &[
+            "end session 1",
+            "assign 2 complete of 1 ack 0",
+            "assign 2 ack 0",
+        ],
+    );
     check(
         &bench.report(
             1,
@@ -443,7 +490,7 @@ fn nodes_without_a_session_are_down_after_a_while() {
     check(&bench.step(Input::Wake), &[]);
     bench.now = Timestamp(31_000);
     let lines = bench.step(Input::Wake);
-    assert_eq!(lines[0], "persist Membership");
+    assert_eq!(lines[0], "persist node");
     bench.write_all();
     let down = cluster::NodeState::Down {
         since: Timestamp(1_000),
@@ -466,12 +513,7 @@ fn a_snapshot_replaces_a_long_log() {
     bench.write_all();
     let mut snapshots = 0;
     for id in 1..=SAVE_AFTER_ENTRIES {
-        bench.request(
-            id,
-            ChangeKind::Scale {
-                replicas: [].into(),
-            },
-        );
+        bench.request(id, create_secret(id));
         snapshots += bench
             .write_all()
             .iter()
@@ -490,7 +532,7 @@ fn invalid_data_stops_the_manager() {
     disk.entries.push(LogEntry {
         index: 2,
         term: 1,
-        data: b"[{]".to_vec(),
+        data: b"cut".to_vec(),
     });
     let mut core = ManagerCore::new(1, 7, &disk).unwrap();
     core.start(Timestamp(1));

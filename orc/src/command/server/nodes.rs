@@ -16,8 +16,9 @@ pub(super) fn trouble(cluster: &ClusterView) -> Option<String> {
         return Some(refusal.to_string());
     }
     let mut nodes = cluster.nodes.iter().map(|view| &view.node);
-    let node =
-        nodes.find(|node| node.state != NodeState::Ready || !cluster.group.is_ready(node.id));
+    // Managers of the other release return to the group when the upgrade is complete.
+    let is_ready = |node| cluster.group.is_ready(node) || cluster.group.has_other_release(node);
+    let node = nodes.find(|node| node.state != NodeState::Ready || !is_ready(node.id));
     let without_leader = cluster
         .group
         .reachable_leader()
@@ -48,7 +49,8 @@ pub(super) async fn wait(
                     let Some(reason) = obstacle(&cluster) else {
                         return Ok(cluster);
                     };
-                    kept = Some(client);
+                    // A manager without a leader may be waiting for the end of the upgrade.
+                    kept = cluster.group.reachable_leader().map(|_| client);
                     Failure::new(reason)
                 }
             },

@@ -67,7 +67,7 @@ pub(super) async fn run(args: &UpgradeArgs, global: &Global, output: &Output) ->
     if is_cluster {
         let cluster = check_cluster(&address, &servers, output).await?;
         let leader = cluster.group.names(cluster.group.reachable_leader());
-        // The leader comes last, so that there is only one election.
+        // Managers come last, because none can go back once most are upgraded. The leader serves until then.
         servers.sort_by_key(|server| {
             (
                 !server.host.has("is_half_upgraded"),
@@ -155,7 +155,8 @@ impl<'a> Server<'a> {
         self.binary.is_some() || self.version != VERSION || self.host.has("is_half_upgraded")
     }
 
-    async fn upgrade(&self, address: &Address, progress: &Progress) -> Outcome {
+    /// Returns what the managers do until the next one is upgraded, if they run different releases.
+    async fn upgrade(&self, address: &Address, progress: &Progress) -> Outcome<Option<String>> {
         let host = self.host;
         progress.working(host, "restarting");
         host.run_as_root(
@@ -174,10 +175,14 @@ impl<'a> Server<'a> {
             nodes::trouble(cluster)
                 .or((!has_reported).then(|| format!("node {} is not ready", self.node)))
         };
-        if host.has("cluster") {
-            nodes::wait(address, obstacle).await?;
+        if !host.has("cluster") {
+            return Ok(None);
         }
-        Ok(())
+        let cluster = nodes::wait(address, obstacle).await?;
+        Ok(cluster
+            .group
+            .upgrade_in_progress()
+            .filter(|_| self.is_manager))
     }
 }
 
@@ -264,15 +269,16 @@ async fn upgrade_all(
     }
     for (index, server) in servers.iter().enumerate() {
         let host = server.host;
-        let Err(failure) = progress.check(
-            host,
-            "cannot upgrade",
-            server.upgrade(address, &progress).await,
-        ) else {
-            // If this fails, the next upgrade restarts the engine once more.
-            let _ = host.run_as_root(FINISH, &[host.program()]);
-            progress.done(host, "upgraded", &format!("orc {VERSION}"));
-            continue;
+        let upgraded = server.upgrade(address, &progress).await;
+        let failure = match progress.check(host, "cannot upgrade", upgraded) {
+            Ok(note) => {
+                // If this fails, the next upgrade restarts the engine once more.
+                let _ = host.run_as_root(FINISH, &[host.program()]);
+                let note = note.map(|note| format!("; {note}")).unwrap_or_default();
+                progress.done(host, "upgraded", &format!("orc {VERSION}{note}"));
+                continue;
+            }
+            Err(failure) => failure,
         };
         let restored = host.run_as_root(RESTORE, &[host.program()]);
         for later in &servers[index + 1..] {

@@ -1,18 +1,12 @@
 //! Which anonymous volumes survive the removal of a container, and which the next one gets.
 
 use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, DataAction, ResourceAction, RunAction, StackName,
-    StopOptions, VolumeName,
+    ApplyStack, ChangeKind, DataAction, ResourceAction, RunAction, StackName, StopOptions,
+    VolumeName,
 };
 use serde_json::json;
 
 use crate::testing::{Bench, key, one, stack};
-
-fn machine() -> Bench {
-    let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
-    bench
-}
 
 /// Applies a request. Each container of `web` reports its anonymous volume before it starts, as an agent does.
 fn up(bench: &mut Bench, request: ApplyStack) {
@@ -86,7 +80,7 @@ fn slots(bench: &Bench) -> Vec<u32> {
 fn a_service_returns_to_the_slots_that_it_had_last() {
     let removals: [fn(&mut Bench); 2] = [down, |bench| remove(bench, "web", 2)];
     for removal in removals {
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         up(&mut bench, web(2));
         remove(&mut bench, "web", 1);
         removal(&mut bench);
@@ -97,7 +91,7 @@ fn a_service_returns_to_the_slots_that_it_had_last() {
 
 #[test]
 fn replicas_that_were_scaled_away_do_not_replace_the_first_one() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, web(3));
     down(&mut bench);
     up(&mut bench, web(1));
@@ -110,7 +104,7 @@ fn replicas_that_were_scaled_away_do_not_replace_the_first_one() {
 
 #[test]
 fn renewing_keeps_the_volumes_of_absent_replicas() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, web(2));
     up(&mut bench, web(1));
     up(&mut bench, renewing(web(1)));
@@ -129,7 +123,7 @@ fn lending() -> ApplyStack {
 
 #[test]
 fn a_volume_stays_while_another_container_has_it_through_volumes_from() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, lending());
     for (service, left) in [("web", 1), ("app", 1), ("backup", 0)] {
         remove(&mut bench, service, 1);
@@ -140,7 +134,7 @@ fn a_volume_stays_while_another_container_has_it_through_volumes_from() {
 
 #[test]
 fn the_next_up_moves_a_borrower_to_the_renewed_volume() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, lending());
     let first = bench.task("app", 1).id;
     up(&mut bench, renewing(lending()));

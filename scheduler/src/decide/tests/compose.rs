@@ -1,20 +1,14 @@
 //! Containers that Docker's API has created for a project, or connected to further networks.
 
 use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, ContainerAction, NetworkName, NetworkSpec, OneOff,
-    Refusal, ResourceAction, RunAction, ServiceKey, StackName, StopOptions,
+    ApplyStack, ChangeKind, ContainerAction, NetworkName, NetworkSpec, OneOff, Refusal,
+    ResourceAction, RunAction, ServiceKey, StackName, StopOptions,
 };
 use serde_json::{Value, json};
 
 use crate::testing::{Bench, key, stack};
 
 const DATA: &str = "/var/lib/postgresql/data";
-
-fn bench() -> Bench {
-    let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
-    bench
-}
 
 /// Returns a project whose service `db` keeps a database in a volume.
 fn project(volume: &str, more: Value) -> ApplyStack {
@@ -88,7 +82,7 @@ fn refusal<T>(result: Result<T, Refusal>) -> String {
 
 #[test]
 fn a_service_starts_only_after_the_container_of_compose_is_gone() {
-    let mut bench = bench();
+    let mut bench = Bench::with_nodes(1);
     let published = || {
         project(
             "data",
@@ -146,7 +140,7 @@ fn a_request_that_cannot_replace_a_container_changes_nothing() {
             "without that data",
         ),
     ] {
-        let mut bench = bench();
+        let mut bench = Bench::with_nodes(1);
         run(&mut bench, name, one_off, project(volume, json!({}))).unwrap();
         let found = refusal(bench.up(request));
         assert!(found.contains(expected), "{expected}: {found}");
@@ -181,7 +175,7 @@ fn compose_cannot_start_a_second_server_or_take_a_name() {
         ("hello-db-run-1", "True", tool, ""),
         ("hello-db-2", "False", allowed, ""),
     ] {
-        let mut bench = bench();
+        let mut bench = Bench::with_nodes(1);
         bench.up(project("data", json!({}))).unwrap();
         bench.converge();
         let found = refusal(run(&mut bench, name, Some(one_off), project("data", more)));
@@ -194,7 +188,7 @@ fn compose_cannot_start_a_second_server_or_take_a_name() {
 
 #[test]
 fn two_stopped_servers_cannot_start_together() {
-    let mut bench = bench();
+    let mut bench = Bench::with_nodes(1);
     let names = ["hello-db-1", "hello-db-2"];
     let services = Vec::from(names.map(|name| ServiceKey::new(&StackName::standalone(), name)));
     for (name, key) in names.into_iter().zip(&services) {
@@ -216,7 +210,7 @@ fn two_stopped_servers_cannot_start_together() {
 
 #[test]
 fn compose_can_replace_a_container_that_has_a_fixed_name() {
-    let mut bench = bench();
+    let mut bench = Bench::with_nodes(1);
     let named = || project("data", json!({"container_name": "database"}));
     bench.up(named()).unwrap();
     let options = StopOptions::default();
@@ -245,7 +239,7 @@ fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
         request.remove_orphans = remove_orphans;
         request
     };
-    let mut bench = bench();
+    let mut bench = Bench::with_nodes(1);
     bench.up(project("data", json!({}))).unwrap();
     bench.converge();
     assert!(refusal(bench.up(renamed(false))).contains("a second container would corrupt"));
@@ -285,7 +279,7 @@ fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
 
 #[test]
 fn a_connection_lasts_until_the_container_is_replaced() {
-    let mut bench = bench();
+    let mut bench = Bench::with_nodes(1);
     let network = NetworkName("extra".to_owned());
     let create = ResourceAction::CreateNetwork(Box::new(NetworkSpec {
         name: network.clone(),

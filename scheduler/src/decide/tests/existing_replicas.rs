@@ -1,15 +1,9 @@
 //! Scripts that deploy by adding replicas of a new version and removing the old ones, and the rules of a single machine.
 
-use cluster::{ApplyStack, ChangeKind, ClusterVersion, RolloutProgress, RunAction, StopOptions};
+use cluster::{ApplyStack, ChangeKind, RolloutProgress, RunAction, StopOptions};
 use serde_json::{Value, json};
 
 use crate::testing::{Bench, found_cluster, key, one, stack};
-
-fn machine() -> Bench {
-    let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
-    bench
-}
 
 fn release(tag: u32) -> ApplyStack {
     one(json!({"image": format!("web:{tag}")}))
@@ -59,7 +53,7 @@ fn remove(bench: &mut Bench, slot: u32) -> String {
 
 #[test]
 fn added_replicas_follow_the_file_and_outlast_the_old_ones() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, release(1));
     assert_eq!(up(&mut bench, keeping(release(2))), "1=web:1");
     let doubled = |tag| keeping(scaled(release(tag), 2));
@@ -91,7 +85,7 @@ fn added_replicas_follow_the_file_and_outlast_the_old_ones() {
 #[test]
 fn a_revision_does_not_succeed_on_the_replicas_of_an_earlier_one() {
     for (removed, is_ready) in [(1, true), (2, false)] {
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         up(&mut bench, release(1));
         bench
             .up(keeping(scaled(release(2), 2)))
@@ -115,7 +109,7 @@ fn a_revision_does_not_succeed_on_the_replicas_of_an_earlier_one() {
 
 #[test]
 fn stopping_and_starting_the_service_keeps_its_gap() {
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, scaled(release(1), 2));
     remove(&mut bench, 1);
     for action in [RunAction::Stop(StopOptions::default()), RunAction::Start] {
@@ -133,7 +127,7 @@ fn kept_replicas_are_later_replaced_as_update_config_says() {
         let deploy = json!({"update_config": {"parallelism": 1}});
         one(json!({"image": format!("web:{tag}"), "deploy": deploy}))
     };
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, scaled(rolling(1), 3));
     up(&mut bench, keeping(scaled(rolling(2), 4)));
     bench.up(scaled(rolling(2), 4)).expect("a valid request");
@@ -149,7 +143,7 @@ fn kept_replicas_are_later_replaced_as_update_config_says() {
 #[test]
 fn scaling_down_removes_the_version_that_differs_from_the_file() {
     for (tag, expected) in [(2, "2=web:2"), (1, "1=web:1")] {
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         up(&mut bench, release(1));
         up(&mut bench, keeping(scaled(release(2), 2)));
         let tasks = Vec::from_iter(bench.state.tasks.keys().copied());
@@ -175,7 +169,7 @@ fn replicas_that_cannot_run_next_to_the_old_ones_are_refused() {
         ),
         ("hostname", json!("new"), ""),
     ] {
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         up(&mut bench, release(1));
         let mut service: Value = json!({"image": "web:2"});
         service[attribute] = value;
@@ -192,7 +186,7 @@ fn a_container_name_is_taken_only_while_its_container_exists() {
         let web = json!({"image": "web:1", "container_name": "front"});
         stack(json!({"name": project, "services": {"web": web}}))
     };
-    let mut bench = machine();
+    let mut bench = Bench::with_nodes(1);
     up(&mut bench, named("hello"));
     assert!(bench.up(named("other")).is_err());
     remove(&mut bench, 1);
@@ -216,13 +210,13 @@ fn scheduling_rules_apply_only_in_a_cluster_and_stop_nothing_that_runs() {
             true => "1=web:1 2=web:1",
             false => "1=web:1",
         };
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         assert_eq!(up(&mut bench, request()), expected, "{deploy}");
         found_cluster(&mut bench);
         let changes = crate::decide_all(&bench.state, bench.now).changes;
         assert_eq!(changes, [], "{deploy}");
 
-        let mut bench = machine();
+        let mut bench = Bench::with_nodes(1);
         found_cluster(&mut bench);
         assert_ne!(up(&mut bench, request()), expected, "{deploy}");
     }

@@ -1,6 +1,6 @@
 //! Services in `macvlan` and `ipvlan` networks.
 
-use cluster::{ApplyStack, ChangeKind, ClusterVersion, HostNeed};
+use cluster::{ApplyStack, HostNeed};
 use serde_json::{Value, json};
 
 use crate::testing::{Bench, found_cluster, places, stack};
@@ -38,7 +38,6 @@ fn a_single_address_is_enough_for_a_virtual_address_and_an_update() {
 fn a_cluster_uses_nodes_with_the_parent_and_keeps_addresses_unique() {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
     let need = HostNeed::Path("/sys/class/net/eth0.10".to_owned());
     for (number, own_address) in [(1, "192.168.1.2"), (2, "192.168.1.3")] {
         bench.node(number, |node| {
@@ -53,13 +52,6 @@ fn a_cluster_uses_nodes_with_the_parent_and_keeps_addresses_unique() {
     assert_eq!(places(&bench), ["web-1 on b", "web-2 on b"]);
     assert_eq!(address(&bench), "192.168.1.4");
     assert!(bench.task("web", 1).exclusive);
-}
-
-#[test]
-fn nodes_of_earlier_releases_keep_these_networks_out() {
-    let request = on_lan(json!({"image": "x"}), "192.168.1.0/28");
-    let change = ChangeKind::ApplyStack(Box::new(request));
-    assert_eq!(change.needed_version(), ClusterVersion(0, 4));
 }
 
 #[test]

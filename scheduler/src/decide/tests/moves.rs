@@ -108,7 +108,11 @@ fn a_node_that_is_down_does_not_block_an_update() {
             .up(one(json!({"image": "new", "deploy": deploy})))
             .unwrap();
         let updated = |bench: &mut Bench| {
-            bench.converge();
+            // Each new container must run for a second before the next one is replaced.
+            for _ in 0..3 {
+                bench.converge();
+                bench.now = bench.now.plus_ms(1_000);
+            }
             let running = bench.state.tasks.values().filter(|task| task.is_running());
             running
                 .filter(|task| task.spec.compose.image.as_deref() == Some("new"))

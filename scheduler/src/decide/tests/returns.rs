@@ -1,6 +1,6 @@
 //! A node returns while the replacements of its replicas start.
 
-use cluster::{Availability, ClusterVersion, ContainerState, Health, Lease, NodeId, Task};
+use cluster::{Availability, ContainerState, Health, Lease, NodeId, Task};
 use serde_json::json;
 
 use crate::limits::RETURN_REPORT_MS;
@@ -16,7 +16,6 @@ fn failover() -> Bench {
 fn running(web: serde_json::Value) -> Bench {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
     bench.up(one(web)).unwrap();
     bench.converge();
     bench
@@ -167,7 +166,6 @@ fn a_renamed_exclusive_service_waits_for_its_old_container() {
 fn services_that_share_a_namespace_move_together() {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
     let web = json!({"image": "x", "network_mode": "service:vpn", "healthcheck": {"test": ["CMD", "true"]}});
     let services = json!({"vpn": {"image": "x"}, "web": web});
     let project = json!({"name": "hello", "services": services});
@@ -197,7 +195,6 @@ fn services_that_share_a_namespace_move_together() {
 fn a_label_makes_the_failover_of_an_exclusive_task_manual() {
     let mut bench = Bench::with_nodes(2);
     found_cluster(&mut bench);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
     bench.set_node(1, Availability::Active, &[("db", "active")]);
     let placement = json!({"constraints": ["node.labels.db==active"]});
     let deploy = json!({"labels": {"orc.exclusive": "true"}, "placement": placement});

@@ -2,8 +2,8 @@
 
 use cluster::limits::MOVE_LEASE_MS;
 use cluster::{
-    ChangeKind, ClusterVersion, DataAction, MoveStep, NodeId, ResourceAction, Timestamp,
-    VolumeMove, VolumeName, anonymous_name,
+    ChangeKind, DataAction, MoveStep, NodeId, ResourceAction, Timestamp, VolumeMove, VolumeName,
+    anonymous_name,
 };
 use serde_json::json;
 
@@ -23,7 +23,6 @@ fn running() -> Bench {
     let mut bench = Bench::with_nodes(2);
     bench.now = Timestamp(86_400_000);
     found_cluster(&mut bench);
-    bench.state.cluster_version = ClusterVersion::DATA;
     let volumes = ["/data", "/cache"].map(|target| json!({"type": "volume", "target": target}));
     let deploy = json!({"labels": {"orc.per-node": "/cache"}});
     let web = json!({"image": "x", "volumes": volumes, "deploy": deploy});

@@ -1,8 +1,6 @@
 //! A database has one server, also if a template names its volume or directory.
 
-use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, OneOff, Refusal, RunAction, VolumeName, anonymous_name,
-};
+use cluster::{ApplyStack, ChangeKind, OneOff, Refusal, RunAction, VolumeName, anonymous_name};
 use serde_json::json;
 
 use crate::testing::{Bench, key, one, stack};
@@ -33,7 +31,6 @@ fn named_project(name: &str, source: &str, target: &str, replicas: u32) -> Apply
 
 fn running(request: ApplyStack) -> Bench {
     let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = ClusterVersion::CURRENT;
     bench.up(request).unwrap();
     bench.converge();
     bench
@@ -144,22 +141,15 @@ fn a_second_replica_needs_files_of_its_own() {
 
 #[test]
 fn a_one_off_starts_no_server_on_the_volume_of_a_running_replica() {
-    let current = ClusterVersion::CURRENT;
-    for (version, volume, command, refused) in [
-        (current, PER_REPLICA, None, true),
-        (current, "data-2", None, true),
-        (current, PER_REPLICA, Some("psql"), false),
-        // Managers of that release accept the same log entry.
-        (ClusterVersion(0, 4), PER_REPLICA, None, false),
+    for (volume, command, refused) in [
+        (PER_REPLICA, None, true),
+        ("data-2", None, true),
+        (PER_REPLICA, Some("psql"), false),
     ] {
         let mut bench = running(project(PER_REPLICA, DATABASE, 2));
-        bench.state.cluster_version = version;
+
         let result = run(&mut bench, volume, command);
-        assert_eq!(
-            is_refused(result),
-            refused,
-            "{version} {volume} {command:?}"
-        );
+        assert_eq!(is_refused(result), refused, "{volume} {command:?}");
     }
 }
 

@@ -10,7 +10,6 @@ const TIMEOUT_MS: u64 = 60_000;
 /// Starts the rollout of a second revision. The agents have done nothing for it yet.
 fn update(service: Value, rolls_back: bool) -> Bench {
     let mut bench = Bench::with_nodes(1);
-    bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
     bench.up(one(json!({"image": "old"}))).unwrap();
     bench.converge();
     let rollout = Some(RolloutPolicy {

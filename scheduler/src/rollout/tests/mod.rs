@@ -8,8 +8,8 @@ mod roles;
 mod watch;
 
 use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, ContainerState, Exit, Health, History, RevisionNote,
-    RevisionOrigin, Rollout, RolloutPolicy, Task, TaskStatus, Timestamp,
+    ApplyStack, ChangeKind, ContainerState, Exit, Health, History, RevisionNote, RevisionOrigin,
+    Rollout, RolloutPolicy, Task, TaskStatus, Timestamp,
 };
 use serde_json::{Value, json};
 
@@ -38,10 +38,8 @@ struct Shop {
 
 impl Shop {
     fn new(nodes: u64) -> Self {
-        let mut bench = Bench::with_nodes(nodes);
-        bench.state.cluster_version = ClusterVersion::CURRENT;
         Self {
-            bench,
+            bench: Bench::with_nodes(nodes),
             failing: Vec::new(),
             starts: Vec::new(),
             wake_at: None,

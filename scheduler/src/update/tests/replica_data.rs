@@ -1,8 +1,7 @@
 //! Updates of a service whose replicas have their own data.
 
 use cluster::{
-    ApplyStack, ChangeKind, ClusterVersion, DataAction, MembershipAction, NodeId, Place,
-    ResourceAction,
+    ApplyStack, ChangeKind, DataAction, MembershipAction, NodeId, Place, ResourceAction,
 };
 use serde_json::{Value, json};
 
@@ -18,9 +17,9 @@ fn web(image: &str, volume: &str, mut deploy: Value) -> ApplyStack {
     stack(json!({"name": "hello", "services": {"web": web}, "volumes": {"data": {"name": volume}}}))
 }
 
-fn running(nodes: u64, volume: &str, version: ClusterVersion) -> Bench {
+fn running(nodes: u64, volume: &str) -> Bench {
     let mut bench = Bench::with_nodes(nodes);
-    bench.state.cluster_version = version;
+
     bench.up(web("old", volume, json!({}))).unwrap();
     bench.converge();
     bench
@@ -32,14 +31,10 @@ fn prepared(bench: &mut Bench) -> usize {
 
 #[test]
 fn one_replica_at_a_time_is_the_default_only_with_data_per_replica() {
-    for (volume, version, expected) in [
-        (PER_REPLICA, ClusterVersion::CURRENT, 1),
-        (PER_REPLICA, ClusterVersion(0, 4), 3),
-        ("data", ClusterVersion::CURRENT, 3),
-    ] {
-        let mut bench = running(3, volume, version);
+    for (volume, expected) in [(PER_REPLICA, 1), ("data", 3)] {
+        let mut bench = running(3, volume);
         bench.up(web("new", volume, json!({}))).unwrap();
-        assert_eq!(prepared(&mut bench), expected, "{volume} {version}");
+        assert_eq!(prepared(&mut bench), expected, "{volume}");
         for _ in 0..4 {
             bench.converge();
             advance_clock(&mut bench, 10_000);
@@ -55,7 +50,7 @@ fn a_replica_on_a_lost_node_counts_against_parallelism() {
         (json!({}), 0),
         (json!({"update_config": {"parallelism": 2}}), 1),
     ] {
-        let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+        let mut bench = running(3, PER_REPLICA);
         lose(&mut bench, 3);
         bench.converge();
         bench.up(web("new", PER_REPLICA, deploy)).unwrap();
@@ -71,7 +66,7 @@ fn a_replica_on_a_lost_node_counts_against_parallelism() {
 
 #[test]
 fn a_replica_that_is_not_ready_is_replaced_while_the_others_wait() {
-    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    let mut bench = running(3, PER_REPLICA);
     bench.up(web("new", PER_REPLICA, json!({}))).unwrap();
     assert_eq!(prepared(&mut bench), 1);
     super::crash(&mut bench, 3, "old");
@@ -84,7 +79,7 @@ fn a_replica_that_is_not_ready_is_replaced_while_the_others_wait() {
 
 #[test]
 fn broken_replicas_do_not_wait_for_each_other() {
-    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    let mut bench = running(3, PER_REPLICA);
     (1..=3).for_each(|slot| super::crash(&mut bench, slot, "old"));
     bench.up(web("new", PER_REPLICA, json!({}))).unwrap();
     assert_eq!(prepared(&mut bench), 3);
@@ -100,7 +95,7 @@ fn the_forecast_counts_the_replicas_that_remain() {
         ),
         (1, "`hello/web` waits for its volume"),
     ] {
-        let bench = running(nodes, PER_REPLICA, ClusterVersion::CURRENT);
+        let bench = running(nodes, PER_REPLICA);
         assert_eq!(
             crate::outlook(&bench.state, bench.now).losses["a"][0],
             expected
@@ -110,7 +105,7 @@ fn the_forecast_counts_the_replicas_that_remain() {
 
 #[test]
 fn a_replica_starts_elsewhere_as_soon_as_its_lost_volume_is_forgotten() {
-    let mut bench = running(3, PER_REPLICA, ClusterVersion::CURRENT);
+    let mut bench = running(3, PER_REPLICA);
     found_cluster(&mut bench);
     let removal = MembershipAction::RemoveNode {
         node: NodeId(3),

@@ -89,10 +89,9 @@ fn start_first_replaces_a_task_after_its_successor_is_ready() {
          web gets 2=10.201.0.5 in hello_default
          create web-2 on a, before the old one stops",
     );
-    check(
-        &bench.converge(),
-        "forget task web-1\nremove web-2\nforget task web-2",
-    );
+    check(&bench.converge(), "forget task web-1");
+    advance_clock(&mut bench, 1_000);
+    check(&bench.converge(), "remove web-2\nforget task web-2");
 }
 
 #[test]
@@ -115,6 +114,8 @@ fn a_successor_on_a_lost_node_is_created_again() {
         &bench.decide().0,
         "remove web-1\nforget task web-1\nweb gets 1=10.201.0.4 in hello_default\ncreate web-1 on a, before the old one stops",
     );
+    check(&bench.converge(), "");
+    advance_clock(&mut bench, 1_000);
     check(&bench.converge(), "remove web-1\nforget task web-1");
     assert_eq!(task(&bench, 1, "new").node, NodeId(1));
 }
@@ -256,6 +257,7 @@ fn a_rollback_replaces_slots_that_were_updated_already() {
     bench.decide();
     switch_over(&mut bench);
     perform_work(&mut bench);
+    advance_clock(&mut bench, 1_000);
     check(&bench.decide().0, "prepare web-2 on a");
     switch_over(&mut bench);
     crash(&mut bench, 2, "new");

@@ -211,7 +211,6 @@ fn a_task_that_is_started_again_stays_while_its_successor_may_not_start() {
     let no_deps = RunAction::RestartNoDeps(Default::default());
     for (start, runs) in [(RunAction::Start, false), (no_deps, true)] {
         let mut bench = Bench::with_nodes(1);
-        bench.state.cluster_version = cluster::ClusterVersion::CURRENT;
         bench.up(project("old")).unwrap();
         bench.converge();
         bench.up(project("new")).unwrap();

@@ -1,22 +1,31 @@
-//! The rules by which cluster versions up to 0.4 judge containers.
-//!
-//! Do not change their results or texts. [`crate::State::apply`] stores them, and must arrive at the same rows as the
-//! managers of those releases.
+//! How releases up to 0.4 judged containers. That decided the results of revisions, and so the targets of rollbacks.
 
-use std::collections::BTreeMap;
+use crate::rollout::progress::{EarlierJudge, starting};
+use crate::rollout::watch::Watch;
+use crate::{
+    ContainerState, Exit, Health, RolloutProgress, Service, ServiceKey, StackName, State, Task,
+    Timestamp, UpdateState,
+};
 
-use super::progress::starting;
-use super::watch::Watch;
-use crate::{ContainerState, Exit, Health, RolloutProgress, Task, TaskId, Timestamp};
+pub(super) const JUDGE: EarlierJudge = EarlierJudge {
+    progress,
+    suspicion,
+};
 
 const LOOP_RESTARTS: u32 = 3;
 const STEADY_MS: u64 = 1_000;
-const RECOVERY_MS: u64 = 60_000;
 /// The restart delay that a container reaches only after several short runs in a row.
 const BACKOFF_MS: u64 = 800;
 
-/// Returns the progress of a task in a rollout.
-pub(super) fn progress(task: &Task, is_migration: bool, now: Timestamp) -> RolloutProgress {
+fn progress(state: &State, service: &Service, task: &Task, now: Timestamp) -> RolloutProgress {
+    match service.update.as_ref().map(|update| &update.state) {
+        Some(UpdateState::Paused(reason)) => RolloutProgress::Failed(reason.clone()),
+        _ if is_retrying(task) => starting(&task.service.service, "starting", None),
+        _ => container_progress(task, state.is_migration(&task.service, service), now),
+    }
+}
+
+fn container_progress(task: &Task, is_migration: bool, now: Timestamp) -> RolloutProgress {
     let name = &task.service.service;
     let reason = |state: &str, note: &str| match note {
         "" => format!("`{name}` {state}"),
@@ -77,21 +86,12 @@ pub(super) fn progress(task: &Task, is_migration: bool, now: Timestamp) -> Rollo
 }
 
 /// Returns whether a new start was requested for a container that was waiting for its restart.
-pub(super) fn is_retrying(task: &Task) -> bool {
+fn is_retrying(task: &Task) -> bool {
     task.problem().is_none()
         && task.container().is_some_and(|container| {
             container.generation < task.generation
                 && matches!(container.state, ContainerState::Restarting { .. })
         })
-}
-
-/// Returns whether a container keeps exiting.
-pub(super) fn is_looping(task: &Task) -> bool {
-    task.container().is_some_and(|container| {
-        container.generation >= task.generation
-            && matches!(container.state, ContainerState::Restarting { .. })
-            && container.restarts >= LOOP_RESTARTS
-    })
 }
 
 /// Returns the last exit in the present generation if it was a crash, and the number of exits in that generation.
@@ -111,25 +111,8 @@ fn last_crash(task: &Task) -> Option<(&Exit, u32)> {
     (has_failed && !exit.was_caused_by_host()).then_some((exit, exits))
 }
 
-/// Returns whether the container has crashed, and is waiting for its restart.
-pub(crate) fn is_backing_off(task: &Task) -> bool {
-    let state = task.container().map(|container| container.state);
-    matches!(state, Some(ContainerState::Restarting { .. })) && last_crash(task).is_some()
-}
-
-pub(super) fn has_crashed_recently(task: &Task, now: Timestamp) -> bool {
-    let started_at = last_crash(task).and_then(|_| task.container()?.started_at);
-    started_at.is_some_and(|at| now < at.end_after(RECOVERY_MS, now))
-}
-
-/// Returns the value for [`Watch::restarts`].
-pub(crate) fn restarts<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<TaskId, u32> {
-    let counts = tasks.filter_map(|task| Some((task.id, task.container()?.restarts)));
-    counts.filter(|(_, restarts)| *restarts > 0).collect()
-}
-
 /// Returns why a task fails a watch that is cut short.
-pub(super) fn suspicion(watch: &Watch, task: &Task) -> Option<String> {
+fn suspicion(watch: &Watch, task: &Task) -> Option<String> {
     let name = &task.service.service;
     let crash = last_crash(task);
     let before = watch.restarts.get(&task.id).copied().unwrap_or_default();
@@ -153,18 +136,27 @@ pub(super) fn suspicion(watch: &Watch, task: &Task) -> Option<String> {
     }
 }
 
-/// Returns whether a container is on its way back after a reboot.
-pub(super) fn is_recovering(task: &Task) -> bool {
-    task.container().is_some_and(|container| {
-        let is_starting = match container.state {
-            ContainerState::Restarting { .. } => task.problem().is_none(),
-            ContainerState::Running => container.health == Health::Starting,
-            _ => false,
-        };
-        is_starting
-            && container
-                .exit
-                .as_ref()
-                .is_some_and(|exit| exit.was_caused_by_host())
-    })
+impl State {
+    /// Records the restarts that do not count against the watch that has just begun.
+    pub(super) fn record_restarts(&mut self, stack: &StackName) {
+        let tasks = self.judged_tasks(stack);
+        let counts = tasks.filter_map(|task| Some((task.id, task.container()?.restarts)));
+        let restarts = counts.filter(|(_, restarts)| *restarts > 0).collect();
+        if let Some(watch) = self.watch_mut(stack) {
+            watch.restarts = restarts;
+        }
+    }
+
+    /// Keeps a watch from rolling back, because a user has restarted a service that others need.
+    pub(super) fn disarm_watch(&mut self, restarted: &ServiceKey) {
+        if self.dependents(restarted).next().is_some()
+            && let Some(watch) = self.watch_mut(&restarted.stack)
+        {
+            watch.policy = None;
+        }
+    }
+
+    fn watch_mut(&mut self, stack: &StackName) -> Option<&mut Watch> {
+        self.histories.get_mut(stack)?.assessment.watch.as_mut()
+    }
 }
