@@ -22,9 +22,7 @@ pub(crate) const CHECK_PAUSE_MS: u64 = 10_000;
 /// The pause before the check that confirms a changed result.
 pub(crate) const CONFIRM_PAUSE_MS: u64 = 2_000;
 
-/// A crash loop is not reported while its containers have been running for this long, because it may be over.
-pub(crate) const RECOVERY_MS: u64 = 10_000;
-/// The pause between two checks of whether such containers have now been running for long enough.
+/// The pause between two checks of whether a crash loop that may be over has really ended.
 pub(crate) const RECOVERY_CHECK_MS: u64 = 1_000;
 /// How long a drained node may be down before it is reported. That is enough for a reboot.
 pub(crate) const MAINTENANCE_MS: u64 = 5 * 60_000;

@@ -6,8 +6,8 @@ mod backup;
 use cluster::compose_spec::Condition;
 use cluster::health::{self, Judge, Replica, Verdict};
 use cluster::{
-    ContainerState, DesiredState, FIRST_SLOT, Health, RunState, Service, ServiceKey, State, Task,
-    Update, UpdateState,
+    DesiredState, FIRST_SLOT, Health, RunState, Service, ServiceKey, State, Task, Update,
+    UpdateState,
 };
 
 use crate::wait::WaitReason;
@@ -272,7 +272,7 @@ pub(crate) fn shared_steps(state: &State, key: &ServiceKey, service: &Service) -
     let first = state
         .tasks_in_slot(key, FIRST_SLOT)
         .find(|task| service.has_version_of(task) && task.is_wanted());
-    match first.map(started) {
+    match first.map(|task| progress_of(&state.replica(task), Condition::Started)) {
         Some(Progress::Met) => None,
         Some(Progress::Failed(why)) => Some(Blocker::migration(&key.service, Some(&why))),
         Some(Progress::Pending(_)) | None => Some(Blocker::migration(&key.service, None)),
@@ -280,13 +280,6 @@ pub(crate) fn shared_steps(state: &State, key: &ServiceKey, service: &Service) -
 }
 
 fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condition) -> Progress {
-    let check = |task: &Task| match condition {
-        Condition::Started => started(task),
-        Condition::Healthy => healthy(&state.replica(task)),
-        Condition::CompletedSuccessfully => {
-            judge(Judge::Completed, &state.replica(task).as_awaited())
-        }
-    };
     let mut ready = 0;
     // Replicas that a user stopped do not count.
     let mut expected = service.started_slots().count();
@@ -307,7 +300,7 @@ fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condi
             pending.get_or_insert("its node is down".to_owned());
             continue;
         }
-        match check(task) {
+        match progress_of(&state.replica(task), condition) {
             Progress::Met => ready += 1,
             Progress::Pending(detail) => {
                 pending.get_or_insert(detail);
@@ -328,39 +321,27 @@ fn progress(state: &State, key: &ServiceKey, service: &Service, condition: Condi
     Progress::Pending(pending.unwrap_or_default())
 }
 
-/// Checks that the current generation was started once; it may have exited since.
-fn started(task: &Task) -> Progress {
-    let Some(container) = task.container().filter(|c| c.generation >= task.generation) else {
-        return preparing(task);
-    };
-    match &container.exit {
-        Some(exit) if container.state == ContainerState::Exited && exit.error.is_some() => {
-            Progress::Failed(format!(
-                "it failed to start: {}",
-                exit.error.as_deref().unwrap_or_default()
-            ))
-        }
-        _ if container.state == ContainerState::Created => Progress::Pending(String::new()),
-        _ => Progress::Met,
-    }
-}
-
-fn healthy(replica: &Replica<'_>) -> Progress {
+fn progress_of(replica: &Replica<'_>, condition: Condition) -> Progress {
     let task = replica.task;
-    let running = task.container().filter(|_| task.is_running());
-    match running.map(|container| &container.health) {
-        Some(Health::None) => Progress::Failed("it has no health check".to_owned()),
-        // One service may wait for the health of a command, and another for its completion.
-        Some(Health::Healthy) => Progress::Met,
-        _ => judge(Judge::Healthy, replica),
+    let has_no_check = task.container().is_some_and(|it| it.health == Health::None);
+    match condition {
+        _ if replica.meets(condition) => Progress::Met,
+        Condition::Started => match task.final_exit().and_then(|exit| exit.error.as_ref()) {
+            Some(error) => Progress::Failed(format!("it failed to start: {error}")),
+            None => preparing(task),
+        },
+        Condition::Healthy if task.is_running() && has_no_check => {
+            Progress::Failed("it has no health check".to_owned())
+        }
+        Condition::Healthy => unmet(Judge::Healthy, replica),
+        Condition::CompletedSuccessfully => unmet(Judge::Completed, &replica.as_awaited()),
     }
 }
 
-/// As in Docker Compose, only the present counts: a dependency that has crashed may still succeed.
-fn judge(judge: Judge, replica: &Replica<'_>) -> Progress {
+/// Explains a condition that is not met. A dependency that has crashed may still succeed.
+fn unmet(judge: Judge, replica: &Replica<'_>) -> Progress {
     let present = replica.present();
     match (judge.of(present), present) {
-        (Verdict::Pass, _) => Progress::Met,
         (Verdict::Fail, health::Condition::Unhealthy) => {
             Progress::Failed(match replica.failed_checks() {
                 1 => "1 health check failed".to_owned(),

@@ -7,9 +7,9 @@ mod listeners;
 
 use std::collections::BTreeSet;
 
-use cluster::health::{Judge, StackHealth, Verdict, Workload};
+use cluster::health::{StackHealth, Workload};
 use cluster::view::{ServiceView, StackView, TaskView, Wait};
-use cluster::{Health, Phase, RunState, Timestamp};
+use cluster::{Phase, RunState, Timestamp};
 use compose_spec::Condition;
 
 pub use explanation::{Explanation, Stage, StageState};
@@ -64,16 +64,7 @@ fn is_unmet(view: &StackView, health: &StackHealth<'_>, name: &str, condition: C
     let Some(service) = view.services.get(name) else {
         return false;
     };
-    let met = |view: &TaskView| match condition {
-        Condition::Started => view.task.is_running() || view.task.final_exit().is_some(),
-        Condition::Healthy => view
-            .task
-            .container()
-            .is_some_and(|c| c.health == Health::Healthy),
-        Condition::CompletedSuccessfully => {
-            Judge::Completed.of(health.replica(service, view).present()) == Verdict::Pass
-        }
-    };
+    let met = |view: &TaskView| health.replica(service, view).meets(condition);
     service.tasks.is_empty() || !service.tasks.values().filter(|task| task.current).all(met)
 }
 

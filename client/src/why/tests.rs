@@ -107,7 +107,7 @@ fn the_stages_end_with_the_state_of_the_container() {
         ],
     );
     let unhealthy = container(ContainerState::Running, |c| {
-        c.health = Health::Unhealthy {
+        c.health = cluster::Health::Unhealthy {
             failing_streak: 3,
             output: "no route\n".into(),
         };

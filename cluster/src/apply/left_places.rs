@@ -125,7 +125,7 @@ impl State {
                         .to
                         .as_ref()
                         .is_some_and(|to| to.target != moved.from.target)
-                        || !self.is_failing(old_key));
+                        || !self.has_not_come_up(old_key));
                 Arc::make_mut(restored).keep_directory(current, &moved, keeps_image);
                 let image = if keeps_image { "its image and " } else { "" };
                 let note = format!("`{name}` keeps {image}`{place}`, which has its current data");
@@ -144,9 +144,9 @@ impl State {
         }
     }
 
-    fn is_failing(&self, key: &ServiceKey) -> bool {
-        let mut wanted = self.tasks_of(key).filter(|task| task.is_wanted());
-        wanted.any(|task| task.desired == crate::DesiredState::Run && !task.is_ready())
+    fn has_not_come_up(&self, key: &ServiceKey) -> bool {
+        self.service(key)
+            .is_some_and(|service| self.replicas(key, service).has_not_come_up())
     }
 
     /// Gives an adapted spec a hash that keeps the current containers if it describes them.

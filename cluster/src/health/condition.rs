@@ -1,7 +1,7 @@
 //! The one verdict on a replica.
 
 use super::facts::{Excuse, Listening};
-use super::{Cause, Replica, Workload};
+use super::{Cause, Judge, Replica, Verdict, Workload};
 use crate::limits::{LISTEN_SCAN_MS, SLOW_RESTART_MS};
 use crate::{ContainerState, ContainerStatus, DesiredState, Health, Timestamp};
 
@@ -181,6 +181,29 @@ impl Replica<'_> {
             self.listening_deadline(now),
         ];
         times.into_iter().flatten().filter(|time| now < *time).min()
+    }
+
+    /// Returns whether the replica has reached what `depends_on` waits for. As in Docker Compose, only the present counts.
+    #[must_use]
+    pub fn meets(&self, awaited: compose_spec::Condition) -> bool {
+        let task = self.task;
+        let container = task
+            .container()
+            .filter(|container| container.generation >= task.generation);
+        match awaited {
+            // It may have exited since.
+            compose_spec::Condition::Started => {
+                container.is_some_and(|container| container.state != ContainerState::Created)
+                    && task.final_exit().is_none_or(|exit| exit.error.is_none())
+            }
+            // One service may wait for the health of a command, and another for its completion.
+            compose_spec::Condition::Healthy => {
+                task.is_running() && container.is_some_and(|it| it.health == Health::Healthy)
+            }
+            compose_spec::Condition::CompletedSuccessfully => {
+                Judge::Completed.of(self.as_awaited().present()) == Verdict::Pass
+            }
+        }
     }
 
     /// Returns whether the replica works well enough to give up the one that it replaces.

@@ -6,15 +6,13 @@
 //! A status has only the last exit, so `State::apply` derives the facts from the reports: the time and cause of recent
 //! exits and unhealthy periods, and whether another service's outage excuses them. Views carry the facts to
 //! the front ends.
-//!
-//! Invariant: up to cluster version 0.4, facts are not replicated, and `State::apply` uses the frozen rules in
-//! `rollout::released`.
 
 mod condition;
 mod exit;
 pub(crate) mod facts;
 mod observer;
 mod outage;
+mod recovery;
 mod replica;
 mod service;
 mod workload;

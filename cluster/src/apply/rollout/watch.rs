@@ -26,9 +26,11 @@ impl Step<'_> {
             .judged_services(name)
             .filter(|(key, service)| state.is_changed_by_newest(key, service));
         let tasks = changed.flat_map(|(key, service)| state.tasks_to_start(&key, service));
-        let servers = tasks.filter(|task| !task.has_completed());
+        let servers = tasks.filter(|task| !state.has_completed(task));
         let period_ms = servers.map(remaining_ms).max().unwrap_or(WATCH_MS);
-        let has_servers = state.judged_tasks(name).any(|task| !task.has_completed());
+        let has_servers = state
+            .judged_tasks(name)
+            .any(|task| !state.has_completed(task));
         (has_servers && period_ms > 0).then(|| Watch {
             since: self.at,
             period_ms,

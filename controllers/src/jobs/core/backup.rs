@@ -48,7 +48,7 @@ impl Runner<'_> {
                     .shared_database_mount()
                     .map(|mount| mount.target.clone()),
                 dump_scope: Some(dump_scope),
-                is_health_unknown: !is_proven(&state.replica(container), runner.input.now),
+                is_health_unknown: !state.replica(container).is_proven(runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
                     && saved_to == state.repository_location(service).as_ref(),
@@ -184,16 +184,6 @@ pub(super) fn is_restarting(task: &Task) -> bool {
     let container = task.container();
     let is_behind = container.is_some_and(|container| container.generation < task.generation);
     is_due && is_behind && task.problem().is_none()
-}
-
-/// Returns whether a container has worked for long enough that a failing service counts as recovered.
-fn is_proven(replica: &Replica<'_>, now: Timestamp) -> bool {
-    let started_at = replica
-        .task
-        .container()
-        .and_then(|container| container.started_at);
-    let has_run_long = started_at.is_some_and(|at| now.ms_since(at) >= cluster::limits::WATCH_MS);
-    replica.condition(now).works() && (has_run_long || !replica.task.is_alive())
 }
 
 /// Returns whether the program is failing or has just failed, which may be due to its data.

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::problems::{Alert, Kind, Problem, Severity, Subject};
-use cluster::{Availability, NodeState, ServiceKey, State, Task};
+use cluster::{Availability, NodeState, ServiceKey, State};
 
 use super::message::{Message, ProblemFields};
 use crate::Input;
-use crate::limits::{MAINTENANCE_MS, RECOVERY_CHECK_MS, RECOVERY_MS};
+use crate::limits::{MAINTENANCE_MS, RECOVERY_CHECK_MS};
 
 /// The open incidents.
 #[derive(Default)]
@@ -258,7 +258,8 @@ fn may_be_over(problem: &Problem, input: &Input<'_>) -> bool {
         .tasks
         .iter()
         .filter_map(|id| input.state.tasks.get(id));
-    problem.kind == Kind::CrashLoop && tasks.all(|task| is_stable(task, input))
+    problem.kind == Kind::CrashLoop
+        && tasks.all(|task| input.state.replica(task).seems_recovered(input.now))
 }
 
 /// `orc restart` and updates reset the count of crashes, which does not show that they have helped.
@@ -268,13 +269,8 @@ fn may_crash_again(problem: &Problem, input: &Input<'_>) -> bool {
         .services()
         .iter()
         .flat_map(|key| input.state.tasks_of(key));
-    problem.kind == Kind::CrashLoop && tasks.any(|task| task.is_ready() && !is_stable(task, input))
-}
-
-fn is_stable(task: &Task, input: &Input<'_>) -> bool {
-    let started_at = task.container().and_then(|container| container.started_at);
-    task.is_ready()
-        && started_at.is_some_and(|at| at.end_after(RECOVERY_MS, input.now) <= input.now)
+    problem.kind == Kind::CrashLoop
+        && tasks.any(|task| input.state.replica(task).may_crash_again(input.now))
 }
 
 /// Returns whether a node's last report has the problem. The list may be older than the state, and leaves out the reports of
