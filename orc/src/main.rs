@@ -19,6 +19,7 @@ mod compose;
 #[cfg(test)]
 mod conventions;
 mod effect;
+mod executor;
 mod global;
 mod help;
 mod host_check;

@@ -138,7 +138,7 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     }
     let mut loaded = project::load(&request, output)?;
     if args.resolve_image_digests || args.lock_image_digests {
-        super::run_async(config_pin::pin(&mut loaded, global))?;
+        crate::executor::run_async(config_pin::pin(&mut loaded, global))?;
     }
     if args.lock_image_digests {
         config_pin::keep_images(&mut loaded, output);

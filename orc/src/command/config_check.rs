@@ -74,7 +74,7 @@ pub(crate) fn run(
     let verdict =
         project::refuse_errors(&findings).and_then(|()| check_request(site, &loaded, &files));
     let blockers =
-        super::runtime()?.block_on(crate::host_check::blockers(site, Scope::Required))?;
+        crate::executor::runtime()?.block_on(crate::host_check::blockers(site, Scope::Required))?;
     output.data(&match format {
         Format::Json => as_json(&loaded, &rows, &errors, &blockers)?,
         Format::Yaml => as_table(&loaded, &rows, verdict.is_ok() && blockers.is_empty()),

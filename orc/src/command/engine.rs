@@ -92,9 +92,13 @@ pub(crate) enum Command {
 /// Runs the subcommand.
 pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcome {
     match command {
-        Command::Status { format } => super::run_async(status(global.site()?, format, output)),
-        Command::Record { choice } => super::run_async(record(choice.as_deref(), global, output)),
-        Command::Logs if global.remote()?.is_some() => super::run_async(async {
+        Command::Status { format } => {
+            crate::executor::run_async(status(global.site()?, format, output))
+        }
+        Command::Record { choice } => {
+            crate::executor::run_async(record(choice.as_deref(), global, output))
+        }
+        Command::Logs if global.remote()?.is_some() => crate::executor::run_async(async {
             let text = global.connect().await?.engine_log().await?;
             output.data(&String::from_utf8_lossy(&text));
             Ok(())

@@ -72,10 +72,11 @@ pub(crate) mod why;
 
 use crate::cli::{Cli, Command};
 use crate::effect::{Description, Effect};
+use crate::executor::run_async;
 use crate::global::Global;
 use crate::output::Output;
 use crate::remote_file;
-use client::failure::{Context, Failure, Outcome};
+use client::failure::{Failure, Outcome};
 
 /// The commands that can create the first container on a host, and therefore check the host first.
 const CREATE_CONTAINERS: [&str; 5] = ["up", "create", "run", "watch", "git add"];
@@ -241,25 +242,6 @@ fn check_flags(effect: Effect, global: &Global) -> Outcome {
         Failure::new(format!("`{flag}` does not work with this command"))
             .hint(format!("it works with `{}`", names.join("`, `"))),
     )
-}
-
-/// Runs a command that uses the engine. One thread is enough, and starts fastest.
-pub(crate) fn run_async(command: impl Future<Output = Outcome>) -> Outcome {
-    // With its own type, each command would be compiled several times, together with the runtime's loop.
-    let command: std::pin::Pin<Box<dyn Future<Output = Outcome>>> = Box::pin(command);
-    let runtime = runtime()?;
-    let result = runtime.block_on(command);
-    // Do not wait for a thread that reads the terminal, because it may wait for a key forever.
-    runtime.shutdown_background();
-    result
-}
-
-/// Creates a runtime for a client.
-pub(crate) fn runtime() -> Outcome<tokio::runtime::Runtime> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.doing(|| "cannot start".to_owned())
 }
 
 #[cfg(test)]

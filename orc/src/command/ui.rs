@@ -168,7 +168,7 @@ async fn warn_of_workers(client: &mut Client, output: &Output) -> Outcome {
 
 /// Runs the shared dashboard in its container, and returns its exit code.
 pub(crate) fn container_main(host: &str, user_header: Option<&str>) -> i32 {
-    let served = super::run_async(dashboard::serve_shared(host, user_header));
+    let served = crate::executor::run_async(dashboard::serve_shared(host, user_header));
     let output = Output::new(Default::default(), Default::default());
     served
         .inspect_err(|failure| output.failure(failure))

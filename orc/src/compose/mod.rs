@@ -24,7 +24,8 @@ pub(crate) use call::Call;
 pub(crate) use flags::translate;
 
 use crate::cli::{self, Command};
-use crate::command::{self, docker, ps, run_async};
+use crate::command::{self, docker, ps};
+use crate::executor::run_async;
 use crate::global::Global;
 use crate::help;
 use crate::output::{Output, ProgressMode, raw, table};

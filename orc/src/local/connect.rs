@@ -38,7 +38,7 @@ pub(super) fn run(data_dir: Option<&Path>, is_read_only: bool, user: Option<&str
         writeln!(io::stdout(), "{}", choice::Usage::of(&dirs).line()).doing(doing)?;
     }
     engine::install::boot::mark_server(&dirs);
-    let greeting = crate::command::runtime()?.block_on(greet(&dirs))?;
+    let greeting = crate::executor::runtime()?.block_on(greet(&dirs))?;
     let engine = open(&dirs, is_read_only, user).doing(doing)?;
     let unbuffered = |stream: &dyn AsFd| {
         stream

@@ -10,8 +10,9 @@ use client::engine::{privileges, start};
 use client::failure::{Context, Failure, Outcome};
 use engine::{install, serve};
 
+use crate::command::docker;
 use crate::command::engine::Command;
-use crate::command::{docker, run_async};
+use crate::executor::run_async;
 use crate::global::Global;
 use crate::output::{Output, error, raw};
 

@@ -19,8 +19,8 @@ use client::failure::{Failure, Outcome};
 use compose_spec::{LoadRequest, Loaded};
 
 use crate::cli::Command;
-use crate::command::run_async;
 use crate::effect::Effect;
+use crate::executor::run_async;
 use crate::global::Global;
 use crate::output::Output;
 use crate::{limits, project};

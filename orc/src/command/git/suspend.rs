@@ -9,7 +9,7 @@ use client::source::{SourceView, Sources};
 use super::options::parse_interval;
 use super::{Selection, sync};
 use crate::command::ps::time;
-use crate::command::runtime;
+use crate::executor::runtime;
 use crate::global::Global;
 use crate::output::{Output, ProgressMode};
 use crate::project;
