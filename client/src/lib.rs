@@ -87,3 +87,9 @@ pub use host::architecture;
 pub use host::scheduling::cluster_rules;
 pub use refusal::{Kind, Reply};
 pub use site::Site;
+
+/// Returns how long ago a time was: `8m ago`.
+#[must_use]
+pub fn ago(at: cluster::Timestamp) -> String {
+    format!("{} ago", task_text::span(cluster::Timestamp(now_ms()), at))
+}

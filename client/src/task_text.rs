@@ -187,13 +187,7 @@ pub fn waiting_for_owner(task: &Task) -> Option<String> {
 
 /// Formats the time between two points in the largest unit that fits: `12s`, `5m`, `3h`, `9d`.
 pub fn span(later: Timestamp, earlier: Timestamp) -> String {
-    let seconds = later.ms_since(earlier) / 1000;
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m", seconds / 60),
-        3_600..86_400 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
+    cluster::age(later.ms_since(earlier) / 1000)
 }
 
 /// Formats a published port as Docker does: `0.0.0.0:8080->80/tcp`.

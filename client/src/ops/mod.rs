@@ -1,6 +1,7 @@
 //! The operations that all front ends share. Each takes plain options, and sends its messages and progress to a
 //! [`Report`](crate::report::Report).
 
+pub mod backups;
 pub mod build;
 pub mod develop;
 pub mod down;
@@ -11,6 +12,7 @@ pub mod load;
 pub mod offline;
 mod other_project;
 pub mod restore;
+pub mod rollback;
 pub mod scope;
 pub mod transfer;
 pub mod up;

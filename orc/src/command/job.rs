@@ -1,10 +1,11 @@
 //! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
 
-use client::Client;
 use client::cluster::jobs::{Action, JobKey, JobView, Overview, Run, VERIFY, Verdict};
 use client::cluster::{StackName, Timestamp, age};
 use client::docker::rfc3339;
 use client::failure::{Failure, Outcome};
+use client::{Client, ago};
+
 use client::watch::StackWatch;
 use serde_json::json;
 
@@ -278,11 +279,4 @@ fn history(view: &JobView, overview: &Overview, format: &Form, output: &Output) 
         ]);
     }
     format.listing(&rows, &table.without_empty_columns(), output)
-}
-
-pub(super) fn ago(at: Timestamp) -> String {
-    format!(
-        "{} ago",
-        age(Timestamp(client::now_ms()).ms_since(at) / 1_000)
-    )
 }

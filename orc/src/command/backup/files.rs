@@ -10,11 +10,12 @@ use client::cluster::jobs::{Call, SavedFile, Snapshot};
 use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
 
-use super::choice::{Backups, Choice};
+use super::choice::{Choice, named_backups};
 use crate::command::images;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
+use client::ops::backups::Backups;
 
 /// Flags of `orc backup files`.
 #[derive(Debug, clap::Args)]
@@ -70,7 +71,7 @@ async fn open(
     output: &Output,
 ) -> Outcome<(Client, Backups, Box<Snapshot>)> {
     let mut client = global.connect().await?;
-    let backups = Backups::named(
+    let backups = named_backups(
         &mut client,
         service,
         choice.target.as_deref(),

@@ -7,15 +7,16 @@ use client::docker::rfc3339;
 use client::failure::Outcome;
 use serde_json::json;
 
-use super::choice::{Backups, targets};
+use super::choice::named_backups;
 use super::select;
 use crate::command::images;
-use crate::command::job::ago;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
+use client::ago;
+use client::ops::backups::{Backups, targets};
 
 /// Flags of `orc backup ls`.
 #[derive(Debug, clap::Args)]
@@ -61,14 +62,9 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     } else {
         for name in std::collections::BTreeSet::from_iter(&args.services) {
-            found.push(Ok(Backups::named(
-                &mut client,
-                name,
-                target,
-                global,
-                output,
-            )
-            .await?));
+            found.push(Ok(
+                named_backups(&mut client, name, target, global, output).await?
+            ));
         }
     }
     // A target that does not answer must not hide the others.

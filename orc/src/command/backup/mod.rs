@@ -13,11 +13,12 @@ use client::cluster::jobs::{Call, JobKey, JobView, Overview, RepositoryName, Run
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
 
-use self::choice::Backups;
+use self::choice::named_backups;
 use super::job;
 use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
+use client::ops::backups::Backups;
 
 /// How long `verify` waits for the copy of an earlier test to disappear.
 const COPY_REMOVAL: std::time::Duration = std::time::Duration::from_secs(30);
@@ -166,7 +167,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         } => {
             let mut client = global.connect().await?;
             let backups =
-                Backups::named(&mut client, service, target.as_deref(), global, output).await?;
+                named_backups(&mut client, service, target.as_deref(), global, output).await?;
             remove(&mut client, &backups, ids, global, output).await
         }
     }
@@ -181,7 +182,7 @@ async fn check(
 ) -> Outcome {
     let overview = client.jobs().await?;
     let mut failures = Vec::new();
-    for target in choice::targets(&overview, target)? {
+    for target in client::ops::backups::targets(&overview, target)? {
         let key = JobKey::check_of_target(target);
         let checked = async {
             await_idle(client, &key).await?;

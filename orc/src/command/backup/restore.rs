@@ -1,23 +1,21 @@
 //! Brings data back: that of a service, or that of a revision.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use client::Client;
-use client::cluster::compose_spec::Backup;
-use client::cluster::jobs::{
-    BACKUP, JobKey, JobView, Mark, RESTORE, RepositoryName, RollbackPlan, Snapshot,
-};
+use client::cluster::jobs::{JobKey, JobView, RESTORE, Snapshot};
 use client::cluster::view::{ClusterView, StackView};
-use client::cluster::{ApplyStack, History, NodeState, Revision, ServiceKey, StackName};
+use client::cluster::{NodeState, ServiceKey};
 use client::failure::{Failure, Outcome};
-use client::ops::restore::{self, await_health, await_idle};
+use client::ops::restore::{self, await_health};
 
-use super::choice::{Backups, Choice};
+use super::choice::{Choice, named_backups};
 use super::select;
-use crate::command::job::{self, ago};
+use crate::command::job;
 use crate::global::Global;
 use crate::output::Output;
+use client::ago;
+use client::ops::backups::Backups;
 
 /// Flags of `orc backup restore`.
 #[derive(Debug, clap::Args)]
@@ -55,7 +53,7 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let target = args.choice.target.as_deref();
     let backups = match &args.from {
         Some(name) => Backups::of_any_service(&mut client, &overview, name, target).await?,
-        None => Backups::named(&mut client, &args.service, target, global, output).await?,
+        None => named_backups(&mut client, &args.service, target, global, output).await?,
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
     if view.repository.as_ref() != Some(&backups.repository) {
@@ -169,130 +167,4 @@ pub(super) async fn service(
     ));
     let number = restore::start(client, key, snapshot, node).await?;
     job::finish(client, &JobKey::new(key, RESTORE), number, output).await
-}
-
-/// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one.
-fn saved_services<'a>(
-    view: Option<&StackView>,
-    history: &'a History,
-    revision: &'a Revision,
-    output: &Output,
-) -> Vec<(&'a String, Backup)> {
-    let services = view.into_iter().flat_map(|view| &view.services);
-    let current = services.filter(|(_, service)| !service.removing);
-    let current = BTreeMap::from_iter(current.map(|(name, service)| (name, &service.spec)));
-    let mut saved = Vec::new();
-    for (name, old, _) in history.services(revision) {
-        let new = current.get(name);
-        let Some(rule) = new.and_then(|spec| spec.backup()).or_else(|| old.backup()) else {
-            continue;
-        };
-        // The data of a renamed service is still in use. That of a removed one is newer than any backup.
-        let mut added = current
-            .iter()
-            .filter(|(other, _)| !revision.services.contains_key(**other));
-        if new.is_some() || added.any(|(_, spec)| spec.is_rename_of(old)) {
-            saved.push((name, rule));
-        } else {
-            output.note(&format!(
-                "`{name}` keeps the data that it had when it was removed"
-            ));
-        }
-    }
-    if saved.iter().any(|(_, rule)| rule.before_update) {
-        saved.retain(|(_, rule)| rule.before_update);
-    }
-    saved
-}
-
-/// The last backups of the data that a revision has written.
-pub(crate) struct RevisionData(Vec<(ServiceKey, Snapshot)>);
-
-impl RevisionData {
-    /// Finds one for each service of the revision that has `before_update`. If none has, all with backups count.
-    pub(crate) async fn find(
-        client: &mut Client,
-        stack: &str,
-        history: &History,
-        revision: &Revision,
-        output: &Output,
-    ) -> Outcome<Self> {
-        let overview = client.jobs().await?;
-        let view = client.stack(stack).await?;
-        let number = revision.number;
-        let hint = "run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`";
-        // Numbers begin again after `down`.
-        let fits = |backup: &Snapshot| {
-            backup.series == overview.series
-                && backup.revision == number
-                && backup.at >= revision.at
-                && !backup.has(Mark::Damaged)
-                && !backup.has(Mark::Shrunk)
-        };
-        let mut found = Vec::new();
-        for (name, rule) in saved_services(view.as_ref(), history, revision, output) {
-            let key = ServiceKey::new(&StackName(stack.to_owned()), name);
-            let job = overview.job(&JobKey::new(&key, BACKUP));
-            let job = job.filter(|job| job.is_backup());
-            let backups = match job {
-                Some(job) => Backups::of_job(client, job).await?,
-                None => {
-                    let repository = RepositoryName::new(&rule.to, &format!("stacks/{key}"));
-                    Backups::of_repository(client, repository).await?
-                }
-            };
-            backups
-                .require_whole()
-                .map_err(|failure| failure.hint(hint))?;
-            let mut backup = backups.all.into_iter().rfind(fits).ok_or_else(|| {
-                Failure::new(format!("`{name}` has no backup of the data of r{number}")).hint(
-                    format!("{hint}; `before_update: true` makes one before each update"),
-                )
-            })?;
-            if job.is_none() {
-                backup.set_repository(Some(&backups.repository));
-            }
-            found.push((key, backup));
-        }
-        if found.is_empty() {
-            let message = format!("r{number} has no service with `x-backup` to restore");
-            return Err(Failure::new(message).hint("run `orc rollback` without `--with-data`"));
-        }
-        Ok(Self(found))
-    }
-
-    /// Says what a restore would do.
-    pub(crate) fn show(&self, stacks: &[StackView], put: &ApplyStack, output: &Output) {
-        let stacks = Vec::from_iter(stacks);
-        for (key, own) in &self.0 {
-            let (name, id) = (&key.service, own.short_id());
-            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in a copy of the replaced data.", own.revision, ago(own.at)));
-            let old_spec = put.spec.services.get(name).map(|spec| &**spec);
-            for warning in restore::warnings_among(&stacks, key, old_spec, own) {
-                output.warning(&warning);
-            }
-        }
-    }
-
-    /// Stops the stack, restores the backups, and applies `put`. Returns the services that were stopped.
-    pub(crate) async fn roll_back(
-        self,
-        client: &mut Client,
-        revision: u64,
-        put: &ApplyStack,
-        output: &Output,
-    ) -> Outcome<Vec<String>> {
-        // Otherwise the stack would be down for the rest of these backups.
-        for (key, _) in &self.0 {
-            await_idle(client, &JobKey::new(key, BACKUP)).await?;
-        }
-        let backups = self
-            .0
-            .into_iter()
-            .map(|(key, snapshot)| (key.service, snapshot));
-        let plan = RollbackPlan::new(revision, put.clone(), backups.collect());
-        Ok(Vec::from_iter(
-            client.roll_back_with_data(plan, output).await?,
-        ))
-    }
 }

@@ -7,13 +7,14 @@ use client::cluster::{MembershipAction, ServiceKey, Timestamp};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::{await_health, await_idle};
 
-use super::choice::{Backups, time};
+use super::choice::time;
 use super::restore::service;
 use super::{list, target};
-use crate::command::job::ago;
 use crate::command::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
+use client::ago;
+use client::ops::backups::Backups;
 
 /// Makes this empty machine the site in a target: first its state and images, then the data of each service.
 pub(crate) async fn restore(

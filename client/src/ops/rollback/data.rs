@@ -1,0 +1,140 @@
+//! Finds and restores the backups that belong to a revision.
+
+use std::collections::BTreeMap;
+
+use cluster::jobs::{BACKUP, JobKey, Mark, RepositoryName, RollbackPlan, Snapshot};
+use cluster::view::StackView;
+use cluster::{ApplyStack, History, Revision, ServiceKey, StackName};
+use compose_spec::Backup;
+
+use crate::failure::{Failure, Outcome};
+use crate::ops::backups::Backups;
+use crate::ops::restore::{self, await_idle};
+use crate::report::Report;
+use crate::{Client, ago};
+
+/// The last backups of the data that a revision has written.
+pub(super) struct RevisionData(Vec<(ServiceKey, Snapshot)>);
+
+impl RevisionData {
+    /// Finds one for each service of the revision that has `before_update`. If none has, all with backups count.
+    pub(super) async fn find(
+        client: &mut Client,
+        stack: &str,
+        history: &History,
+        revision: &Revision,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let overview = client.jobs().await?;
+        let view = client.stack(stack).await?;
+        let number = revision.number;
+        let hint = "run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`";
+        // Numbers begin again after `down`.
+        let fits = |backup: &Snapshot| {
+            backup.series == overview.series
+                && backup.revision == number
+                && backup.at >= revision.at
+                && !backup.has(Mark::Damaged)
+                && !backup.has(Mark::Shrunk)
+        };
+        let mut found = Vec::new();
+        for (name, rule) in saved_services(view.as_ref(), history, revision, output) {
+            let key = ServiceKey::new(&StackName(stack.to_owned()), name);
+            let job = overview.job(&JobKey::new(&key, BACKUP));
+            let job = job.filter(|job| job.is_backup());
+            let backups = match job {
+                Some(job) => Backups::of_job(client, job).await?,
+                None => {
+                    let repository = RepositoryName::new(&rule.to, &format!("stacks/{key}"));
+                    Backups::of_repository(client, repository).await?
+                }
+            };
+            backups
+                .require_whole()
+                .map_err(|failure| failure.hint(hint))?;
+            let mut backup = backups.all.into_iter().rfind(fits).ok_or_else(|| {
+                Failure::new(format!("`{name}` has no backup of the data of r{number}")).hint(
+                    format!("{hint}; `before_update: true` makes one before each update"),
+                )
+            })?;
+            if job.is_none() {
+                backup.set_repository(Some(&backups.repository));
+            }
+            found.push((key, backup));
+        }
+        if found.is_empty() {
+            let message = format!("r{number} has no service with `x-backup` to restore");
+            return Err(Failure::new(message).hint("run `orc rollback` without `--with-data`"));
+        }
+        Ok(Self(found))
+    }
+
+    /// Says what a restore would do.
+    pub(super) fn show(&self, stacks: &[StackView], put: &ApplyStack, output: &dyn Report) {
+        let stacks = Vec::from_iter(stacks);
+        for (key, own) in &self.0 {
+            let (name, id) = (&key.service, own.short_id());
+            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in a copy of the replaced data.", own.revision, ago(own.at)));
+            let old_spec = put.spec.services.get(name).map(|spec| &**spec);
+            for warning in restore::warnings_among(&stacks, key, old_spec, own) {
+                output.warning(&warning);
+            }
+        }
+    }
+
+    /// Stops the stack, restores the backups, and applies `put`. Returns the services that were stopped.
+    pub(super) async fn roll_back(
+        self,
+        client: &mut Client,
+        revision: u64,
+        put: &ApplyStack,
+        output: &dyn Report,
+    ) -> Outcome<Vec<String>> {
+        // Otherwise the stack would be down for the rest of these backups.
+        for (key, _) in &self.0 {
+            await_idle(client, &JobKey::new(key, BACKUP)).await?;
+        }
+        let backups = self
+            .0
+            .into_iter()
+            .map(|(key, snapshot)| (key.service, snapshot));
+        let plan = RollbackPlan::new(revision, put.clone(), backups.collect());
+        Ok(Vec::from_iter(
+            client.roll_back_with_data(plan, output).await?,
+        ))
+    }
+}
+
+/// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one.
+fn saved_services<'a>(
+    view: Option<&StackView>,
+    history: &'a History,
+    revision: &'a Revision,
+    output: &dyn Report,
+) -> Vec<(&'a String, Backup)> {
+    let services = view.into_iter().flat_map(|view| &view.services);
+    let current = services.filter(|(_, service)| !service.removing);
+    let current = BTreeMap::from_iter(current.map(|(name, service)| (name, &service.spec)));
+    let mut saved = Vec::new();
+    for (name, old, _) in history.services(revision) {
+        let new = current.get(name);
+        let Some(rule) = new.and_then(|spec| spec.backup()).or_else(|| old.backup()) else {
+            continue;
+        };
+        // The data of a renamed service is still in use. That of a removed one is newer than any backup.
+        let mut added = current
+            .iter()
+            .filter(|(other, _)| !revision.services.contains_key(**other));
+        if new.is_some() || added.any(|(_, spec)| spec.is_rename_of(old)) {
+            saved.push((name, rule));
+        } else {
+            output.note(&format!(
+                "`{name}` keeps the data that it had when it was removed"
+            ));
+        }
+    }
+    if saved.iter().any(|(_, rule)| rule.before_update) {
+        saved.retain(|(_, rule)| rule.before_update);
+    }
+    saved
+}

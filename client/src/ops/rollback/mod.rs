@@ -1,0 +1,256 @@
+//! `orc rollback`: restores an earlier revision of a stack with its images, secrets and configs.
+
+mod data;
+
+use std::collections::BTreeSet;
+
+use cluster::view::StackView;
+use cluster::{ApplyStack, History, Revision, RevisionOrigin, Rollout};
+
+use self::data::RevisionData;
+use super::wait::{self, WaitCondition};
+use crate::Client;
+use crate::convergence::Goal;
+use crate::failure::{Failure, Outcome};
+use crate::history::{self, ServiceChange};
+use crate::report::Report;
+use crate::stack_request::StackRequest;
+use crate::watch::StackWatch;
+
+/// What a rollback restores, and how.
+pub struct Options<'a> {
+    /// A name such as `r2`. By default, the newest successful revision that differs from the running stack.
+    pub revision: Option<&'a str>,
+    pub message: Option<&'a str>,
+    /// Seconds until a stopping container is killed.
+    pub timeout: Option<u64>,
+    /// Whether the data comes from backups. Otherwise, volumes keep theirs.
+    pub with_data: bool,
+    /// Whether to wait until the restored services are healthy.
+    pub waits: bool,
+    pub dry_run: bool,
+}
+
+/// A rollback that has changed nothing yet.
+pub struct Rollback {
+    /// The revision to restore.
+    pub target: Revision,
+    /// The request that restores it.
+    pub put: ApplyStack,
+    history: History,
+    waiting: BTreeSet<String>,
+    data: Option<RevisionData>,
+    watch: StackWatch,
+    waits: bool,
+}
+
+impl Rollback {
+    /// Chooses the revision and its backups, and reports what the user should know first.
+    pub async fn plan(
+        client: &mut Client,
+        stack: &str,
+        history: History,
+        options: &Options<'_>,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
+        let waiting = waiting_services(client, stack).await?;
+        let target = target_of(options, &history, stack, !waiting.is_empty())?.clone();
+        let watch = StackWatch::open(client, stack).await?;
+        let note = client
+            .site()
+            .note(RevisionOrigin::Rollback, options.message);
+        let mut put = history::restore(&history, &target, watch.view(), stack, note);
+        put.stop_options = super::grace(options.timeout);
+        let data = match options.with_data {
+            true => Some(RevisionData::find(client, stack, &history, &target, output).await?),
+            false => None,
+        };
+        if let Some(data) = &data {
+            data.show(&client.list(None).await?, &put, output);
+        }
+        warn_of_ended_backups(&put, watch.view(), &target, output);
+        let flags = (options.dry_run, options.with_data);
+        client.check_restored_images(&put, flags, output).await?;
+        Ok(Self {
+            target,
+            put,
+            history,
+            waiting,
+            data,
+            watch,
+            waits: options.waits,
+        })
+    }
+
+    /// Returns whether the stack already runs the revision, so that only its data would change.
+    #[must_use]
+    pub fn restores_only_data(&self) -> bool {
+        self.data.is_some() && is_newest(&self.history, &self.target)
+    }
+
+    /// Performs the rollback. `confirm` gets a question before any data is replaced. Returns the new revision, unless
+    /// the stack already ran the target.
+    pub async fn run(
+        mut self,
+        client: &mut Client,
+        confirm: impl FnOnce(&str) -> Outcome,
+        output: &dyn Report,
+    ) -> Outcome<Option<Revision>> {
+        let (stack, number) = (self.put.spec.name.0.clone(), self.target.number);
+        let mut changed = changed_services(&self.history, &self.target, &self.waiting);
+        changed.retain(|name| self.put.selects(name));
+        let request = StackRequest::restoring(self.put);
+        request.check_ports(client, output).await?;
+        if let Some(data) = self.data {
+            confirm(&format!(
+                "Stop the stack, and restore r{number} with this data?"
+            ))?;
+            // A refusal must come before the data is replaced.
+            client.apply(&request.put, true).await?;
+            let stopped = data.roll_back(client, number, &request.put, output).await?;
+            let remains = |name: &String| self.target.services.contains_key(name);
+            changed.extend(stopped.into_iter().filter(remains));
+            // The old watch has gone unread for as long as the restores took.
+            self.watch = StackWatch::open(client, &stack).await?;
+        } else {
+            let reply = client.apply(&request.put, false).await?;
+            self.watch.wait_for_version(reply.version).await?;
+        }
+        // The rollback is under way, so a failure to warn must not report it as failed.
+        let _ = (client.warn_of_moved_data(&self.history, &request.put, output)).await;
+        for name in skipped_migrations(&request.put, self.watch.view()) {
+            changed.remove(name);
+            output.note(&skipped_note(name, number));
+        }
+        if self.waits && !changed.is_empty() {
+            let condition = WaitCondition::new(changed, Goal::Healthy);
+            let failure = "cannot restore all services";
+            wait::until_converged(&mut self.watch, &condition, output, failure).await?;
+        }
+
+        let new = client.history(&stack).await?;
+        let newest = new.as_ref().and_then(History::newest);
+        // A waiting revision with the target's content takes effect now.
+        let old = self.history.newest().filter(|_| self.waiting.is_empty());
+        let is_new = |new: &&Revision| old.is_none_or(|old| old.number != new.number);
+        Ok(newest.filter(is_new).cloned())
+    }
+}
+
+/// Returns the services of a revision that get new containers when it is restored.
+fn changed_services(
+    found: &History,
+    target: &Revision,
+    waiting: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let changes = history::compare(
+        &history::running_services(Some(found)),
+        &history::services_of(found, target),
+    );
+    let changed = changes
+        .into_iter()
+        .filter(|(_, change)| *change != ServiceChange::Removed);
+    let waiting = waiting
+        .iter()
+        .filter(|name| target.services.contains_key(*name));
+    changed
+        .map(|(name, _)| name)
+        .chain(waiting.cloned())
+        .collect()
+}
+/// Returns the services that do not run the newest revision yet, because it waits for a backup.
+async fn waiting_services(client: &mut Client, stack: &str) -> Outcome<BTreeSet<String>> {
+    let jobs = client.jobs().await?.jobs.into_iter();
+    let own = jobs.filter(|view| view.key.service.stack.0 == stack);
+    let updates = own.filter_map(|view| view.job.update);
+    Ok(updates.flat_map(|update| update.services).collect())
+}
+fn is_newest(history: &History, revision: &Revision) -> bool {
+    history
+        .newest()
+        .is_some_and(|newest| history.has_same_content(newest, revision))
+}
+fn skipped_note(name: &str, revision: u64) -> String {
+    format!("`{name}` does not run again, because it had completed in r{revision}")
+}
+fn warn_of_ended_backups(
+    put: &ApplyStack,
+    view: Option<&StackView>,
+    target: &Revision,
+    output: &dyn Report,
+) {
+    for (name, service) in view.into_iter().flat_map(|view| &view.services) {
+        let restored = put.spec.services.get(name).filter(|_| put.selects(name));
+        if service.spec.backup().is_some() && restored.is_some_and(|spec| spec.backup().is_none()) {
+            output.warning(&format!(
+                "r{} has no `x-backup` for `{name}`, so its backups end with this rollback",
+                target.number
+            ));
+        }
+    }
+}
+/// Returns the run-once services that a rollback has left without a container.
+fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<&'a String> {
+    let services = &put.spec.services;
+    let is_skipped = |name: &&String| {
+        let service = view.and_then(|view| view.services.get(*name));
+        service.is_some_and(|service| service.replicas == 0 && service.spec.replicas() > 0)
+            && services
+                .values()
+                .any(|other| other.awaits_completion_of(name))
+    };
+    services.keys().filter(is_skipped).collect()
+}
+/// Returns the revision to restore. `is_waiting` means that the newest one has not been applied yet.
+fn target_of<'a>(
+    options: &Options<'_>,
+    found: &'a History,
+    stack: &str,
+    is_waiting: bool,
+) -> Outcome<&'a Revision> {
+    if let Some(name) = options.revision {
+        return history::find(found, stack, name);
+    }
+    match restored_after_failures(found)[..] {
+        _ if !options.with_data => {}
+        [] => {}
+        [only] => return Ok(only),
+        // The first may lose much good data, and the last may have the damage of an earlier failure.
+        [last, .., first] => {
+            let command = format!("orc -p {stack} rollback --with-data");
+            let (first, last) = (first.number, last.number);
+            return Err(Failure::new(format!(
+                "several releases of stack `{stack}` have failed in a row, and each may have changed the data"
+            ))
+            .hint(format!(
+                "run `{command} r{first}` for the data from before the first failure, or `{command} r{last}` for the data from before the last"
+            )));
+        }
+    }
+    let newest = found.newest().filter(|_| is_waiting);
+    let last_good = newest.and_then(|newest| found.last_success_before(newest.number));
+    last_good.or(found.rollback_target()).ok_or_else(|| {
+        Failure::new(format!(
+            "stack `{stack}` has no other revision that succeeded"
+        ))
+        .hint("`orc history` lists all revisions; name one to restore it anyway")
+    })
+}
+/// Returns the revisions that ran before each of the failed releases that the history ends with, the newest first, if
+/// the stack was rolled back to them. The data still has the changes of those releases. A user's rollback counts as the
+/// failure of the last release.
+fn restored_after_failures(history: &History) -> Vec<&Revision> {
+    let mut found = Vec::new();
+    let mut revisions = &history.revisions[..];
+    while let [earlier @ .., failed, rollback] = revisions
+        && rollback.note.origin == RevisionOrigin::Rollback
+        && (found.is_empty() || failed.rollout != Rollout::Succeeded)
+        && let Some(index) = earlier.iter().rposition(|revision| {
+            revision.rollout == Rollout::Succeeded && history.has_same_content(revision, rollback)
+        })
+    {
+        found.push(&earlier[index]);
+        revisions = &earlier[..=index];
+    }
+    found
+}
