@@ -318,7 +318,7 @@ pub enum ResourceAction {
     },
     /// `orc docker grant`, or with `false` `orc docker revoke`.
     GrantDockerApi(ServiceKey, bool),
-    /// Changes the keys for a prefix of image names, in the spelling of [`crate::trust::repository`].
+    /// Changes the keys for a prefix of image names, in the spelling of [`crate::access::trust::repository`].
     Trust(String, crate::TrustAction),
     /// Changes the settings or the certificates of routes.
     Routes(Box<crate::routes::Action>),

@@ -62,108 +62,88 @@
 
 pub mod access;
 mod apply;
-mod apply_stack;
 pub mod attributes;
-mod brought;
-mod bundle;
-mod certificates;
 mod change;
 mod clock;
-mod compose_labels;
 mod data;
-mod deploy;
-mod detection;
-mod devices;
-pub mod diff;
-mod docker_access;
 mod event;
 pub mod feed;
+mod files;
 mod from_project;
 #[cfg(test)]
 #[path = "../../tests/fuzz/inputs.rs"]
 mod fuzz;
 mod hash;
 pub mod health;
-mod heartbeat;
 mod id;
-mod import;
 mod index;
 pub mod jobs;
-pub mod lan;
 mod legacy;
 pub mod limits;
 pub mod load;
-mod managers;
 mod membership;
-mod needs;
-mod network_spec;
-mod node;
-mod options;
+mod network;
 mod packed;
-pub mod pinned;
-mod pools;
-mod probe;
 pub mod problems;
-mod readers;
 mod receiver;
 mod refusal;
 mod rollout;
 pub mod routes;
 pub mod rows;
-mod secrecy;
 mod source;
 mod specs;
 mod stack;
-mod standalone;
 mod state;
 pub mod step;
-mod store;
-mod stored_file;
 mod task;
-mod template;
 mod time;
-pub mod trust;
 mod upgrade;
 pub mod view;
 
 /// The types of [`ServiceSpec::compose`].
 pub use compose_spec;
 
-pub use apply_stack::ApplyStack;
-pub use bundle::Bundle;
-pub use certificates::{CertificateStatus, Certificates, CertificatesAction, Generation};
-pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
-pub use clock::ClockOffset;
-pub use compose_labels::{ComposeContainer, ComposeLabels};
-pub use compose_spec::{OnUnhealthy, Probe};
-pub use data::*;
-pub use deploy::Constraint;
-pub use detection::{FormerTimeout, NodeTimeout};
-pub use devices::{device_names, device_requests};
-pub use docker_access::{
+pub use access::trust;
+pub use network::lan;
+pub use stack::{diff, pinned};
+
+pub use access::docker::{
     Access, ApiUse, DOCKER_SOCKETS, HIDDEN_TEXT, OWN_SOCKET, is_api_socket, mounts_api_socket,
 };
+pub use access::readers::Conceal;
+pub use access::trust::{Trust, TrustAction};
+pub use change::{Change, ChangeKind, Forgotten, Refusal, ResourceAction, RunAction};
+pub use clock::ClockOffset;
+pub use compose_spec::{OnUnhealthy, Probe};
+pub use data::*;
 pub use event::Event;
+pub use files::bundle::Bundle;
+pub use files::stored::{ExternalFiles, FileKind, StoredFile};
 pub use from_project::{FileDigests, SpecError, SpecErrors, own_volumes};
 pub use hash::stable_hash;
-pub use heartbeat::{Grant, Heartbeat, Lease, Notice};
 pub use id::{NetworkName, NodeId, ServiceKey, StackName, TaskId, Version, VolumeName};
-pub use import::Import;
 pub use index::{AddressSet, Demand, Usage};
-pub use managers::{Managers, ManagersAction};
-pub use membership::{
-    Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
+pub use membership::certificates::{
+    CertificateStatus, Certificates, CertificatesAction, Generation,
 };
-pub use needs::HostNeed;
-pub use node::{
+pub use membership::detection::{FormerTimeout, NodeTimeout};
+pub use membership::heartbeat::{Grant, Heartbeat, Lease, Notice};
+pub use membership::import::Import;
+pub use membership::managers::{Managers, ManagersAction};
+pub use membership::node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
     overlap,
 };
-pub use options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
+pub use membership::store::{
+    ImageOrders, MemoryLimit, Need, NetworkFault, OomKill, Presence, SOURCE_TAG, Store,
+    has_source_tag,
+};
+pub use membership::{
+    Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
+};
+pub use network::options::{GatewayMode, NetworkOptions, VolumeDevice, is_remote_volume};
+pub use network::pools::PoolFlags;
 pub use packed::problem::{MISSING_VOLUME_ADVICE, without_volume_advice};
-pub use pinned::PinnedImage;
-pub use pools::PoolFlags;
-pub use readers::Conceal;
 pub use receiver::{ReceiverAddress, ReceiverFormat};
 pub use rollout::blame::{Pause, PauseCause};
 pub use rollout::history::{
@@ -177,24 +157,24 @@ pub use rollout::{Guard, RolloutPolicy, RolloutProgress, RolloutStep, Supervisio
 pub use source::*;
 pub use specs::SpecId;
 pub use stack::OneOff;
+pub use stack::compose_labels::{ComposeContainer, ComposeLabels};
+pub use stack::deploy::Constraint;
+pub use stack::devices::{device_names, device_requests};
+pub use stack::needs::HostNeed;
+pub use stack::pinned::PinnedImage;
+pub use stack::request::ApplyStack;
+pub use stack::standalone::{ContainerAction, Standalone};
+pub use stack::template::{TEMPLATE_LABEL, Templates, has_template};
 pub use stack::{
     Addresses, Attachment, FileMount, Former, HostAccess, Marks, NetworkSpec, RunState, Service,
     ServiceSpec, Slot, Stack, StackSpec, VolumeSpec,
 };
-pub use standalone::{ContainerAction, Standalone};
 pub use state::{State, Touched};
-pub use store::{
-    ImageOrders, MemoryLimit, Need, NetworkFault, OomKill, Presence, SOURCE_TAG, Store,
-    has_source_tag,
-};
-pub use stored_file::{ExternalFiles, FileKind, StoredFile};
 pub use task::{
     CheckResult, ContainerState, ContainerStatus, DesiredState, Exit, Gate, Health, Phase,
     PreStopReport, Problem, SentSignal, StopOptions, Task, TaskStatus, Warnings,
 };
-pub use template::{TEMPLATE_LABEL, Templates, has_template};
 pub use time::{Timestamp, age};
-pub use trust::{Trust, TrustAction};
 pub use upgrade::{ClusterVersion, NewerVersion};
 
 /// Returns whether a field has its default, so that its JSON can look like that of a release without the field.

@@ -39,7 +39,7 @@ pub struct State {
     /// The cluster; `None` on a single machine.
     pub cluster: Option<Cluster>,
     /// How the cluster detects failed nodes.
-    pub(crate) detection: crate::detection::Detection,
+    pub(crate) detection: crate::membership::detection::Detection,
     /// The labels that tokens give to their nodes, by the id of the token.
     pub token_labels: Table<String, BTreeMap<String, String>>,
     /// The ids of the latest requests that had an effect, by the version that they led to. See

@@ -35,13 +35,13 @@ const RAW_STATUS: [&str; 18] = [
     // The one verdict, and the one for the logs of earlier releases.
     "cluster/src/health/",
     "cluster/src/legacy/health.rs",
-    "cluster/src/task.rs",
+    "cluster/src/task/mod.rs",
     // They produce the status.
     "agent/",
     "runtime/",
     // They shorten or mask its texts.
-    "cluster/src/apply/report.rs",
-    "cluster/src/secrecy.rs",
+    "cluster/src/task/rules/report.rs",
+    "cluster/src/files/secrecy.rs",
     // They only display it, or translate it to Docker's formats and exit codes.
     "client/src/container_events.rs",
     "client/src/docker/",

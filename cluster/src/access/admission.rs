@@ -185,7 +185,7 @@ impl State {
         if let Some(obstacle) = obstacle {
             return Err(refuse(obstacle.to_string()));
         }
-        crate::apply::lan::check_restricted(self, spec, "the stack is confined")
+        crate::network::rules::lan::check_restricted(self, spec, "the stack is confined")
     }
 
     /// Returns the part of a spec that the attribute table decides on.

@@ -92,7 +92,7 @@ impl<'a> Guest<'a> {
             Some(_) => "the stack is a preview",
             None => "the source is restricted",
         };
-        crate::apply::lan::check_restricted(self.state, spec, subject)?;
+        crate::network::rules::lan::check_restricted(self.state, spec, subject)?;
         let mut needed = self.needs(spec);
         needed.retain(|permit| !self.has(permit));
         if needed.is_empty() {

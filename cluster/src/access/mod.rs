@@ -13,14 +13,20 @@ mod audit;
 mod caller;
 mod confinement;
 mod dashboard;
+pub(crate) mod docker;
 mod fallback;
 mod filter;
 mod guest;
 mod images;
 mod ownership;
 mod privilege;
+pub(crate) mod readers;
 mod rights;
+mod rules;
 mod specs;
+#[cfg(test)]
+mod tests;
+pub mod trust;
 mod visible;
 mod well_formed;
 
@@ -222,34 +228,5 @@ pub fn check_pattern(pattern: &str) -> Result<(), String> {
             "a stack pattern has up to {} lowercase letters, digits, `-`, `_` and `*`",
             limits::PATTERN_BYTES
         )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pattern_matches_whole_names_of_projects() {
-        for (pattern, name, expect) in [
-            ("shop", "shop", true),
-            ("shop", "shop2", false),
-            ("shop*", "shop", true),
-            ("shop*", "shop-staging", true),
-            ("shop*", "myshop", false),
-            ("*-staging", "shop-staging", true),
-            ("a*b*a", "aba", true),
-            ("a*a", "a", false),
-            ("*", "orc.routes", false),
-            ("*", "", false),
-            ("shop*", "shop-VERIFY", false),
-        ] {
-            let user = User {
-                roles: [(pattern.to_owned(), Role::Read)].into(),
-                ..User::default()
-            };
-            let role = user.role_on(&StackName(name.to_owned()));
-            assert_eq!(role.is_some(), expect, "{pattern} {name}");
-        }
     }
 }

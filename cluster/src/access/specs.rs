@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::trust::repository;
 use super::{Action, Caller, Deployer, StackChange, StackRights, User};
 use crate::apply::{conflict, conflict_with_hint};
 use crate::routes::claim_of;
-use crate::trust::repository;
 use crate::{
     ApplyStack, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName, StackSpec,
     State,

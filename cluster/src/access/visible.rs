@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::trust::repository;
 use super::{Caller, Role};
-use crate::trust::repository;
 use crate::{Permit, ServiceSpec, SourceView, StackName, State, TaskId};
 
 /// The objects that a caller may know of. Each function that creates this fills only some of the sets.

@@ -8,7 +8,7 @@ use std::path::{Component, Path};
 use compose_spec::{LoadRequest, MemoryFiles, MountKind, Target};
 use serde_json::{Map, Value, json};
 
-use crate::options::EndpointOptions;
+use crate::network::options::EndpointOptions;
 use crate::{Attachment, ServiceSpec, StackSpec, has_template};
 
 const FILE: &str = "/stack/compose.json";

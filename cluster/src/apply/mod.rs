@@ -3,67 +3,13 @@
 //! It never panics, and a refused change leaves the state as it was: each handler first checks everything, then
 //! changes the state.
 
-mod access;
-mod address;
-mod allocate;
-mod autoscale;
-mod backups;
-mod certificates;
-mod claims;
-mod conflict;
-mod connect;
-mod data_check;
-mod data_revision;
-mod decision;
-mod detection;
-mod facts;
-mod followed;
-mod forget;
-mod homes;
-mod import;
-mod job_containers;
-mod jobs;
-pub(crate) mod lan;
-mod left_places;
-mod lost_node;
-mod managers;
-mod membership;
-mod new_task;
-mod node;
-mod one_off;
-mod preview;
-mod renamed_server;
-mod replica;
-mod report;
-mod resource;
-mod restore;
-mod restore_checks;
-mod restricted;
-mod rights;
-mod rights_upgrade;
-mod rollback;
-mod rollout;
-mod routes;
-mod run;
-mod scale;
-mod slots;
-mod source;
-mod stack;
-mod standalone;
-mod stored_file;
-mod system;
-mod take_over;
-mod token;
 mod touch;
-mod trust;
-mod volume;
-mod volume_ids;
-mod volume_move;
-mod writers;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::decision::service_mut;
+use crate::jobs::rules::containers::has_other_code;
+use crate::task::rules::create::NewTask;
+pub(crate) use crate::task::rules::decision::service_mut;
 use crate::{
     Change, ChangeKind, Event, NetworkName, Refusal, Service, ServiceKey, State, Task, TaskId,
     Timestamp, Version,
@@ -225,7 +171,7 @@ impl Step<'_> {
                 beside,
                 replaces,
             } => {
-                let task = new_task::NewTask {
+                let task = NewTask {
                     slot,
                     node,
                     gate,
@@ -296,7 +242,7 @@ impl Step<'_> {
         };
         let mut networks: Vec<NetworkName> = service.networks().cloned().collect();
         let old = stack.services.get(&key.service);
-        let has_new_code = old.is_some_and(|old| job_containers::has_other_code(old, &service));
+        let has_new_code = old.is_some_and(|old| has_other_code(old, &service));
         if let Some(old) = old {
             self.state.lookup.remove_service(key, old);
             networks.extend(old.networks().cloned());
@@ -377,4 +323,4 @@ pub(crate) fn conflict_with_hint(message: String, hint: &str) -> Refusal {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod fixtures;

@@ -1,7 +1,7 @@
 //! The places that the services of a stack have left. Its history says where each service has run last, also after `down`.
 //!
 //! Only nodes know which places have files, so the client judges a move. It holds back a commit or warns a user, and
-//! tells the state whether the data was copied. `cluster/src/apply/left_places.rs` uses that for rollbacks.
+//! tells the state whether the data was copied. `cluster/src/data/rules/left_places.rs` uses that for rollbacks.
 
 use std::sync::Arc;
 

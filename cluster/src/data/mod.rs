@@ -12,7 +12,10 @@ mod home;
 pub(crate) mod identity;
 mod left;
 mod paths;
+mod rules;
 pub(crate) mod storage;
+#[cfg(test)]
+mod tests;
 mod volume;
 mod writers;
 

@@ -93,7 +93,7 @@ impl ServiceSpec {
         match (has(SHARED_LABEL), has(PER_NODE_LABEL)) {
             (_, true) => PathKind::PerNode,
             (true, _) if mount.kind == MountKind::Bind => PathKind::Shared,
-            _ if crate::template::has_node_template(source) => PathKind::PerNode,
+            _ if crate::stack::template::has_node_template(source) => PathKind::PerNode,
             _ => PathKind::of(Path::new(source)),
         }
     }

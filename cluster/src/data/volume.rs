@@ -243,7 +243,7 @@ impl VolumeSpec {
     #[must_use]
     pub fn is_named_after_node(&self) -> bool {
         let template = self.compose.labels.get(crate::TEMPLATE_LABEL);
-        template.is_some_and(|name| crate::template::has_node_template(name))
+        template.is_some_and(|name| crate::stack::template::has_node_template(name))
     }
 
     /// Returns whether the volume ties its services to one node.

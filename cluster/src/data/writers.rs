@@ -2,7 +2,7 @@
 
 use compose_spec::{Mount, MountKind};
 
-use crate::template::{has_node_template, has_slot_template, has_task_template};
+use crate::stack::template::{has_node_template, has_slot_template, has_task_template};
 use crate::{PathKind, Place, Refusal, ServiceKey, ServiceSpec, State, has_template};
 
 /// The label in `deploy` that allows several containers on the files of a database.

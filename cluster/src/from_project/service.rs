@@ -7,11 +7,12 @@ use compose_spec::{FileReference, MountKind};
 
 use super::{DEFAULT_NETWORK, FileDigests, Names, named_network};
 use crate::hash::mix;
-use crate::options::EndpointOptions;
+use crate::limits;
+use crate::network::lan;
+use crate::network::options::EndpointOptions;
 use crate::{
     Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
 };
-use crate::{lan, limits};
 
 /// The permission bits of secrets and configs without `mode`.
 const DEFAULT_FILE_MODE: u32 = 0o444;

@@ -14,6 +14,7 @@ mod observer;
 mod outage;
 mod recovery;
 mod replica;
+mod rules;
 mod service;
 mod workload;
 

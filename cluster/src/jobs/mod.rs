@@ -13,6 +13,7 @@ mod obstacles;
 mod orders;
 mod recovery;
 mod rollback;
+pub(crate) mod rules;
 mod run;
 mod site;
 mod source;

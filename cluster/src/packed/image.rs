@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::PinnedImage;
-use crate::pinned::Variant;
+use crate::stack::pinned::Variant;
 
 impl From<&str> for PinnedImage {
     fn from(text: &str) -> Self {

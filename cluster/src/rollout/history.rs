@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::stack::diff;
 use crate::{
-    ApplyStack, Guard, NetworkSpec, ServiceSpec, StackName, StackSpec, Timestamp, VolumeSpec, diff,
+    ApplyStack, Guard, NetworkSpec, ServiceSpec, StackName, StackSpec, Timestamp, VolumeSpec,
     limits,
 };
 

@@ -8,6 +8,9 @@ pub(crate) mod migration;
 pub(crate) mod phase;
 pub(crate) mod policy;
 pub(crate) mod progress;
+mod rules;
+#[cfg(test)]
+mod tests;
 pub(crate) mod update;
 pub(crate) mod watch;
 

@@ -9,6 +9,9 @@
 mod coverage;
 mod orders;
 mod proxy;
+mod rules;
+#[cfg(test)]
+mod tests;
 mod view;
 
 use std::collections::BTreeMap;

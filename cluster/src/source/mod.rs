@@ -10,6 +10,7 @@ mod preview_plan;
 #[cfg(test)]
 mod preview_tests;
 mod rollout;
+mod rules;
 mod settings;
 pub(crate) mod sync;
 #[cfg(test)]

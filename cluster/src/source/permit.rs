@@ -105,7 +105,7 @@ impl Permit {
 
     /// Creates the permit for all tags of an image.
     pub(crate) fn for_build(image: &str) -> Self {
-        let repository = crate::trust::repository(image);
+        let repository = crate::access::trust::repository(image);
         Self::new(
             Kind::Build,
             repository.strip_prefix("docker.io/").unwrap_or(&repository),
@@ -198,7 +198,8 @@ impl Permit {
 #[must_use]
 pub fn is_below(image: &str, prefix: &str) -> bool {
     if let Some(repository) = prefix.strip_suffix(ANY_TAG) {
-        return crate::trust::repository(image) == crate::trust::repository(repository);
+        return crate::access::trust::repository(image)
+            == crate::access::trust::repository(repository);
     }
     let rest = image.strip_prefix(prefix.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':', '@']))

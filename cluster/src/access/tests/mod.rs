@@ -1,0 +1,7 @@
+//! Tests of users, permissions and the audit log.
+
+mod audit;
+mod names;
+mod restricted;
+mod rights;
+mod users;

@@ -1,0 +1,373 @@
+//! Records the places that services leave, and keeps rollbacks away from outdated or deleted ones.
+//!
+//! See `cluster/src/data/left.rs`.
+
+use std::sync::Arc;
+
+use crate::apply::{Step, conflict_with_hint};
+use crate::data::storage::{PGDATA, Storage};
+use crate::rollout::history::Content;
+use crate::stack::rules::up::former_key;
+use crate::{
+    ApplyStack, ClusterVersion, DataMove, History, LeftPlace, Place, Refusal, RevisionOrigin,
+    ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
+};
+
+/// What a rollback does about the directories that have moved since its revision.
+#[derive(Default)]
+struct Adaptation {
+    /// A sentence for the user about each of them.
+    notes: Vec<String>,
+    /// One of those that stay where they are.
+    kept: Option<DataMove>,
+}
+
+impl State {
+    fn existing_anonymous(&self, key: &ServiceKey) -> Vec<&Volume> {
+        let volumes = self.anonymous_volumes(key, None);
+        volumes.map(|(_, volume)| volume).collect()
+    }
+
+    /// Returns whether a volume has the only copy of data that a service has left behind.
+    pub(crate) fn has_left_data(&self, stack: &StackName, volume: &VolumeName) -> bool {
+        let (history, whole) = (self.histories.get(stack), Place::Volume(volume.clone()));
+        let mut left = history.into_iter().flat_map(|history| &history.left_places);
+        left.any(|left| !left.is_outdated && whole.contains(&left.place))
+    }
+
+    fn is_deleted(&self, place: &Place) -> bool {
+        let (Place::Volume(name) | Place::Checkout(name, _)) = place else {
+            return false;
+        };
+        self.volumes.get(name).is_none_or(|volume| {
+            let has_device = !volume.spec.compose.driver_opts.is_empty();
+            volume.removing || volume.nodes().next().is_none() && !has_device
+        })
+    }
+
+    /// Returns whether a place may have data that the user has not given up.
+    fn may_have_data(&self, place: &Place) -> bool {
+        let Place::Volume(name) = place else {
+            return true;
+        };
+        self.volumes.get(name).is_some_and(|volume| {
+            volume.node.is_some() || !volume.spec.compose.driver_opts.is_empty()
+        })
+    }
+
+    /// Returns whether the newest revision has moved a service to a place on which it has not started yet.
+    fn has_never_started(&self, history: &History, key: &ServiceKey, place: &Place) -> bool {
+        let newest = history.newest().map(|newest| newest.number);
+        let mut left = history.left_places.iter();
+        left.any(|left| left.leads_to(place) && Some(left.revision) == newest)
+            && self.tasks_of(key).next().is_some()
+            && self.tasks_of(key).all(|task| !task.has_run())
+    }
+
+    /// Returns whether a rollback would lead to an outdated copy, or to a volume that was deleted.
+    fn must_stay(&self, history: &History, moved: &DataMove) -> bool {
+        match &moved.to {
+            Some(to) if *history.newest_copy(&to.place) == moved.from.place => true,
+            _ if !moved.is_remembered || !self.may_have_data(&moved.from.mount) => false,
+            Some(to) => self.is_deleted(&to.mount),
+            None => (history.left_places.iter())
+                .any(|left| left.leads_to(&moved.from.place) && self.is_deleted(&left.place)),
+        }
+    }
+
+    /// Returns whether a rollback with data replaces the files to which a directory returns.
+    fn is_restored(&self, key: &ServiceKey, moved: &DataMove) -> bool {
+        let rollback = self.rollbacks.get(&key.stack);
+        let Some(plan) = rollback.and_then(|rollback| rollback.plan.as_ref()) else {
+            return false;
+        };
+        let mounts_it = |spec: &Arc<ServiceSpec>| {
+            let volumes = spec.volumes.values().cloned().map(Place::Volume);
+            let mut places = spec.places().map(|(_, place)| place).chain(volumes);
+            places.any(|place| moved.to.as_ref().is_some_and(|to| to.mount == place))
+        };
+        let services = &plan.request.spec.services;
+        (plan.backups.keys())
+            .any(|name| *name == key.service || services.get(name).is_some_and(mounts_it))
+    }
+
+    /// Adapts the restored spec of a service. `old_key` and `last` are its name and its spec before the rollback.
+    fn adapt_restored(
+        &self,
+        history: &History,
+        (old_key, last): (&ServiceKey, &Arc<ServiceSpec>),
+        (key, restored): (&ServiceKey, &mut Arc<ServiceSpec>),
+        outcome: &mut Adaptation,
+    ) {
+        // The old version keeps writing until the new one is prepared.
+        let former = self.service(old_key).and_then(|old| old.former.as_ref());
+        let current = former.map_or(last, |former| &former.spec);
+        if old_key == key && current.has_same_storage(restored) {
+            return;
+        }
+        let storage = |key, spec| Storage::new(key, spec, self.existing_anonymous(key));
+        let original = restored.clone();
+        let moves = storage(old_key, current).moves_to(&storage(key, &original));
+        for moved in moves {
+            let (name, place) = (&key.service, &moved.from.place);
+            if self.is_restored(key, &moved) || self.has_never_started(history, old_key, place) {
+                continue;
+            }
+            // Anonymous volumes belong to the name of their service.
+            let mount = current.mount_at(&moved.from.target);
+            let can_stay = old_key == key || mount.is_some_and(|mount| mount.source.is_some());
+            if can_stay && self.must_stay(history, &moved) {
+                // Another major version cannot open the files, and expects them at another path.
+                let keeps_image = moved.is_database
+                    && moved.is_written
+                    && moved.changes_image
+                    && (moved
+                        .to
+                        .as_ref()
+                        .is_some_and(|to| to.target != moved.from.target)
+                        || !self.has_not_come_up(old_key));
+                Arc::make_mut(restored).keep_directory(current, &moved, keeps_image);
+                let image = if keeps_image { "its image and " } else { "" };
+                let note = format!("`{name}` keeps {image}`{place}`, which has its current data");
+                outcome.notes.push(note);
+                outcome.kept = Some(moved);
+            } else if moved.is_written && moved.is_remembered {
+                let to = moved.to.map(|to| format!("`{}`", to.place));
+                outcome.notes.push(format!(
+                    "`{name}` returns to {}, without what it has written to `{place}`",
+                    to.as_deref().unwrap_or("empty storage")
+                ));
+            }
+        }
+        if *restored != original {
+            self.rehash(old_key, current, Arc::make_mut(restored));
+        }
+    }
+
+    fn has_not_come_up(&self, key: &ServiceKey) -> bool {
+        self.service(key)
+            .is_some_and(|service| self.replicas(key, service).has_not_come_up())
+    }
+
+    /// Gives an adapted spec a hash that keeps the current containers if it describes them.
+    fn rehash(&self, key: &ServiceKey, current: &ServiceSpec, adapted: &mut ServiceSpec) {
+        let image = adapted
+            .image_id
+            .clone()
+            .map(String::from)
+            .unwrap_or_default();
+        let mut containers = self.tasks_of(key).filter_map(|task| task.container());
+        let has_same_image = adapted.image_id == current.image_id
+            || containers.all(|container| container.image == image);
+        let as_current = ServiceSpec {
+            hash: current.hash.clone(),
+            image_id: current.image_id.clone(),
+            external: current.external.clone(),
+            ..adapted.clone()
+        };
+        if has_same_image && as_current == *current {
+            adapted.hash = as_current.hash;
+            adapted.external = as_current.external;
+            return;
+        }
+        let compose = &adapted.compose;
+        let mut parts = vec![image.as_str(), compose.image.as_deref().unwrap_or_default()];
+        parts.extend(adapted.volumes.values().map(|name| name.0.as_str()));
+        parts.extend(compose.environment.get(PGDATA).and_then(Option::as_deref));
+        for mount in &compose.volumes {
+            let subpath = mount
+                .volume
+                .as_ref()
+                .and_then(|volume| volume.subpath.as_deref());
+            parts.push(&mount.target);
+            parts.extend(mount.source.as_deref().into_iter().chain(subpath));
+        }
+        adapted.hash = crate::hash::mix(&adapted.hash, &parts);
+    }
+}
+
+impl ServiceSpec {
+    /// Makes a restored spec find a directory where the current one does.
+    fn keep_directory(&mut self, current: &Self, moved: &DataMove, keeps_image: bool) {
+        let targets = [Some(&moved.from), moved.to.as_ref()].map(|end| end.map(|end| &end.target));
+        let is_replaced = |mount: &compose_spec::Mount| targets.contains(&Some(&mount.target));
+        let mounts = &mut self.compose.volumes;
+        let index = mounts.iter().position(is_replaced).unwrap_or(mounts.len());
+        mounts.retain(|mount| !is_replaced(mount));
+        if let Some(mount) = current.mount_at(&moved.from.target) {
+            mounts.insert(index.min(mounts.len()), mount.clone());
+            let named = mount.source.as_ref();
+            if let Some((key, name)) = named.and_then(|key| current.volumes.get_key_value(key)) {
+                self.volumes.insert(key.clone(), name.clone());
+            }
+            self.relative_paths |= current.relative_paths;
+        }
+        let is_mounted = |key: &String| {
+            mounts
+                .iter()
+                .any(|mount| mount.source.as_ref() == Some(key))
+        };
+        self.volumes.retain(|key, _| is_mounted(key));
+        if moved.is_database {
+            let environment = &mut self.compose.environment;
+            environment.remove(PGDATA);
+            let chosen = current.compose.environment.get(PGDATA).cloned();
+            environment.extend(chosen.map(|chosen| (PGDATA.to_owned(), chosen)));
+        }
+        if keeps_image {
+            self.compose.image.clone_from(&current.compose.image);
+            self.compose.build.clone_from(&current.compose.build);
+            self.image_id.clone_from(&current.image_id);
+        }
+    }
+}
+
+/// Makes a request declare exactly the volumes that its adapted services mount.
+fn declare_volumes(request: &mut ApplyStack, history: &History) {
+    let services = request.spec.services.values();
+    let mounted = Vec::from_iter(services.flat_map(|spec| &spec.volumes));
+    let declared = &mut request.spec.volumes;
+    declared.retain(|_, volume| mounted.iter().any(|(_, name)| **name == volume.name));
+    for (key, name) in mounted {
+        let revisions = history.revisions.iter().rev();
+        let mut earlier = revisions.flat_map(|revision| revision.volumes.values());
+        if declared.values().all(|volume| volume.name != *name)
+            && let Some(volume) = earlier.find(|volume| volume.name == *name)
+        {
+            let key = former_key(key, &name.0, declared.contains_key(key));
+            declared.insert(key, volume.clone());
+        }
+    }
+}
+
+impl Step<'_> {
+    fn history_with_places(&self, stack: &StackName) -> Option<&History> {
+        let history = self.state.histories.get(stack);
+        history.filter(|_| !self.state.predates(ClusterVersion::V0_5))
+    }
+
+    /// Makes a rollback keep services on the newest copy of their data. Its message says what has moved.
+    pub(crate) fn stay_with_data(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
+        let stack = request.spec.name.clone();
+        let history = self.history_with_places(&stack);
+        let Some(history) = history.filter(|_| request.note.origin == RevisionOrigin::Rollback)
+        else {
+            return Ok(());
+        };
+        let (mut services, mut outcome) = (request.spec.services.clone(), Adaptation::default());
+        for (name, spec) in services
+            .iter_mut()
+            .filter(|(name, _)| request.selects(name))
+        {
+            for (old_name, last) in history.predecessors(request, name, spec) {
+                let [old_key, key] = [old_name, name].map(|name| ServiceKey::new(&stack, name));
+                self.state
+                    .adapt_restored(history, (&old_key, last), (&key, spec), &mut outcome);
+            }
+        }
+        request.spec.services = services;
+        let message = &mut request.note.message;
+        for note in outcome.notes {
+            message.extend([if message.is_empty() { "" } else { "; " }, &note]);
+        }
+        let Some(DataMove { service, from, .. }) = outcome.kept else {
+            return Ok(());
+        };
+        declare_volumes(request, history);
+        let content = Content {
+            services: request.spec.services.clone(),
+            networks: request.spec.networks.clone(),
+            volumes: request.spec.volumes.clone(),
+        };
+        let runs = history.removed_at.is_none() && !self.state.is_rolling_back(&stack);
+        // Without a new revision, a failed rollout would be rolled back again and again.
+        match runs && history.is_newest(&content) {
+            true => Err(conflict_with_hint(
+                format!(
+                    "the rollback would only move `{service}` away from its current data in `{}`",
+                    from.place
+                ),
+                &format!(
+                    "to roll back anyway, first run `{}`, which deletes no files",
+                    from.mount.forget_command()
+                ),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Does the same for a service whose update is rolled back, and records its moves. Returns notes for the user.
+    pub(crate) fn stay_in_update(
+        &mut self,
+        key: &ServiceKey,
+        failed: &Arc<ServiceSpec>,
+        restored: &mut Arc<ServiceSpec>,
+    ) -> Vec<String> {
+        let mut outcome = Adaptation::default();
+        if let Some(history) = self.history_with_places(&key.stack) {
+            self.state
+                .adapt_restored(history, (key, failed), (key, restored), &mut outcome);
+        }
+        let mut request = ApplyStack::empty(&key.stack);
+        request.partial = true;
+        (request.spec.services).insert(key.service.clone(), restored.clone());
+        self.record_left_places(&request);
+        outcome.notes
+    }
+
+    /// Records the places that a request leaves, before it becomes a revision.
+    pub(crate) fn record_left_places(&mut self, request: &ApplyStack) {
+        let Some(history) = self.history_with_places(&request.spec.name) else {
+            return;
+        };
+        let moves = history.data_moves(request, &|key| self.state.existing_anonymous(key));
+        for moved in &moves {
+            self.remember_node(&moved.from.mount);
+        }
+        if !moves.is_empty()
+            && let Some(history) = self.state.histories.get_mut(&request.spec.name)
+        {
+            history.record_moves(moves, request);
+        }
+    }
+
+    /// Ends the effect of `orc volume forget` on a volume that a service has left. Otherwise, a service that returns
+    /// could start on another node, with an empty volume of that name.
+    fn remember_node(&mut self, left: &Place) {
+        let Place::Volume(name) = left else { return };
+        let volume = self.state.volumes.get(name);
+        let is_forgotten = volume.is_some_and(|volume| {
+            let has_one_copy = volume.node.is_none() && volume.further_nodes.len() == 1;
+            has_one_copy && volume.nodes().all(|node| self.state.is_up(node))
+        });
+        if is_forgotten {
+            self.change_volume(name, |volume| {
+                volume.node = volume.further_nodes.pop_first();
+            });
+        }
+    }
+
+    /// Records that an import or a restore has put data into a place. The places that led to it are outdated now.
+    pub(crate) fn record_filled(&mut self, place: &Place) {
+        let is_affected = |left: &LeftPlace| place.contains(&left.place) || left.leads_to(place);
+        let histories = &mut self.state.histories;
+        for (_, history) in
+            histories.select_mut(|history| history.left_places.iter().any(is_affected))
+        {
+            history
+                .left_places
+                .retain(|left| !place.contains(&left.place));
+            for left in &mut history.left_places {
+                left.is_outdated |= left.leads_to(place);
+            }
+        }
+    }
+
+    /// Lets services return to the places that they have left for one whose data the user has given up.
+    pub(crate) fn allow_return_from(&mut self, place: &Place) {
+        let is_affected = |own: &History| own.left_places.iter().any(|left| left.leads_to(place));
+        for (_, history) in self.state.histories.select_mut(is_affected) {
+            history.left_places.retain(|left| !left.leads_to(place));
+        }
+    }
+}

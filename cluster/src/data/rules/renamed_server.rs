@@ -1,0 +1,110 @@
+//! Finds the containers that run a service's database under another name, as after a rename or in a copy of the stack.
+
+use compose_spec::MountKind;
+
+use crate::stack::rules::run::may_run;
+use crate::{ClusterVersion, ServiceKey, ServiceSpec, State, Task};
+
+/// A running container of another service with the same program and the same database files.
+pub(crate) struct RenamedServer<'a> {
+    pub(crate) service: String,
+    pub(crate) task: &'a Task,
+    pub(crate) is_removing: bool,
+    /// Whether the last applied file had its service.
+    pub(crate) is_declared: bool,
+}
+
+impl State {
+    /// Returns the name of a container that is being removed, and must be gone before a service starts its database.
+    #[must_use]
+    pub fn stopping_server(&self, key: &ServiceKey) -> Option<String> {
+        let mut servers = self.renamed_servers(key, &self.service(key)?.spec);
+        let server = servers.find(|server| server.is_removing && self.is_up(server.task.node))?;
+        Some(server.task.container_name())
+    }
+
+    /// Returns a container of another stack that runs the server of a service on the same files.
+    pub(crate) fn server_in_other_stack(
+        &self,
+        key: &ServiceKey,
+        spec: &ServiceSpec,
+    ) -> Option<&Task> {
+        let mount = spec
+            .database_mount()
+            .filter(|_| !self.predates(ClusterVersion::V0_5))?;
+        // In a cluster, the same name can mean other files on each node.
+        let is_per_node =
+            mount.kind == MountKind::Bind || spec.is_global() || spec.has_database_per_node();
+        if key.stack.is_standalone() || is_per_node && self.nodes.len() > 1 {
+            return None;
+        }
+        let is_rival = |task: &Task| {
+            may_run(task)
+                && runs_same_server(spec, &task.spec)
+                && self.shares_database(key, spec, task)
+        };
+        // If both run already, a refusal would only block updates.
+        if self.tasks_of(key).any(is_rival) {
+            return None;
+        }
+        self.tasks.values().find(|task| {
+            let stack = &task.service.stack;
+            *stack != key.stack && !stack.is_standalone() && is_rival(task)
+        })
+    }
+
+    /// Returns the renamed servers in the project of a service, whichever tool has created them.
+    pub(crate) fn renamed_servers<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+        spec: &'a ServiceSpec,
+    ) -> impl Iterator<Item = RenamedServer<'a>> {
+        let mut candidates = Vec::new();
+        if !self.predates(ClusterVersion::V0_4)
+            && !key.stack.is_standalone()
+            && self.protected_mount(spec).is_some()
+        {
+            let stored = self.stacks.get(&key.stack).into_iter();
+            let stored = stored.flat_map(|stack| &stack.services);
+            let stored = stored.filter(|(_, service)| service.spec.one_off.is_none());
+            candidates.extend(
+                stored.map(|(name, service)| {
+                    (name.clone(), ServiceKey::new(&key.stack, name), service)
+                }),
+            );
+            let replicas = self.compose_containers(&key.stack);
+            let replicas = replicas.filter(|found| !found.labels.is_one_off);
+            candidates.extend(
+                replicas.map(|found| (found.labels.service.service, found.key, found.service)),
+            );
+        }
+        let others = candidates
+            .into_iter()
+            .filter(|(name, ..)| *name != key.service);
+        others.filter_map(move |(name, other, service)| {
+            let is_rival = |task: &&Task| {
+                // Waiting for a container that is about to end does no harm, whatever it runs.
+                let is_server = service.removing || runs_same_server(spec, &task.spec);
+                may_run(task) && is_server && self.shares_database(key, spec, task)
+            };
+            let task = self.tasks_of(&other).find(is_rival)?;
+            Some(RenamedServer {
+                service: name,
+                task,
+                is_removing: service.removing,
+                is_declared: !service.orphan && !other.stack.is_standalone(),
+            })
+        })
+    }
+}
+
+/// Returns whether two specs start the server of the same image, in any version. A backup tool that mounts the same
+/// files has another image or command.
+fn runs_same_server(first: &ServiceSpec, second: &ServiceSpec) -> bool {
+    let is_server = |spec: &ServiceSpec, other: &ServiceSpec| {
+        spec.runs_server_of(&other.compose) || spec.runs_server_of(&Default::default())
+    };
+    first.image_name() == second.image_name()
+        && is_server(first, second)
+        && is_server(second, first)
+}

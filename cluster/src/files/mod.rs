@@ -1,0 +1,6 @@
+//! Secrets, configs and mounted files that managers store for services.
+
+pub(crate) mod bundle;
+pub(crate) mod rules;
+mod secrecy;
+pub(crate) mod stored;

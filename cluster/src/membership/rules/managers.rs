@@ -1,0 +1,144 @@
+//! Applies changes to the managers, and requests that may arrive twice.
+
+use super::joining::new_node;
+use crate::apply::{Step, conflict, conflict_with_hint};
+use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS};
+use crate::{Candidate, Event, ManagersAction, NodeId, NodeState, Refusal, Role};
+
+/// The task ids that a recovery skips. Nodes may run tasks that the recovered state lacks.
+const SKIPPED_TASK_IDS: u64 = 1 << 24;
+
+impl Step<'_> {
+    /// Records the id of a request that had an effect, so that a repetition has none.
+    pub(crate) fn remember_request(&mut self, id: u64) {
+        if self.state.cluster.is_none() || self.events.is_empty() {
+            return;
+        }
+        let requests = &mut self.state.requests;
+        if requests.len() >= REMEMBERED_REQUESTS
+            && let Some(oldest) = requests.keys().next().copied()
+        {
+            requests.remove(&oldest);
+        }
+        requests.insert(self.version, id);
+    }
+
+    pub(crate) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {
+        let wanted = self.state.wanted_members();
+        let managers = &mut self.cluster()?.managers;
+        match action {
+            ManagersAction::SetRole(node, role) => return self.set_role(node, role),
+            ManagersAction::Certificates(action) => return self.change_certificates(action),
+            ManagersAction::Renumber(number) if wanted.contains(&number) => {
+                managers.issue(NodeId::of_member(number));
+            }
+            ManagersAction::Release(number) if !wanted.contains(&number) => {
+                managers.numbers.retain(|_, other| *other != number);
+            }
+            // The role or the number has changed since the request.
+            ManagersAction::Renumber(_) | ManagersAction::Release(_) => return Ok(()),
+            ManagersAction::SetElection(ms) if ELECTION_RANGE_MS.contains(&ms) => {
+                managers.election_ms = ms;
+            }
+            ManagersAction::SetElection(_) => {
+                let (least, most) = ELECTION_RANGE_MS.into_inner();
+                let range = format!("between {least}ms and {}s", most / 1_000);
+                return Err(conflict(format!("the election timeout must be {range}")));
+            }
+            ManagersAction::SetNodeTimeout(timeout) => self.set_node_timeout(timeout)?,
+            ManagersAction::EndFormerTimeout(ended) => {
+                let former = &mut self.state.detection.former;
+                former.take_if(|former| *former == ended);
+            }
+            ManagersAction::Recover(node) => {
+                let number = managers.numbers.get(&node).copied();
+                let missing = || conflict(format!("node {node} is not a manager"));
+                self.start_epoch(number.ok_or_else(missing)?)?;
+            }
+            ManagersAction::Restore(candidate, number) => {
+                self.add_restored_manager(*candidate)?;
+                self.start_epoch(number)?;
+                self.distrust_jobs();
+                self.record_move(NodeId::of_member(number));
+            }
+        }
+        self.events.insert(Event::Membership);
+        Ok(())
+    }
+
+    /// Records that a node has a new address, if it is a manager.
+    pub(crate) fn record_move(&mut self, node: NodeId) {
+        if let Some(cluster) = &mut self.state.cluster
+            && cluster.managers.numbers.contains_key(&node)
+        {
+            cluster.managers.moved_at = Some(self.at);
+        }
+    }
+
+    fn set_role(&mut self, node: NodeId, role: Role) -> Result<(), Refusal> {
+        if self.node(node)?.member.role == role {
+            return Ok(());
+        }
+        if role == Role::Worker && self.state.wanted_members().len() == 1 {
+            let message = "it is the only manager".to_owned();
+            return Err(conflict_with_hint(message, "promote another node first"));
+        }
+        self.node(node)?.member.role = role;
+        let managers = &mut self.cluster()?.managers;
+        if role == Role::Manager && !managers.numbers.contains_key(&node) {
+            managers.issue(node);
+        }
+        self.touch_member(node);
+        Ok(())
+    }
+
+    /// Adds the machine on which a backup is restored. It replaces a node with the same name, which counts as down.
+    fn add_restored_manager(&mut self, candidate: Candidate) -> Result<(), Refusal> {
+        let former = self.former_node(&candidate, |_| true)?;
+        let overlay = self.overlay_address(former)?;
+        if let Some(former) = former {
+            self.forget_node(former);
+        }
+        // No node is connected to this machine, whatever the backup says.
+        let ready = self
+            .state
+            .nodes
+            .values()
+            .filter(|node| node.state == NodeState::Ready);
+        for (id, lease) in Vec::from_iter(ready.map(|node| (node.id, node.lease))) {
+            let (since, port_answers) = (self.at, false);
+            self.set_liveness(
+                id,
+                NodeState::Suspect {
+                    since,
+                    port_answers,
+                },
+                lease,
+            )?;
+        }
+        let mut node = new_node(candidate, Role::Manager, overlay, (self.at, self.version));
+        node.member.can_import = false;
+        self.state.nodes.insert(node.id, node);
+        Ok(())
+    }
+
+    /// Makes one manager the only one. The others become workers, so their tasks and volumes stay.
+    fn start_epoch(&mut self, number: u64) -> Result<(), Refusal> {
+        let survivor = NodeId::of_member(number);
+        self.node(survivor)?;
+        let managers = &mut self.cluster()?.managers;
+        managers.epoch += 1;
+        managers.keep_only(number);
+        self.state.task_count += SKIPPED_TASK_IDS;
+        self.distrust_volumes();
+        let nodes = self.state.nodes.values();
+        let former = nodes.filter(|node| node.member.role == Role::Manager);
+        for node in former.map(|node| node.id).collect::<Vec<_>>() {
+            self.node(node)?.member.role = Role::Worker;
+            self.touch_member(node);
+        }
+        self.node(survivor)?.member.role = Role::Manager;
+        self.touch_member(survivor);
+        Ok(())
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests of machines that join and leave.
+
+mod brought;
+mod joining;

@@ -1,0 +1,5 @@
+//! The changes of sources, their stacks and their previews.
+
+mod followed;
+mod preview;
+mod settings;

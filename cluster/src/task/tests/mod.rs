@@ -1,0 +1,4 @@
+//! Tests of reports, decisions and requests for single replicas.
+
+mod replica;
+mod report;
