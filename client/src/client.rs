@@ -19,8 +19,8 @@ use crate::engine::dirs::Dirs;
 use crate::engine::service::Service;
 use crate::engine::{identity, start};
 use crate::failure::Outcome;
-pub use crate::refusal::{incompatible_reply, refusal};
 use crate::report::Report;
+pub use crate::requests::refusal::{incompatible_reply, refusal};
 use crate::{Reply, Site};
 
 /// A connection to an engine. Cloning it is cheap and shares the connection.

@@ -3,7 +3,7 @@
 use cluster::{StackName, Version};
 
 use super::*;
-use crate::task_text::tests::{service, task};
+use crate::status::task_text::tests::{service, task};
 
 fn view(services: &[(&str, &[&str])]) -> StackView {
     let services = services.iter().map(|(name, needs)| {

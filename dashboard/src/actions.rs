@@ -8,13 +8,13 @@ use client::Client;
 use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::history;
-use client::membership::find_node;
-use client::nodes::Nodes;
 use client::ops::lifecycle::{self, OneOffs, Target};
 use client::ops::restore;
 use client::project::Stack;
+use client::project::stack_request::StackRequest;
 use client::report::Messages;
-use client::stack_request::StackRequest;
+use client::requests::membership::find_node;
+use client::status::nodes::Nodes;
 use cluster::jobs::{JobKey, RESTORE, Verdict};
 use cluster::{
     Availability, MembershipAction, Retry, RevisionOrigin, ServiceKey, StackName, StopOptions,

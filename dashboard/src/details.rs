@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use client::failure::Failure;
 use client::logs::{Lines, Query};
-use client::nodes::Nodes;
 use client::ops::restore;
+use client::status::nodes::Nodes;
 use cluster::access::{AuditEntry, AuditQuery};
 use cluster::jobs::{BACKUP, JobKey, RESTORE, Snapshot};
 use cluster::view::Resources;

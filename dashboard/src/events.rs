@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use api::convert::WatchUpdate;
-use client::container_events::{ContainerEvent, EventTracker};
+use client::status::container_events::{ContainerEvent, EventTracker};
 use cluster::view::{StackView, TaskView};
 use cluster::{ServiceKey, StackName, TaskId, Timestamp};
 
@@ -70,7 +70,7 @@ impl EventLog {
             return;
         };
         let before = scope.containers(stacks);
-        client::watch::apply(stacks, update);
+        client::status::watch::apply(stacks, update);
         let after = scope.containers(stacks);
         let removed = before.iter().filter(|(id, _)| !after.contains_key(id));
         for (id, view) in removed.chain(&after) {

@@ -40,7 +40,7 @@ pub(crate) struct Model {
     pub(crate) load: LoadView,
     /// These four are `None` until the first answer.
     pub(crate) problems: Option<Vec<cluster::problems::Problem>>,
-    pub(crate) routes: Option<client::routes::Routes>,
+    pub(crate) routes: Option<client::status::routes::Routes>,
     pub(crate) jobs: Option<cluster::jobs::Overview>,
     pub(crate) outlook: Option<cluster::view::Outlook>,
     pub(crate) usage: Usage,

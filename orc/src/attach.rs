@@ -16,13 +16,13 @@ use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
 use client::Client;
 use client::convergence::{Convergence, Goal};
-use client::event::{Action, Object};
 use client::failure::{Failure, Outcome};
 use client::logs::{Lines, Query};
 use client::ops::wait::{self, WaitCondition};
-use client::progress::Status;
 use client::report::Report;
-use client::watch::StackWatch;
+use client::report::event::{Action, Object};
+use client::report::progress::Status;
+use client::status::watch::StackWatch;
 
 /// The exit code after Ctrl-C.
 const INTERRUPTED: u8 = 130;

@@ -3,7 +3,7 @@
 
 use client::Site;
 use client::failure::{Context, Failure, Outcome};
-use client::host_check::{Check, Scope};
+use client::status::host_check::{Check, Scope};
 
 use crate::local::{check_here, looks_healthy};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use client::project::variable;
 use compose_spec::{Code, LoadRequest};
 

@@ -43,10 +43,10 @@ const RAW_STATUS: [&str; 18] = [
     "cluster/src/task/rules/report.rs",
     "cluster/src/files/secrecy.rs",
     // They only display it, or translate it to Docker's formats and exit codes.
-    "client/src/container_events.rs",
+    "client/src/status/container_events.rs",
     "client/src/docker/",
     "client/src/ops/up/mod.rs",
-    "client/src/task_text.rs",
+    "client/src/status/task_text.rs",
     "cluster/src/rollout/convergence/text.rs",
     "dashboard/src/pages/container.rs",
     "dashboard/src/pages/services.rs",

@@ -56,7 +56,7 @@ impl Fetched {
 impl Files for FetchedOr<'_> {
     fn read(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         match self.0.0.get(path) {
-            Some(content) => crate::files::read_at_most(
+            Some(content) => crate::project::files::read_at_most(
                 content.as_deref().ok_or(io::ErrorKind::NotFound)?,
                 limit,
             ),

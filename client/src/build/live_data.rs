@@ -10,7 +10,7 @@ use dockerfile::{IgnoreFile, Pattern};
 
 use super::{absolute_context, image_name, read_ignore_file};
 use crate::failure::Outcome;
-use crate::files::DiskFiles;
+use crate::project::files::DiskFiles;
 use crate::report::Report;
 use crate::{Client, Reply};
 

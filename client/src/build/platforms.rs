@@ -10,9 +10,9 @@ use compose_spec::Files;
 use super::{BuildEvent, BuildOptions, Finished};
 use crate::Client;
 use crate::failure::Outcome;
-use crate::nodes::Nodes;
 use crate::ops::transfer;
 use crate::report::{Messages, Report};
+use crate::status::nodes::Nodes;
 
 impl BuildOptions {
     /// Keeps only the platforms that a service will run: its own, or those that the engine's nodes have, or else the first.

@@ -12,7 +12,7 @@ use super::cut;
 use super::times::{ago, time};
 use crate::Client;
 use crate::failure::Outcome;
-use crate::task_text::TaskText;
+use crate::status::task_text::TaskText;
 
 /// Maximum length of a command and of the name of a mount, without `--no-trunc`.
 const COMMAND_WIDTH: usize = 20;
@@ -251,7 +251,7 @@ pub fn compose_labels(
 fn status(row: &Row<'_>, now: Timestamp) -> String {
     if row.words.state == "removing" {
         "Removal In Progress".to_owned()
-    } else if row.words.state == crate::task_text::UNKNOWN {
+    } else if row.words.state == crate::status::task_text::UNKNOWN {
         "Unknown".to_owned()
     } else {
         status_text(&row.task.task, now)

@@ -3,8 +3,8 @@
 use cluster::Exit;
 
 use super::*;
-use crate::task_text::describe;
-use crate::task_text::tests::{service, task};
+use crate::status::task_text::describe;
+use crate::status::task_text::tests::{service, task};
 
 #[test]
 fn the_status_is_that_of_docker() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::container_events::ContainerEvent;
+use crate::status::container_events::ContainerEvent;
 
 /// Returns an event as text, or as a JSON object.
 pub fn line(event: &ContainerEvent, as_json: bool) -> String {

@@ -248,7 +248,7 @@ services:
                 working_dir: directory.path().to_owned(),
                 ..Default::default()
             };
-            let loaded = compose_spec::load(&request, &crate::files::DiskFiles::default());
+            let loaded = compose_spec::load(&request, &crate::project::files::DiskFiles::default());
             let mut findings = Findings::default();
             shared_volumes(&loaded.project.unwrap(), 1000, &mut findings);
             assert_eq!(findings.list.len(), usize::from(expect), "{user} {mount}");

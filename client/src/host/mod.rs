@@ -32,7 +32,7 @@ mod tests {
 
     use super::here::check;
     use super::*;
-    use crate::files::DiskFiles;
+    use crate::project::files::DiskFiles;
     use compose_spec::{LoadRequest, Project, load};
 
     /// Checks that the diagnostics about a service have a place and contain `expect`, or that there are none if that is empty.

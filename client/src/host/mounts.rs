@@ -237,7 +237,7 @@ mod tests {
     use compose_spec::{LoadRequest, load};
 
     use super::*;
-    use crate::files::DiskFiles;
+    use crate::project::files::DiskFiles;
 
     /// Returns the diagnostics about `services`, without excerpts, in a directory that contains `data/` and `file`.
     fn findings(services: &str) -> Vec<String> {

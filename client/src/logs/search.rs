@@ -8,9 +8,10 @@ use futures_util::future::join_all;
 use super::node::Place;
 use super::{Lines, Query, Source, revisions, short_name};
 use crate::failure::{Failure, Outcome};
-use crate::nodes::Nodes;
+use crate::refusal;
 use crate::report::Report;
-use crate::{Client, history, refusal};
+use crate::status::nodes::Nodes;
+use crate::{Client, history};
 
 /// The options of [`Lines::search`].
 #[derive(Clone, Debug, Default)]

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::{FilesWithOverrides, NAME, RunOverrides, make_one_off, overlay, volumes};
 use crate::failure::Outcome;
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
 use crate::{Site, project};
 
 /// Returns the spec of a container for a service whose files are not on this machine, because it comes from a source.

@@ -7,8 +7,8 @@ use cluster::{
 use crate::Client;
 use crate::failure::Outcome;
 use crate::history::restored_by;
-use crate::image_names::Managers;
 use crate::report::Report;
+use crate::requests::image_names::Managers;
 
 /// What the Compose file and the image name describe after a rollback.
 enum LocalRelease {

@@ -8,11 +8,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::Client;
 use crate::build::{BuildEvent, BuildOptions, Finished, plain_line};
-use crate::event::{Action, Object};
 use crate::failure::Outcome;
-use crate::files::DiskFiles;
 use crate::limits::{BUILD_LINE_BYTES, BUILDS};
-use crate::progress::{Board, Quiet, Status, Step, step};
+use crate::project::files::DiskFiles;
+use crate::report::event::{Action, Object};
+use crate::report::progress::{Board, Quiet, Status, Step, step};
 use crate::report::{Messages, Report};
 use crate::step::Transfer;
 

@@ -17,9 +17,9 @@ use super::wait_steps::{check_not_stuck, removal_step};
 use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait;
-use crate::progress::{Renderer, Status, Step, Widths, step};
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::report::progress::{Renderer, Status, Step, Widths, step};
+use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 pub use part::remove_orphans;

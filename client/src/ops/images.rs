@@ -11,15 +11,15 @@ use super::transfer;
 use crate::Client;
 use crate::build::{BuildOptions, image_name, in_build_order, warn_of_live_data};
 use crate::docker::daemon::Daemon;
-use crate::event::{Action, Object};
 use crate::failure::Outcome;
-use crate::files::DiskFiles;
-use crate::image_names::Managers;
 use crate::limits::NEWER_FILES_PATIENCE;
-use crate::nodes::Nodes;
-use crate::progress::{Board, Status};
+use crate::project::files::DiskFiles;
 use crate::remote::Remote;
+use crate::report::event::{Action, Object};
+use crate::report::progress::{Board, Status};
 use crate::report::{Messages, Report};
+use crate::requests::image_names::Managers;
+use crate::status::nodes::Nodes;
 
 /// When to build the image of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,14 +15,14 @@ use cluster::{
 
 use super::scope::{self, Scope};
 use crate::convergence::Goal;
-use crate::event::{Action, Object};
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait::{self, WaitCondition};
 use crate::pick;
-use crate::progress::Status;
 use crate::project::Stack;
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::report::event::{Action, Object};
+use crate::report::progress::Status;
+use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 pub use pre_stop::PreStopHooks;

@@ -13,9 +13,9 @@ use crate::Client;
 use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
 use crate::limits::RESTORED_START;
-use crate::membership::find_node;
 use crate::report::{Messages, Report};
-use crate::watch::StackWatch;
+use crate::requests::membership::find_node;
+use crate::status::watch::StackWatch;
 
 /// Returns the backups in the current repository of a service. The last one is the best choice for a restore.
 pub async fn list(client: &mut Client, key: &ServiceKey) -> Outcome<Vec<Snapshot>> {

@@ -11,9 +11,9 @@ use cluster::{Gate, RunState};
 use compose_spec::{Condition, Dependency, LoadRequest, Project, Service};
 
 use crate::convergence::Goal;
-use crate::files::DiskFiles;
 use crate::project::Stack;
-use crate::provider::Providers;
+use crate::project::files::DiskFiles;
+use crate::project::provider::Providers;
 
 /// A stack, and what its file says about its services.
 #[derive(Clone, Debug)]

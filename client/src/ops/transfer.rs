@@ -6,15 +6,16 @@ use api::node::{ImagePullRequest, ImagePushRequest};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-use crate::event::{Action, Object};
+use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::TRANSFERS;
-use crate::nodes::Nodes;
-use crate::progress::{Board, Status, step};
 use crate::project::docker_config_text;
+use crate::refusal;
 use crate::report::Report;
+use crate::report::event::{Action, Object};
+use crate::report::progress::{Board, Status, step};
+use crate::status::nodes::Nodes;
 use crate::step::Transfer;
-use crate::{Client, refusal};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Direction {

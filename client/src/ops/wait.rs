@@ -12,10 +12,10 @@ use super::wait_steps::{removal_step, show_networks_and_volumes};
 use crate::convergence::{self, Convergence, Goal};
 use crate::failure::{Failure, Outcome};
 use crate::limits::STALL_MS;
-use crate::progress::{Renderer, Status, Step, Widths};
-use crate::pulls::Pulls;
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::report::progress::{Renderer, Status, Step, Widths};
+use crate::status::pulls::Pulls;
+use crate::status::watch::StackWatch;
 
 /// The state of a stack that a command waits for.
 #[derive(Clone, Debug)]

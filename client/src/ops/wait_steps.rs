@@ -3,8 +3,8 @@
 use cluster::view::{ServiceView, StackView};
 
 use crate::failure::{Failure, Outcome};
-use crate::nodes::node_name;
-use crate::progress::{Renderer, Status, Step};
+use crate::report::progress::{Renderer, Status, Step};
+use crate::status::nodes::node_name;
 
 /// Returns the progress of a service that is being removed.
 pub(super) fn removal_step(name: &str, service: Option<&ServiceView>) -> Step {

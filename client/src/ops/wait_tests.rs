@@ -5,8 +5,8 @@ use cluster::limits::STEADY_MS;
 use cluster::view::Wait;
 
 use super::*;
-use crate::pulls::tests::{pull, task_of};
-use crate::task_text::tests::{service, stack, task};
+use crate::status::pulls::tests::{pull, task_of};
+use crate::status::task_text::tests::{service, stack, task};
 
 /// Keeps the last step.
 #[derive(Default)]

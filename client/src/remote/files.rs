@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use dockerfile::IgnoreFile;
 
-use crate::bundle::Content;
 use crate::limits::SENT_FILES;
+use crate::project::bundle::Content;
 
 /// Returns the files, links and directories below a path, and the path itself, as relative paths. Parents come first.
 pub(crate) fn list(top: &Path, ignore: &IgnoreFile) -> io::Result<BTreeMap<PathBuf, Metadata>> {

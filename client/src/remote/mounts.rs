@@ -11,10 +11,10 @@ use compose_spec::{Diagnostic, Loaded, Mount, MountKind, Project, Service};
 use dockerfile::IgnoreFile;
 
 use super::{files, sha256};
-use crate::bundle::Packer;
 use crate::failure::{Context, Failure, Outcome};
 use crate::host::Findings;
 use crate::limits::MOUNTED_BYTES;
+use crate::project::bundle::Packer;
 use crate::{Client, Site};
 
 /// Returns the path on this host that a mount means, if it does. `${PWD}/data` is absolute, and still belongs to the project.

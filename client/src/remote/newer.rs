@@ -9,7 +9,7 @@ use dockerfile::{IgnoreFile, Pattern};
 
 use crate::Client;
 use crate::build::read_ignore_file;
-use crate::files::DiskFiles;
+use crate::project::files::DiskFiles;
 
 /// Counts the sources that have changed since the last build began. This is only advice, so a failure counts as none.
 pub(crate) async fn count(client: &mut Client, request: NewerFilesRequest) -> u64 {

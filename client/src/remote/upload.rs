@@ -224,7 +224,7 @@ fn send_changes(
             metadata.mtime().max(0).cast_unsigned(),
         );
         files::read(top, path, metadata, |content| {
-            crate::bundle::append(&mut archive, path, (mode, time), content)
+            crate::project::bundle::append(&mut archive, path, (mode, time), content)
         })?;
     }
     archive.into_inner()?.flush()

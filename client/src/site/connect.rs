@@ -11,7 +11,7 @@ use crate::Client;
 use crate::engine::identity::{check_engine, is_unsupported};
 use crate::engine::start;
 use crate::failure::{Failure, Outcome};
-use crate::refusal::is_disconnected;
+use crate::requests::refusal::is_disconnected;
 
 impl Site {
     /// Connects to the engine, and starts it if needed. Refuses an engine that this release cannot work with.

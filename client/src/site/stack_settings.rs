@@ -10,9 +10,9 @@ use super::Site;
 use crate::Client;
 use crate::build::{BuildOptions, IMAGE_CONTEXT, image_name};
 use crate::failure::{Failure, Outcome};
-use crate::image_names::Managers;
 use crate::ops::images::{BuildPolicy, ImageOptions};
 use crate::remote::mounts;
+use crate::requests::image_names::Managers;
 
 impl Site {
     /// Asks the engine how to build and deploy a project. Later requests and builds at this site follow the answer.

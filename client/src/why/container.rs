@@ -5,7 +5,7 @@ use cluster::{ContainerState, ContainerStatus, Health, Task, Timestamp};
 
 use super::StageState::{self, Failed, Waiting};
 use super::{Stage, stage};
-use crate::task_text::{restarts_so_far, span};
+use crate::status::task_text::{restarts_so_far, span};
 
 /// Begins the text about the last exit of a container that runs again.
 pub(super) const EARLIER_EXIT: &str = "before that, ";

@@ -18,8 +18,8 @@ pub use listeners::Unreachable;
 use self::StageState::{Failed, Waiting};
 use crate::docker::access;
 use crate::pick::replica_name;
-use crate::pulls::Pulls;
-use crate::task_text::{span, waiting_for_owner};
+use crate::status::pulls::Pulls;
+use crate::status::task_text::{span, waiting_for_owner};
 
 /// Explains each replica of a service. The services that it waits for come first.
 pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -> Vec<Explanation> {

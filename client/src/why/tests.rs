@@ -3,7 +3,7 @@
 use cluster::{ContainerState, ContainerStatus, Exit, Problem, StackName, StopOptions, Version};
 
 use super::*;
-use crate::task_text::tests::{service, task};
+use crate::status::task_text::tests::{service, task};
 
 const NOW: Timestamp = Timestamp(61_000);
 

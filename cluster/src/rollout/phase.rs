@@ -8,7 +8,7 @@
 //! Failed -> Watching                    all services work after all
 //! ```
 //!
-//! The scheduler decides each transition, and `apply/rollout` performs it.
+//! The scheduler decides each transition, and `rules` performs it.
 
 use crate::{Guard, History, Pause, Rollout, Timestamp};
 

@@ -1,7 +1,7 @@
 //! The backups of one service, each with a button that restores it.
 
 use client::ops::restore;
-use client::task_text::span;
+use client::status::task_text::span;
 use cluster::ServiceKey;
 use cluster::jobs::{JobKey, Overview, RESTORE, Snapshot};
 use cluster::view::StackView;

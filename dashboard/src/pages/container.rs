@@ -1,6 +1,6 @@
 //! The details of one replica: its container, mounts, networks, labels and events.
 
-use client::task_text::{self, span};
+use client::status::task_text::{self, span};
 use cluster::compose_spec::{Mount, MountKind};
 use cluster::view::{StackView, TaskView};
 use cluster::{Node, ServiceSpec, Task};

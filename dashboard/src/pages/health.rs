@@ -1,6 +1,6 @@
 //! Sums the explanations of `orc why` up as one colour and one word.
 
-use client::pulls::Pulls;
+use client::status::pulls::Pulls;
 use client::why::{Explanation, Stage, StageState, explain};
 use cluster::health::{Condition, StackHealth};
 use cluster::problems::Problem;

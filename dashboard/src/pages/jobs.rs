@@ -1,6 +1,6 @@
 //! The jobs and backups with their runs.
 
-use client::task_text::span;
+use client::status::task_text::span;
 use cluster::jobs::{JobView, Run, Verdict};
 use maud::{Markup, html};
 

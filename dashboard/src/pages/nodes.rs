@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::node::{DiskUsageReply, Image};
-use client::membership::node_state;
+use client::requests::membership::node_state;
 use cluster::{Availability, Node, NodeId, NodeState};
 use maud::{Markup, html};
 

@@ -56,7 +56,7 @@ fn can_start(stack: &StackView, service: &ServiceView) -> bool {
 }
 
 fn can_stop(service: &ServiceView) -> bool {
-    client::activity::is_active(service)
+    client::status::activity::is_active(service)
         && (1..=service.replicas).any(|slot| *service.run_of(slot) == RunState::Started)
 }
 

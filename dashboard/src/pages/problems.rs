@@ -115,7 +115,7 @@ impl<'a> View<'a> {
                 } @else {
                     p {
                         (prose(&problem.description()))
-                        small { "for " (client::task_text::span(self.now, problem.since)) @if has_hint { " · " (prose(&problem.hint)) } }
+                        small { "for " (client::status::task_text::span(self.now, problem.since)) @if has_hint { " · " (prose(&problem.hint)) } }
                     }
                 }
                 div.actions {

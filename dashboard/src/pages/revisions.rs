@@ -1,7 +1,7 @@
 //! The revisions of a stack, each with its difference to the one before.
 
 use client::history::{self, ServiceChange};
-use client::task_text::span;
+use client::status::task_text::span;
 use cluster::view::StackView;
 use cluster::{History, Revision, Rollout};
 use maud::{Markup, html};

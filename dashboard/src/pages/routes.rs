@@ -1,6 +1,6 @@
 //! The routes with their requests and certificates.
 
-use client::routes::Routes;
+use client::status::routes::Routes;
 use maud::{Markup, html};
 
 use super::parts::{loading, nothing, prose};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use client::task_text;
+use client::status::task_text;
 use cluster::health::StackHealth;
 use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
 use cluster::{ContainerState, ServiceKey};

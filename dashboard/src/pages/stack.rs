@@ -1,6 +1,6 @@
 //! The frame of a stack's pages, and its overview.
 
-use client::task_text::span;
+use client::status::task_text::span;
 use cluster::view::StackView;
 use cluster::{ServiceKey, SourceView, short_commit};
 use maud::{Markup, html};

@@ -1,6 +1,6 @@
 //! The places with data: where each is, how large it is, and when it was last saved.
 
-use client::task_text::span;
+use client::status::task_text::span;
 use cluster::{NodeId, ServiceKey};
 use maud::{Markup, html};
 

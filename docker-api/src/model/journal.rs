@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use client::container_events::EventTracker;
+use client::status::container_events::EventTracker;
 use cluster::view::{ServiceView, TaskView};
 use cluster::{NodeId, Timestamp};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::convert::WatchUpdate;
-use client::container_events::EventTracker;
+use client::status::container_events::EventTracker;
 use cluster::view::{Object, ServiceView, TaskView};
 use cluster::{
     Network, NetworkName, Node, NodeId, ServiceKey, StackName, TaskId, Timestamp, Volume,

@@ -16,7 +16,7 @@ pub(crate) use self::system::firewall;
 use client::engine::backend;
 use client::engine::dirs::Dirs;
 use client::failure::Outcome;
-pub(crate) use client::host_check::{Check, Scope, Status};
+pub(crate) use client::status::host_check::{Check, Scope, Status};
 use host_ops::abilities::Abilities;
 use host_ops::user_namespace::Ids;
 

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use client::Client;
 use client::build::{BuildOptions, image_name, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use client::report::Report;
 use client::source::located;
 use cluster::SOURCE_TAG;

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use client::bundle::{self, Packer};
+use client::project::bundle::{self, Packer};
 
 use crate::files::{CommitFiles, Kind};
 

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use api::limits::MAX_BLOB_BYTES;
 use client::Client;
 use client::failure::{Failure, Outcome};
+use client::project::stack_request::StackRequest;
 use client::source::located;
-use client::stack_request::StackRequest;
 use cluster::FailedBuild;
 use cluster::compose_spec::{Code, Diagnostic, Files, Loaded, Project};
 

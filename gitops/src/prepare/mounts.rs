@@ -1,7 +1,7 @@
 //! Replaces relative bind mounts: they become paths in the working directory of the source. Committed files that no
 //! container can change need none, and run on any node.
 
-pub(super) use client::files::relative;
+pub(super) use client::project::files::relative;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use client::engine::dirs::Dirs;
 use client::engine::start::needs_linux;
 use client::failure::Outcome;
-use client::host_check::{Check, Scope};
+use client::status::host_check::{Check, Scope};
 
 use crate::command::engine::Command;
 use crate::global::Global;

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use client::Client;
 use client::build::{BuildOptions, agents, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
 use client::ops::build::build_all;
 use client::ops::images::{BuildPolicy, ImageOptions};
+use client::project::files::DiskFiles;
 use client::report::Report;
 use compose_spec::{Loaded, Span};
 

@@ -21,9 +21,10 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::membership::short_address;
-use client::task_text::span;
-use client::{membership, now_ms};
+use client::now_ms;
+use client::requests::membership;
+use client::requests::membership::short_address;
+use client::status::task_text::span;
 
 /// The subcommands of `orc cluster`.
 #[derive(Debug, clap::Subcommand)]

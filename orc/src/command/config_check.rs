@@ -1,6 +1,6 @@
 //! `orc config --check`: lists what a file needs and what `up` would reject. Docker compose has no such flag.
 
-use client::host_check::{Check, Scope};
+use client::status::host_check::{Check, Scope};
 use compose_spec::{Diagnostic, Files, LoadRequest, Loaded, Requirement, Support, Target};
 use serde_json::json;
 
@@ -11,9 +11,9 @@ use crate::output::table::Table;
 use crate::project;
 use client::Site;
 use client::failure::{Failure, Outcome};
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
+use client::project::stack_request::StackRequest;
 use client::report::Report;
-use client::stack_request::StackRequest;
 
 /// Where the stack would run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -16,8 +16,8 @@ use crate::output::{Output, raw};
 use crate::project::{self, Stack};
 use client::Client;
 use client::failure::{Context, Failure, Outcome};
-use client::nodes::Nodes;
 use client::pick;
+use client::status::nodes::Nodes;
 
 /// Flags of `orc cp`.
 #[derive(Debug, clap::Args)]

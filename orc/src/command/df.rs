@@ -2,7 +2,7 @@
 
 use client::api::node::DataDisk;
 use client::failure::Outcome;
-use client::nodes::Nodes;
+use client::status::nodes::Nodes;
 use serde_json::{Value, json};
 
 use super::images::bytes;

@@ -2,7 +2,7 @@
 
 use anstyle::AnsiColor;
 use client::failure::{Failure, Outcome};
-use client::host_check::{Check, Scope, Status};
+use client::status::host_check::{Check, Scope, Status};
 use serde_json::json;
 
 use crate::global::Global;

@@ -11,9 +11,9 @@ use crate::output::form::Form;
 use client::api::node::Done;
 use client::engine::service::Service;
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::now_ms;
-use client::task_text;
+use client::status::nodes::Nodes;
+use client::status::task_text;
 use client::{Reply, Site};
 
 /// The subcommands of `orc engine`.

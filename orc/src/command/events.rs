@@ -8,11 +8,11 @@ use super::logs::time;
 use crate::global::Global;
 use crate::output::Output;
 use crate::project;
-use client::container_events::{ContainerEvent, EventTracker};
 use client::docker::event::line;
 use client::failure::Outcome;
 use client::now_ms;
-use client::watch::StackWatch;
+use client::status::container_events::{ContainerEvent, EventTracker};
+use client::status::watch::StackWatch;
 
 /// Flags of `orc events`.
 #[derive(Debug, clap::Args)]

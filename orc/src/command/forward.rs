@@ -7,7 +7,7 @@ use client::api::tunnel;
 use client::cluster::view::{ServiceView, TaskView};
 use client::cluster::{DesiredState, Health};
 use client::failure::{Context, Failure, Outcome};
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 use client::{Client, Reply, Site, pick};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -148,7 +148,7 @@ impl Target {
                 .as_ref()
                 .and_then(|view| view.services.get(&self.service));
             match service.and_then(|service| self.best(service)) {
-                None if may_wait && service.is_some_and(client::activity::is_active) => {}
+                None if may_wait && service.is_some_and(client::status::activity::is_active) => {}
                 None => {
                     return Err(Failure::new("it is not running")
                         .hint(format!("see `orc why {}`", self.service)));

@@ -17,9 +17,9 @@ use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
 use client::failure::Outcome;
-use client::nodes::Nodes;
 use client::now_ms;
 use client::ops::transfer::{pull, short};
+use client::status::nodes::Nodes;
 
 /// The subcommands of `orc image`.
 #[derive(Debug, clap::Subcommand)]

@@ -15,8 +15,8 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
 use client::failure::Outcome;
-use client::nodes::Nodes;
 use client::pick;
+use client::status::nodes::Nodes;
 
 /// Flags of `orc images`.
 #[derive(Debug, clap::Args)]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use client::cluster::view::{StackView, TaskView};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::pick::{self, Selection};
 use client::project::Stack;
+use client::status::nodes::Nodes;
 
 use crate::global::Global;
 use crate::output::Output;

@@ -6,7 +6,7 @@ use client::docker::rfc3339;
 use client::failure::{Failure, Outcome};
 use client::{Client, ago};
 
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 use serde_json::json;
 
 use super::join::show_done;

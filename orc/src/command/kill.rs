@@ -10,12 +10,12 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::convergence::Goal;
-use client::event::{Action, Object};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::ops::lifecycle::{OneOffs, Target};
-use client::progress::Status;
 use client::report::Report;
+use client::report::event::{Action, Object};
+use client::report::progress::Status;
+use client::status::nodes::Nodes;
 
 /// Flags of `orc kill`.
 #[derive(Debug, clap::Args)]

@@ -17,8 +17,9 @@ use client::failure::{Failure, Outcome};
 use client::logs::{Lines, Printer, Query, Search};
 use client::pick::{self, Selection};
 use client::project::Stack;
-use client::watch::StackWatch;
-use client::{Client, Site, activity};
+use client::status::activity;
+use client::status::watch::StackWatch;
+use client::{Client, Site};
 
 /// Flags of `orc logs`.
 #[derive(Debug, clap::Args)]

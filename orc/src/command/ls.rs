@@ -15,7 +15,7 @@ use crate::output::table::Table;
 use client::failure::Outcome;
 use client::limits::NODE_ANSWER;
 use client::now_ms;
-use client::task_text::describe;
+use client::status::task_text::describe;
 
 /// Flags of `orc ls`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             "running",
             "restarting",
             "paused",
-            client::task_text::UNKNOWN,
+            client::status::task_text::UNKNOWN,
         ]
         .iter()
         .any(|state| status.contains(state))

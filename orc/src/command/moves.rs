@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use client::cluster::view::TaskView;
 use client::cluster::{MembershipAction, Node, NodeState, Timestamp};
 use client::failure::{Failure, Outcome};
-use client::moves::{Cause, Progress, progress};
+use client::status::moves::{Cause, Progress, progress};
+use client::status::watch::StackWatch;
 use client::step::{Status, Step};
-use client::watch::StackWatch;
 use client::{Client, now_ms};
 
 use super::join::show_done;

@@ -13,7 +13,7 @@ use crate::output::table::Table;
 use client::Client;
 use client::docker::network::{details, driver, row};
 use client::failure::{Failure, Outcome};
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 
 /// Commands for networks.
 #[derive(Debug, clap::Subcommand)]

@@ -17,9 +17,9 @@ use crate::output::table::Table;
 use client::Client;
 use client::docker::{joined, rfc3339};
 use client::failure::Outcome;
-pub(super) use client::membership::node_state as state;
-use client::membership::{find_node, short_address};
-use client::task_text::span;
+pub(super) use client::requests::membership::node_state as state;
+use client::requests::membership::{find_node, short_address};
+use client::status::task_text::span;
 
 /// The subcommands of `orc node`.
 #[derive(Debug, clap::Subcommand)]

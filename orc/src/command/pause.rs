@@ -6,12 +6,12 @@ use client::cluster::view::TaskView;
 use super::lifecycle;
 use crate::global::Global;
 use crate::output::Output;
-use client::event::{Action, Object};
 use client::failure::Outcome;
-use client::nodes::Nodes;
 use client::ops::lifecycle::{OneOffs, Target};
-use client::progress::Status;
 use client::report::Report;
+use client::report::event::{Action, Object};
+use client::report::progress::Status;
+use client::status::nodes::Nodes;
 
 /// Flags of `orc pause` and `orc unpause`.
 #[derive(Debug, clap::Args)]

@@ -15,8 +15,8 @@ use client::docker::container::{About, Row, labels_of_images, row_ports};
 use client::failure::{Failure, Outcome};
 use client::now_ms;
 use client::pick::{self, Selection};
-use client::pulls::Pulls;
-use client::task_text::{self, describe};
+use client::status::pulls::Pulls;
+use client::status::task_text::{self, describe};
 
 pub(crate) use client::docker::{ago, time};
 
@@ -56,7 +56,7 @@ pub(crate) struct Args {
 }
 
 const STATES: [&str; 9] = [
-    client::task_text::UNKNOWN,
+    client::status::task_text::UNKNOWN,
     "pending",
     "created",
     "running",

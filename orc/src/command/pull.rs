@@ -7,12 +7,12 @@ use crate::output::Output;
 use crate::project;
 use client::Client;
 use client::build::image_name;
-use client::event::{Action, Object};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::ops::transfer;
-use client::progress::Status;
 use client::report::Report;
+use client::report::event::{Action, Object};
+use client::report::progress::Status;
+use client::status::nodes::Nodes;
 
 /// Flags of `orc pull`.
 #[derive(Debug, clap::Args)]

@@ -8,7 +8,7 @@ use client::ops::down::{STALL, check_nodes};
 use crate::output::Output;
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 
 /// The properties of a network or volume that filters use.
 pub(super) struct Resource<'a> {

@@ -9,7 +9,7 @@ use client::cluster::{FileKind, ResourceAction, RunState, StoredFile, Timestamp}
 use client::convergence::Goal;
 use client::failure::{Context, Failure, Outcome};
 use client::ops::wait::{self, WaitCondition};
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 use serde_json::json;
 
 use super::resource;

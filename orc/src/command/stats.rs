@@ -14,8 +14,8 @@ use crate::output::form::Form;
 use crate::output::table::Table;
 use crate::project;
 use client::failure::Outcome;
-use client::nodes::Nodes;
 use client::pick::{self, Selection};
+use client::status::nodes::Nodes;
 
 /// Flags of `orc stats`.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,7 @@ use client::cluster::problems::{Kind, Problem, Severity, Subject};
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{NodeState, Timestamp};
 use client::failure::{Failure, Outcome};
-use client::task_text::span;
+use client::status::task_text::span;
 use serde_json::{Value, json};
 
 use crate::global::Global;

@@ -7,9 +7,9 @@ use crate::output::Output;
 use crate::output::table::Table;
 use crate::project;
 use client::failure::Outcome;
-use client::nodes::Nodes;
 use client::now_ms;
 use client::pick::{self, Selection};
+use client::status::nodes::Nodes;
 
 /// Flags of `orc top`.
 #[derive(Debug, clap::Args)]

@@ -6,7 +6,7 @@ use client::Client;
 use client::cluster::limits::KEY_BYTES;
 use client::cluster::{ResourceAction, TrustAction, trust};
 use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use compose_spec::Files;
 use serde_json::json;
 

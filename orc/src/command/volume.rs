@@ -12,7 +12,7 @@ use crate::output::Output;
 use crate::output::form::Form;
 use client::Client;
 use client::failure::{Failure, Outcome};
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 use list::{as_resource, details, labels, list, name};
 
 /// Docker's label for volumes that were created without a name.

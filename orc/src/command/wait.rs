@@ -8,9 +8,10 @@ use client::cluster::{Exit, StopOptions, TaskId, Timestamp};
 use super::lifecycle;
 use crate::global::Global;
 use crate::output::Output;
+use client::exec_session;
 use client::failure::{Failure, Outcome};
 use client::ops::lifecycle::{OneOffs, Target};
-use client::{activity, exec_session};
+use client::status::activity;
 
 /// Flags of `orc wait`.
 #[derive(Debug, clap::Args)]

@@ -18,7 +18,7 @@ use client::failure::Outcome;
 use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
-use client::pulls::Pulls;
+use client::status::pulls::Pulls;
 use client::why::{Explanation, Stage, StageState, Unreachable, explain};
 
 /// Flags of `orc why`.

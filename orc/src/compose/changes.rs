@@ -7,9 +7,9 @@ use client::cluster::view::{ServiceView, StackView, TaskView};
 use client::cluster::{
     ContainerState, DesiredState, Gate, Phase, RunState, StackName, Task, Timestamp, VolumeName,
 };
-use client::event::{Action, Event, Object};
-use client::progress::Status;
 use client::report::Report;
+use client::report::event::{Action, Event, Object};
+use client::report::progress::Status;
 use compose_spec::Condition;
 
 use crate::output::Output;

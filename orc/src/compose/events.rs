@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use client::event::{Action, Event, Object};
-use client::progress::Status;
+use client::report::event::{Action, Event, Object};
+use client::report::progress::Status;
 use serde_json::{Value, json};
 
 use crate::output::escape::{escape, printable};

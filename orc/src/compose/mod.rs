@@ -17,8 +17,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::error::ErrorKind;
-use client::event::Action;
 use client::failure::{Failure, Outcome};
+use client::report::event::Action;
 
 pub(crate) use call::Call;
 pub(crate) use flags::translate;

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use anstyle::{AnsiColor, Style};
 
-use client::event::Event;
 use client::failure::{Failure, Outcome};
 use client::report::Report;
+use client::report::event::Event;
 use client::why::{Explanation, StageState};
 use compose_spec::{Diagnostic, Loaded};
 use escape::{escape, printable};

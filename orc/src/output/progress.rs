@@ -6,7 +6,7 @@ mod live;
 use std::time::{Duration, Instant};
 
 use anstyle::AnsiColor;
-pub(crate) use client::progress::{Quiet, Renderer, Status, Step, Widths};
+pub(crate) use client::report::progress::{Quiet, Renderer, Status, Step, Widths};
 
 use super::escape::printable;
 use super::paint;

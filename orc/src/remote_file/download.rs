@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use client::project::variable;
 use serde::{Deserialize, Serialize};
 

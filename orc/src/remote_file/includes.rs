@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use compose_spec::{Files, LoadRequest};
 
 use super::address::Address;

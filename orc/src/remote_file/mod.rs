@@ -62,7 +62,7 @@ pub(crate) fn prepare(
         return Ok(());
     }
     let localizer = Mutex::new(localizer);
-    client::files::download_includes_with(Box::new(move |reference| {
+    client::project::files::download_includes_with(Box::new(move |reference| {
         let is_path = matches!(Address::parse(reference), Ok(None));
         let localizer = || localizer.lock().unwrap_or_else(PoisonError::into_inner);
         (!is_path).then(|| localizer().included(reference))

@@ -12,14 +12,14 @@ use crate::Client;
 use crate::build::{BuildOptions, link_builds};
 use crate::exec_session::{Console, Kind, Session};
 use crate::failure::{Failure, Outcome};
-use crate::files::DiskFiles;
 use crate::limits::BUILD_LINE_BYTES;
 use crate::ops::build::build_all;
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::up::{self, Options, Up};
 use crate::project;
+use crate::project::files::DiskFiles;
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
 
 /// Passes on only mistakes in files. Progress and notes would repeat those of the start.
 struct Mistakes<'a> {

@@ -9,7 +9,7 @@ use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
 use tokio::sync::Notify;
 
 use super::scan::{Stamp, stamp};
-use crate::files::DiskFiles;
+use crate::project::files::DiskFiles;
 use crate::report::Report;
 
 pub(super) struct Edits {

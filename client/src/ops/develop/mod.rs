@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::up;
 use crate::failure::{Failure, Outcome};
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 use crate::{Client, project};
 use rules::{Action, Rule};
 use scan::Scanner;

@@ -6,9 +6,9 @@ use compose_spec::{Code, Diagnostic, Hook, Loaded, MountKind, Service, Watch};
 use dockerfile::IgnoreFile;
 
 use crate::failure::{Failure, Outcome};
-use crate::files::DiskFiles;
 use crate::ops::images::BuildPolicy;
 use crate::project;
+use crate::project::files::DiskFiles;
 use crate::report::Report;
 
 /// Version control, and the files of editors and of the macOS Finder.

@@ -15,7 +15,7 @@ use super::{Context, Inbox, Step, copy};
 use crate::failure::{Failure, Outcome};
 use crate::limits::{WATCH_MANY, WATCH_PATIENCE, WATCH_QUIET};
 use crate::pick;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 
 type Paths = BTreeSet<PathBuf>;
 

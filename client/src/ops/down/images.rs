@@ -8,11 +8,11 @@ use compose_spec::Service;
 use super::{Images, Options};
 use crate::Client;
 use crate::build::image_name;
-use crate::event::{Action, Object};
 use crate::failure::Failure;
 use crate::ops::scope::{Scope, declared_name};
-use crate::progress::Status;
 use crate::report::Report;
+use crate::report::event::{Action, Object};
+use crate::report::progress::Status;
 
 /// Returns the images of the services that `down` removes, both as deployed and as the file defines them. A service that
 /// was only built or pulled is not deployed.

@@ -16,7 +16,7 @@ use crate::ops::scope::{Scope, declared_name, has_containers};
 use crate::ops::wait_steps::check_not_stuck;
 use crate::ops::{up, wait};
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 /// Returns the stored services that `down` keeps: those of disabled profiles with containers, and their one-offs that run.

@@ -3,11 +3,11 @@
 use cluster::view::StackView;
 
 use super::{Options, part, volumes, volumes_to_remove};
-use crate::event::{Action, Object};
 use crate::failure::Outcome;
 use crate::ops::scope::Scope;
-use crate::progress::Status;
 use crate::report::Report;
+use crate::report::event::{Action, Object};
+use crate::report::progress::Status;
 use crate::{Client, pick};
 
 pub(super) async fn report(

@@ -6,11 +6,12 @@ use cluster::view::{StackView, VolumeView};
 use cluster::{ServiceKey, StackName, Volume, VolumeName};
 
 use super::Options;
+use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::ops::other_project;
 use crate::ops::scope::{Scope, declared_name};
 use crate::report::Report;
-use crate::{Client, compose_containers};
+use crate::status::compose_containers;
 
 /// Stops a person from deleting the volumes of another project with the same name.
 pub(super) async fn check_project(

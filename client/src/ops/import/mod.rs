@@ -16,9 +16,9 @@ use crate::docker::daemon::Daemon;
 use crate::engine::dirs::Dirs;
 use crate::failure::{Failure, Outcome};
 use crate::limits::IMPORT_WAIT;
-use crate::progress::{Board, Status};
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
+use crate::report::progress::{Board, Status};
 use source::Source;
 
 /// An import that has passed its checks. Docker's containers still run.

@@ -10,7 +10,7 @@ use crate::failure::Outcome;
 use crate::ops::wait::{self, WaitCondition};
 use crate::project::Stack;
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 use crate::{Client, pick};
 
 /// Sets the numbers of replicas of stored services, for callers without a file, and waits until they run. As in docker

@@ -20,11 +20,11 @@ use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 
 use super::launch;
-use crate::bundle::{Content, append};
 use crate::limits::{
     DESCRIPTION_BYTES, SQUASHFS_BYTES, SQUASHFS_CACHE_BYTES, SQUASHFS_RATIO, SQUASHFS_RATIO_FROM,
     SQUASHFS_TREE_BYTES, SQUASHFS_TREE_RATIO,
 };
+use crate::project::bundle::{Content, append};
 
 /// The largest block that the format allows.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -142,8 +142,10 @@ impl Source {
                 &node.inner,
                 node.fullpath.to_str().filter(|path| launch::needs(path)),
             ) {
-                let bytes =
-                    crate::files::read_at_most(reader.file(content).reader(), DESCRIPTION_BYTES)?;
+                let bytes = crate::project::files::read_at_most(
+                    reader.file(content).reader(),
+                    DESCRIPTION_BYTES,
+                )?;
                 files.insert(path, String::from_utf8_lossy(&bytes).into_owned());
             }
         }

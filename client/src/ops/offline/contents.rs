@@ -9,8 +9,8 @@ use compose_spec::{LoadRequest, Loaded, MountKind, Project};
 use dockerfile::IgnoreFile;
 
 use super::{CHECKSUM, SETTINGS};
-use crate::bundle::{Content, append};
-use crate::files::{DiskFiles, relative};
+use crate::project::bundle::{Content, append};
+use crate::project::files::{DiskFiles, relative};
 use crate::remote::{files, mounts::own_path};
 
 /// Why a file stays out.

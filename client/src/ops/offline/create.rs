@@ -13,14 +13,14 @@ use serde_json::json;
 
 use super::contents::Contents;
 use super::{CHECKED_FROM, CHECKSUM, FILES, INDEX, Index, LISTED, SETTINGS, Shown, VERSION, show};
-use crate::bundle::{Content, append};
 use crate::failure::{Context, Failure, Outcome};
-use crate::files::{DiskFiles, relative};
-use crate::nodes::Nodes;
 use crate::ops::images::{BuildPolicy, ImageOptions, NeededImages, Platforms};
 use crate::ops::transfer;
-use crate::progress::{Board, Status};
+use crate::project::bundle::{Content, append};
+use crate::project::files::{DiskFiles, relative};
 use crate::report::Report;
+use crate::report::progress::{Board, Status};
+use crate::status::nodes::Nodes;
 use crate::step::Transfer;
 use crate::{Client, Reply, project};
 

@@ -12,11 +12,11 @@ use sha2::{Digest, Sha256};
 use super::{CHECKED_FROM, CHECKSUM, FILES, INDEX, Index, Shown, VERSION};
 use crate::Client;
 use crate::failure::{Context, Failure, Outcome};
-use crate::files::read_at_most;
 use crate::limits::{BUNDLE_LEVELS, DESCRIPTION_BYTES, PATH_DEPTH};
-use crate::progress::{Board, Status};
+use crate::project::files::read_at_most;
 use crate::remote::files;
 use crate::report::Report;
+use crate::report::progress::{Board, Status};
 
 /// Holds the files until the images are loaded. After a crash, the next attempt replaces it.
 const PARTIAL: &str = ".orc-bundle.partial";

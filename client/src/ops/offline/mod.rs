@@ -16,9 +16,9 @@ use compose_spec::{Files, LoadRequest};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::files::DiskFiles;
 use crate::limits::DESCRIPTION_BYTES;
-use crate::progress::{Board, Status, step};
+use crate::project::files::DiskFiles;
+use crate::report::progress::{Board, Status, step};
 use crate::step::Transfer;
 
 pub use create::{Options, create};

@@ -13,9 +13,9 @@ use crate::Client;
 use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
 use crate::history::{self, ServiceChange};
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 
 /// What a rollback restores, and how.
 pub struct Options<'a> {

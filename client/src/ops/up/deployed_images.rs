@@ -9,9 +9,9 @@ use cluster::{ApplyStack, PinnedImage, ServiceSpec};
 use super::pin;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
-use crate::nodes::Nodes;
 use crate::ops::transfer;
 use crate::report::Report;
+use crate::status::nodes::Nodes;
 
 impl Client {
     /// Gives the services of a request the images that they run, unless it names other images or those are lost.

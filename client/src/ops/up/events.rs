@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::Up;
 use crate::convergence::Goal;
-use crate::event::{Action, Event, Object};
 use crate::ops::wait::WaitCondition;
-use crate::progress::Status;
 use crate::report::Report;
+use crate::report::event::{Action, Event, Object};
+use crate::report::progress::Status;
 
 impl Up {
     /// Returns an event for each step of a plan that changes a container, a network or a volume.

@@ -8,9 +8,9 @@ use compose_spec::manifest::DEFAULT_TIMEOUT;
 use crate::convergence::Convergence;
 use crate::failure::{Failure, Outcome};
 use crate::ops::wait::{self, WaitCondition};
-use crate::progress::{Renderer, Status, Step};
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::report::progress::{Renderer, Status, Step};
+use crate::status::watch::StackWatch;
 
 /// Returns the rules for a rollout with `--wait-timeout`.
 pub(super) fn policy(seconds: Option<u64>) -> RolloutPolicy {

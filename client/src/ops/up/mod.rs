@@ -34,9 +34,9 @@ use super::wait::{self, WaitCondition};
 use super::wait_dependencies::with_dependencies;
 use crate::convergence::Goal;
 use crate::failure::Outcome;
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 use crate::{Client, Kind, Reply, Site};
 
 pub use one_off::RunImages;
@@ -198,7 +198,7 @@ impl Up {
         if is_alone {
             single_machine::keep_unchanged(before, put);
         }
-        crate::stack_request::env_files::keep_label(self.before.as_ref(), put);
+        crate::project::stack_request::env_files::keep_label(self.before.as_ref(), put);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use compose_spec::MountKind;
 
 use crate::Client;
 use crate::failure::Outcome;
-use crate::image_names::Managers;
+use crate::requests::image_names::Managers;
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
 /// compose, `up` recreates them, so that `orc pull` and `orc up` install a new version.

@@ -13,8 +13,8 @@ use crate::now_ms;
 use crate::ops::wait::{self, WaitCondition};
 use crate::project;
 use crate::report::Report;
-use crate::task_text;
-use crate::watch::StackWatch;
+use crate::status::task_text;
+use crate::status::watch::StackWatch;
 
 /// Warns about orphans, unless `COMPOSE_IGNORE_ORPHANS` is set.
 pub(super) fn warn(view: Option<&StackView>, output: &dyn Report) {
@@ -120,7 +120,7 @@ mod tests {
     use cluster::{ContainerState, StackName, Version};
 
     use super::*;
-    use crate::task_text::tests::{service, task};
+    use crate::status::task_text::tests::{service, task};
 
     #[test]
     fn the_warning_names_orphans_and_their_states() {

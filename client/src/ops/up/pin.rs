@@ -12,11 +12,11 @@ use compose_spec::PullPolicy;
 use super::{MovedTags, newer_images};
 use crate::Client;
 use crate::failure::Outcome;
-use crate::image_names::Managers;
-use crate::nodes::Nodes;
 use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
 use crate::report::Report;
+use crate::requests::image_names::Managers;
+use crate::status::nodes::Nodes;
 
 /// Brings the images to this node as their pull policies say, and requests exactly those. Other nodes copy them.
 pub(super) async fn pin(

@@ -8,13 +8,13 @@ use compose_spec::{LoadRequest, Loaded};
 
 use super::{guarded, selected_services};
 use crate::failure::{Failure, Outcome};
-use crate::files::DiskFiles;
-use crate::nodes::Nodes;
 use crate::ops::images::ImageOptions;
 use crate::ops::{scope, transfer};
-use crate::provider::{ProviderVariables, Providers};
+use crate::project::files::DiskFiles;
+use crate::project::provider::{ProviderVariables, Providers};
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
+use crate::status::nodes::Nodes;
 use crate::{Site, pick, project};
 
 /// The options of `up`. Each has the meaning of the flag of `orc up` with its name.

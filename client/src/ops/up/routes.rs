@@ -14,7 +14,7 @@ use crate::failure::{Failure, Outcome};
 use crate::limits::{CERTIFICATES_PAUSE, ROUTES_WAIT, UNPRIVILEGED_PORTS};
 use crate::ops::wait::{self, WaitCondition};
 use crate::report::{Messages, Report};
-use crate::watch::StackWatch;
+use crate::status::watch::StackWatch;
 
 /// The routes of a request, after their checks.
 pub(super) struct Checked {
@@ -93,13 +93,13 @@ impl Client {
         };
         let (number, owner) = (
             first.port.as_ref().map_or(0, |own| own.port),
-            crate::stack_request::owner_text(first),
+            crate::project::stack_request::owner_text(first),
         );
         let hint = match settings.front.health_port.map(u32::from) == Some(number) {
             true => "choose another with `orc route set --health-port PORT`",
             false => hint,
         };
-        let remedy = crate::stack_request::owner_remedy(first);
+        let remedy = crate::project::stack_request::owner_remedy(first);
         Err(Failure::new(format!(
             "routes need port {number}, which is already used by {owner}"
         ))

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::limits::COPIES_NOTICE;
-use crate::membership::port_problems;
 use crate::report::Report;
+use crate::requests::membership::port_problems;
 
 /// Mentions services that stay on this node from now on, because it has the files that they mount. `before` is the stack
 /// before this `orc up`.

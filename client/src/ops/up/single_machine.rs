@@ -12,10 +12,10 @@ use futures_util::future::try_join_all;
 use super::{MovedTags, newer_images, pin};
 use crate::Client;
 use crate::failure::Outcome;
-use crate::nodes::Nodes;
 use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
 use crate::report::Report;
+use crate::status::nodes::Nodes;
 
 /// Makes the pulls that the engine cannot make, and requests the images that the machine has then.
 pub(super) async fn pin_present(

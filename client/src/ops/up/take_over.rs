@@ -13,11 +13,11 @@ use cluster::{
 
 use super::Up;
 use crate::Reply;
-use crate::compose_containers::{self, ComposeContainer};
 use crate::failure::Outcome;
 use crate::ops::volume;
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::status::compose_containers::{self, ComposeContainer};
+use crate::status::watch::StackWatch;
 
 /// The anonymous volumes of a displaced container, by their mount paths.
 type Inherited<'a> = BTreeMap<&'a str, &'a VolumeName>;

@@ -6,7 +6,7 @@ use compose_spec::{Mount, MountKind, Unset};
 
 use super::Up;
 use crate::failure::{Failure, Outcome};
-use crate::stack_request::StackRequest;
+use crate::project::stack_request::StackRequest;
 
 impl Up {
     /// Refuses a request that would change a service only because it lacks a variable. For `orc up`, this concerns only

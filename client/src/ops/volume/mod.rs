@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::Client;
 use crate::failure::{Context, Failure, Outcome};
-use crate::membership::find_node;
-use crate::progress::Board;
 use crate::report::Report;
+use crate::report::progress::Board;
+use crate::requests::membership::find_node;
 
 pub use relocate::{move_all, move_volume};
 use stream::{Download, Meter, Upload};

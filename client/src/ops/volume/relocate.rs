@@ -16,10 +16,10 @@ use super::{find, node_of, without_data};
 use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{MOVE_PASSES, MOVE_START, SHORT_PASS};
-use crate::progress::Board;
-use crate::refusal::{incompatible_reply, refusal};
 use crate::report::Report;
-use crate::watch::StackWatch;
+use crate::report::progress::Board;
+use crate::requests::refusal::{incompatible_reply, refusal};
+use crate::status::watch::StackWatch;
 
 /// Moves a volume, together with those that its services need on the same node. Without `to`, the scheduler chooses the node.
 /// Returns the moved volumes.

@@ -6,9 +6,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
+use crate::Client;
 use crate::failure::{Failure, Outcome};
-use crate::progress::{Board, step};
-use crate::{Client, refusal};
+use crate::refusal;
+use crate::report::progress::{Board, step};
 
 /// Chunks that wait to be sent.
 const QUEUE: usize = 4;

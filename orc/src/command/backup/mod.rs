@@ -140,7 +140,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             options.services.extend(services.iter().cloned());
             // The copy of the previous test may still be stopping.
             if let Ok(mut copy) =
-                client::watch::StackWatch::open(&mut client, &stack.copy().0).await
+                client::status::watch::StackWatch::open(&mut client, &stack.copy().0).await
             {
                 let removal = async {
                     while copy.view().is_some_and(|view| view.removing)

@@ -6,7 +6,7 @@ use client::Client;
 use client::build::image_name;
 use client::cluster::{FollowedView, StackName, has_source_tag};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
+use client::status::nodes::Nodes;
 
 use crate::global::Global;
 use crate::output::{Output, raw};

@@ -3,7 +3,7 @@
 use client::Client;
 use client::api::node::ImagePruneRequest;
 use client::failure::Outcome;
-use client::nodes::Nodes;
+use client::status::nodes::Nodes;
 
 use super::super::images::bytes;
 use crate::global::Global;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use client::Client;
 use client::cluster::Timestamp;
 use client::failure::{Failure, Outcome};
-use client::membership::short_address;
+use client::requests::membership::short_address;
 
 use crate::command::backup::site;
 use crate::command::images;

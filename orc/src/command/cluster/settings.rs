@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use client::cluster::{ManagersAction, MembershipAction, NodeTimeout, Timestamp};
 use client::failure::Outcome;
-use client::{Client, certificates, now_ms};
+use client::requests::certificates;
+use client::{Client, now_ms};
 
 use super::tokens::{in_words, parse_duration};
 use crate::command::join::show_done;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::cluster::{MembershipAction, Role, Timestamp, Token};
 use client::docker::joined;
 use client::failure::Outcome;
-use client::task_text::span;
+use client::status::task_text::span;
 use client::{Client, now_ms};
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use client::cluster::{FollowedView, Retry, StackName, SyncState, has_source_tag, short_commit};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::source::{SourceView, Sources, SyncWatch};
+use client::status::nodes::Nodes;
 
 use super::{Selection, find, ls};
 use crate::global::Global;

@@ -5,8 +5,8 @@ use client::api::node::Image;
 use client::cluster::Timestamp;
 use client::docker::{ago, cut, image, rfc3339};
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
 use client::ops::transfer::short;
+use client::status::nodes::Nodes;
 use serde_json::json;
 
 use crate::command::images::bytes;

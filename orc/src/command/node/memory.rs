@@ -8,7 +8,7 @@ use client::api::size_text;
 use client::cluster::NodeState;
 use client::cluster::view::ClusterView;
 use client::failure::{Failure, Outcome};
-use client::nodes::Nodes;
+use client::status::nodes::Nodes;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

@@ -4,7 +4,7 @@ use client::Client;
 use client::cluster::MembershipAction;
 use client::cluster::view::ClusterView;
 use client::failure::Outcome;
-use client::membership::find_node;
+use client::requests::membership::find_node;
 
 use super::memory;
 use crate::command::join::show_done;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use client::failure::{Context, Failure, Outcome};
-use client::files::relative;
+use client::project::files::relative;
 use compose_spec::{LoadRequest, Loaded, MemoryFiles, Project, clean_path};
 use images::{MAIN_FILE, ProjectFiles, add_document};
 use serde_json::json;

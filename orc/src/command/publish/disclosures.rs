@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use client::files::relative;
+use client::project::files::relative;
 use compose_spec::{LoadRequest, Loaded, MountKind};
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ mod settings;
 use client::cluster::routes::Action;
 use client::cluster::{ServiceKey, Timestamp};
 use client::failure::Outcome;
-use client::routes::Routes;
+use client::status::routes::Routes;
 use serde_json::json;
 
 use self::settings::SetArgs;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::cluster::limits::ROUTE_SETTINGS_BYTES;
 use client::cluster::routes::{AcmeSettings, Front, Settings};
 use client::failure::{Context, Failure, Outcome};
-use client::files::DiskFiles;
+use client::project::files::DiskFiles;
 use compose_spec::Files;
 use ipnet::{IpNet, Ipv4Net};
 

@@ -9,8 +9,8 @@ use client::failure::{Failure, Outcome};
 use client::one_off::{RunOverrides, of_deployed, restored_stack};
 use client::ops::images::BuildPolicy;
 use client::ops::up::RunImages;
-use client::stack_request::StackRequest;
-use client::watch::StackWatch;
+use client::project::stack_request::StackRequest;
+use client::status::watch::StackWatch;
 use compose_spec::LoadRequest;
 
 use super::Args;

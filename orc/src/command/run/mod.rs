@@ -26,9 +26,9 @@ use client::failure::{Context, Failure, Outcome};
 use client::one_off::{FilesWithOverrides, RunOverrides, build_request, create_volumes, variables};
 use client::ops::images::{BuildPolicy, NeededImages};
 use client::ops::up::{self, RunImages};
-use client::provider::{ProviderVariables, Providers};
-use client::stack_request::StackRequest;
-use client::watch::StackWatch;
+use client::project::provider::{ProviderVariables, Providers};
+use client::project::stack_request::StackRequest;
+use client::status::watch::StackWatch;
 
 /// Flags of `orc run`.
 #[derive(Debug, clap::Args)]

@@ -12,7 +12,7 @@ use client::Client;
 use client::exec_session::{Kind, Session};
 use client::failure::{Failure, Outcome};
 use client::one_off::RunOverrides;
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 
 /// The container of the command.
 pub(super) struct OneOff {

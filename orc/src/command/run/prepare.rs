@@ -10,7 +10,7 @@ use client::ops::images::BuildPolicy;
 use client::ops::scope::required_goal;
 use client::ops::up::{MovedTags, RunImages, Up};
 use client::ops::wait::{self, WaitCondition};
-use client::stack_request::StackRequest;
+use client::project::stack_request::StackRequest;
 
 use super::Args;
 use crate::output::Output;

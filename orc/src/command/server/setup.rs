@@ -273,7 +273,7 @@ async fn change(
         let finish = async {
             let this = host.connect().await?.describe().await?;
             let obstacle = |cluster: &client::cluster::view::ClusterView| {
-                let node = client::membership::find_node(cluster, &this.name).ok();
+                let node = client::requests::membership::find_node(cluster, &this.name).ok();
                 let is_ready =
                     node.is_some_and(|view| view.node.state == client::cluster::NodeState::Ready);
                 (!is_ready).then(|| format!("node {} is not ready", this.name))
@@ -282,7 +282,7 @@ async fn change(
             Ok(format!(
                 "{} at {}",
                 this.role,
-                client::membership::short_address(&this.address)
+                client::requests::membership::short_address(&this.address)
             ))
         };
         progress.done(

@@ -9,7 +9,7 @@ use client::cluster::view::StackView;
 use client::convergence::{Convergence, Goal, convergence};
 use client::failure::{Failure, Outcome};
 use client::ops::scope::required_goal;
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 
 /// Fails when one of these services has waited too long for its dependencies. It never returns otherwise.
 pub(super) async fn enforce(

@@ -4,7 +4,7 @@ use client::Client;
 use client::api::node::LogsRequest;
 use client::cluster::Rollout;
 use client::cluster::view::TaskView;
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 
 use crate::output::Output;
 use crate::output::escape::printable;

@@ -15,9 +15,9 @@ use client::ops::develop::{self, Watched};
 use client::ops::images::BuildPolicy;
 use client::ops::up::{self, Options, Up};
 use client::ops::wait::WaitCondition;
+use client::project::stack_request::StackRequest;
 use client::report::Report;
-use client::stack_request::StackRequest;
-use client::watch::StackWatch;
+use client::status::watch::StackWatch;
 use compose_spec::Loaded;
 
 pub(crate) use args::{Args, CreateArgs, parse_scale};

@@ -105,7 +105,7 @@ pub mod tests {
     use cluster::view::TaskView;
 
     use super::*;
-    use crate::task_text::tests::task;
+    use crate::status::task_text::tests::task;
 
     const MB: u64 = 1_000_000;
 

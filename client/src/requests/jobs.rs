@@ -14,12 +14,12 @@ use cluster::{ApplyStack, ResourceAction, ServiceKey, StackName};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::refusal::{Kind, refusal, refusal_in_one_line};
 use crate::engine::service::Service;
 use crate::failure::{Failure, Outcome};
 use crate::limits::{ENGINE_START, LEADERLESS_WAIT};
-use crate::progress::{Board, Status};
-use crate::refusal::{Kind, refusal, refusal_in_one_line};
 use crate::report::Report;
+use crate::report::progress::{Board, Status};
 use crate::{Client, Reply, incompatible_reply};
 
 impl Client {

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::limits;
-use crate::membership::find_node;
+use crate::requests::membership::find_node;
 
 impl Client {
     /// Returns a client whose requests about containers and images go to this node of the cluster.

@@ -96,7 +96,7 @@ impl Contents<'_> {
         };
         let problems = routes
             .iter()
-            .filter_map(|route| crate::routes::secret_problem(route, content));
+            .filter_map(|route| crate::status::routes::secret_problem(route, content));
         self.missing.extend(problems);
     }
 

@@ -197,7 +197,7 @@ mod tests {
     use cluster::{ContainerState, OneOff, StopOptions};
 
     use super::*;
-    use crate::task_text::tests::{service, stack, task};
+    use crate::status::task_text::tests::{service, stack, task};
 
     /// Returns a running standalone container of the service `web`.
     fn standalone(id: u64, name: &str, number: &str, one_off: &str) -> ServiceView {

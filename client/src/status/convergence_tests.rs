@@ -9,9 +9,9 @@ use cluster::{
 };
 use compose_spec::Condition;
 
+use super::task_text::tests::{service, task};
 use crate::convergence::*;
 use crate::step::Status;
-use crate::task_text::tests::{service, task};
 
 const NOW: Timestamp = Timestamp(100_000);
 

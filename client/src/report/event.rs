@@ -1,6 +1,6 @@
 //! Typed facts about what an operation does, for front ends that report each object on its own.
 
-use crate::progress::Status;
+use super::progress::Status;
 
 /// A step in the change of one object.
 #[derive(Clone, Debug, PartialEq, Eq)]

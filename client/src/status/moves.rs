@@ -5,9 +5,9 @@ use cluster::health::{Condition, StackHealth};
 use cluster::view::{Move, ServiceView, StackView, TaskView};
 use cluster::{DesiredState, Health, Task, Timestamp};
 
+use super::task_text::describe;
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::Outcome;
-use crate::task_text::describe;
 
 /// The command that moves tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,10 +15,10 @@ use compose_spec::{Files, LoadRequest, Loaded};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
-use crate::files::DiskFiles;
-use crate::provider::ProviderVariables;
+use crate::project::files::DiskFiles;
+use crate::project::provider::ProviderVariables;
+use crate::project::stack_request::StackRequest;
 use crate::report::Report;
-use crate::stack_request::StackRequest;
 use crate::{Site, project};
 
 pub use deployed::of_deployed;
@@ -304,5 +304,4 @@ fn is_line(path: &Path) -> bool {
 }
 
 #[cfg(test)]
-#[path = "one_off_tests.rs"]
 mod tests;

@@ -15,11 +15,11 @@ use cluster::view::ClusterView;
 use cluster::{MembershipAction, Role, Timestamp, Token};
 use tokio::time::Instant;
 
+use super::recovery::with_silent_managers;
+use super::refusal::Reply;
 use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
-use crate::recovery::with_silent_managers;
-use crate::refusal::Reply;
 use api::now_ms;
 pub use nodes::{find_node, node_state, port_problems, problems, short_address};
 
@@ -199,7 +199,7 @@ impl Client {
             action_json: convert::to_json(action),
         };
         let reply = self.control.set_membership(request).await;
-        let refused = |status| crate::refusal::refusal_in_one_line(doing, &status);
+        let refused = |status| super::refusal::refusal_in_one_line(doing, &status);
         Ok(reply.map_err(refused)?.into_inner().version)
     }
 

@@ -14,8 +14,8 @@ use tonic::{Request, Streaming};
 use crate::Reply;
 use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
-use crate::pulls::Pulls;
 use crate::remote;
+use crate::status::pulls::Pulls;
 
 impl Client {
     /// Creates a request for this client's node.

@@ -58,7 +58,7 @@ pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::nodes::tests::{cluster, node};
+    use crate::requests::membership::nodes::tests::{cluster, node};
 
     #[test]
     fn a_certificate_is_a_problem_in_the_last_quarter_of_its_life() {

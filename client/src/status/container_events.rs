@@ -189,7 +189,7 @@ mod tests {
     use cluster::{Exit, SentSignal, StackName, StopOptions, Version};
 
     use super::*;
-    use crate::task_text::tests::{service, task};
+    use crate::status::task_text::tests::{service, task};
 
     fn stack(view: TaskView) -> StackView {
         StackView {

@@ -16,10 +16,10 @@ use cluster::{ManagersAction, NodeId, NodeState, Role, Timestamp};
 use tokio::time::Instant;
 use tonic::{Code, Response};
 
+use super::refusal::{refusal, refusal_in_one_line};
 use crate::client::Client;
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits::{CLUSTER_CHANGE, CLUSTER_PAUSE};
-use crate::refusal::{refusal, refusal_in_one_line};
 use crate::report::Report;
 
 impl Client {

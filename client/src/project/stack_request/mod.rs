@@ -10,11 +10,11 @@ use cluster::{ApplyStack, Refusal, StackName, StackSpec};
 use compose_spec::{Files, Loaded, Project, Unset};
 
 use self::contents::Contents;
+use super::references;
 use crate::Site;
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::host::lan::{PORTS_HINT, ignored_ports};
-use crate::references;
 use crate::remote::mounts::Packed;
 use crate::report::Report;
 
@@ -62,7 +62,7 @@ impl StackRequest {
         };
         mounts.add_to(&mut spec);
         if site.is_of_local_user() {
-            crate::proxies::add_to_services(&mut spec);
+            super::proxies::add_to_services(&mut spec);
             env_files::add_label(&mut spec, &loaded.env_files);
         }
         let config_files = loaded

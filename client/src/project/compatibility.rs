@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use compose_spec::Loaded;
 
-use crate::stack_request::StackRequest;
+use super::stack_request::StackRequest;
 
 impl StackRequest {
     /// Names new containers with underscores if the project's variables enable `COMPOSE_COMPATIBILITY`.

@@ -6,8 +6,8 @@ use tokio::time::Instant;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::limits::LEADERLESS_WAIT;
-use crate::progress::{Renderer, Status, step};
 use crate::report::Report;
+use crate::report::progress::{Renderer, Status, step};
 
 /// Sorts after the lines of the services.
 const LINE: &str = "9 leader";

@@ -15,9 +15,10 @@ use tonic::{Code, Response, Status};
 use crate::convergence::Goal;
 use crate::failure::Outcome;
 use crate::ops::wait::{self, WaitCondition};
+use crate::refusal;
 use crate::report::Report;
-use crate::watch::StackWatch;
-use crate::{Client, incompatible_reply, refusal};
+use crate::status::watch::StackWatch;
+use crate::{Client, incompatible_reply};
 
 /// The longest wait for the containers of the dashboard.
 const DASHBOARD_START: Duration = Duration::from_secs(60);

@@ -11,10 +11,10 @@ use cluster::{Node, NodeId, NodeState, Timestamp};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::nodes::Nodes;
+use super::task_text::span;
 use crate::failure::Outcome;
 use crate::limits::{CHECK_ANSWER, CHECKED_NODES, FINDINGS_ANSWER, NODE_ANSWER, WRONG_CLOCK_MS};
-use crate::nodes::Nodes;
-use crate::task_text::span;
 use crate::{Client, Reply, now_ms};
 
 /// A problem of one node.
@@ -227,7 +227,7 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::nodes::tests::{cluster, node};
+    use crate::requests::membership::nodes::tests::{cluster, node};
 
     #[test]
     fn only_the_node_at_fault_is_named() {

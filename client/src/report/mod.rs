@@ -1,11 +1,14 @@
 //! Messages to the user while a function of this crate runs.
 
+pub mod event;
+pub mod progress;
+
 use std::sync::{Mutex, PoisonError};
 
 use compose_spec::{Diagnostic, Loaded};
 
-use crate::event::Event;
-use crate::progress::{Quiet, Renderer};
+use crate::report::event::Event;
+use crate::report::progress::{Quiet, Renderer};
 
 /// Receives messages for the user.
 pub trait Report: Sync {

@@ -107,7 +107,7 @@ impl Client {
             .get(&key.service)
             .filter(is_whole)
             .map(progress);
-        let step = step.filter(|step| step.status != crate::progress::Status::Done);
+        let step = step.filter(|step| step.status != crate::report::progress::Status::Done);
         let text = step.map(|step| {
             let text = format!("the proxy is not ready ({}): {}", step.text, step.note);
             text.trim_end_matches([':', ' ']).to_owned()

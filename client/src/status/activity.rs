@@ -3,7 +3,7 @@
 use cluster::view::{ServiceView, TaskView};
 use cluster::{ContainerState, RunState};
 
-use crate::task_text::waiting_for_owner;
+use super::task_text::waiting_for_owner;
 
 /// Returns whether a container of the service runs, or will run without another command.
 pub fn is_active(service: &ServiceView) -> bool {
@@ -68,7 +68,7 @@ mod tests {
     use cluster::{Exit, StopOptions, Timestamp};
 
     use super::*;
-    use crate::task_text::tests::{service, task};
+    use crate::status::task_text::tests::{service, task};
 
     fn exited() -> TaskView {
         let mut view = task(1, Some(ContainerState::Exited));

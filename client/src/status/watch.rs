@@ -11,15 +11,15 @@ use cluster::health::Observer;
 use cluster::view::{ServiceView, StackView};
 use tonic::Streaming;
 
+use super::compose_containers::{self, ComposeContainer};
+use super::leader_loss::{LeaderLoss, missing_leader};
+use super::pulls::Pulls;
 use crate::client::{self, Client};
-use crate::compose_containers::{self, ComposeContainer};
 use crate::failure::{Failure, Outcome};
-use crate::leader_loss::{LeaderLoss, missing_leader};
 use crate::limits::LEADER_CHECK;
 use crate::pick;
-use crate::progress::{Renderer, ticking};
-use crate::pulls::Pulls;
 use crate::report::Report;
+use crate::report::progress::{Renderer, ticking};
 
 /// A stack, and on request the image pulls that it may wait for.
 pub struct StackWatch {
@@ -348,7 +348,7 @@ mod tests {
     use cluster::{ContainerState, RunState};
 
     use super::*;
-    use crate::task_text::tests::{service, stack, task};
+    use crate::status::task_text::tests::{service, stack, task};
 
     #[test]
     fn a_replica_is_shown_as_a_service_while_it_exists() {

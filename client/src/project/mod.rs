@@ -1,5 +1,13 @@
 //! Loads projects for commands, and reports the diagnostics.
 
+pub mod bundle;
+mod compatibility;
+pub mod files;
+pub mod provider;
+pub(crate) mod proxies;
+mod references;
+pub mod stack_request;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -9,8 +17,8 @@ use compose_spec::{Code, Diagnostic, Files, LoadRequest, Loaded, Project};
 
 use crate::Site;
 use crate::failure::{Context, Failure, Outcome};
-use crate::files::DiskFiles;
-use crate::provider::Providers;
+use crate::project::files::DiskFiles;
+use crate::project::provider::Providers;
 use crate::report::{Messages, Report};
 
 /// Adds the working directory and the environment of this process to a request.

@@ -118,7 +118,7 @@ impl BuildOptions {
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
-        let files = crate::files::DiskFiles::default();
+        let files = crate::project::files::DiskFiles::default();
         self.run_on_nodes(client, || &files, report, observe).await
     }
 
@@ -234,7 +234,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             file: shown,
             ignore: read_ignore_file(&self.context, file, files),
             target: self.target.clone().unwrap_or_default(),
-            args: crate::proxies::for_builds(self.network.as_deref() == Some("host"))
+            args: crate::project::proxies::for_builds(self.network.as_deref() == Some("host"))
                 // A server does not reach the internet as a laptop does.
                 .filter(|_| is_here)
                 .chain(self.args.clone())
