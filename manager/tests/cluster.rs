@@ -45,6 +45,7 @@ impl Session {
         let (reports, sent) = mpsc::channel(8);
         let description = NodeDescription {
             os: "linux".into(),
+            program: env!("CARGO_PKG_VERSION").into(),
             ..NodeDescription::default()
         };
         let report = Report {

@@ -12,6 +12,13 @@ use crate::run_at_least;
 use crate::user::UserRequest;
 use crate::world::{Setup, World};
 
+const UP: UserRequest = UserRequest::Up {
+    web: 3,
+    image: 7,
+    force: false,
+    expected: None,
+};
+
 fn setup(seed: u64) -> Setup {
     Setup {
         managers: [3, 3, 1, 2, 4, 5][seed as usize % 6],
@@ -44,6 +51,7 @@ fn a_cluster_is_upgraded_while_anything_fails() {
         world.run_for(10_000)?;
         world.heal()?;
         world.converge(30_000, World::check_upgraded)?;
+        world.fulfil(&UP)?;
         world.fulfil(&UserRequest::Down { volumes: true })?;
         world.check_nothing_left().map(|()| world.occurred)
     });
@@ -62,12 +70,7 @@ fn an_upgrade_without_faults_stops_no_container() {
         let mut world = World::new(seed, setup(seed));
         world.create_secrets();
         world.heal()?;
-        world.fulfil(&UserRequest::Up {
-            web: 3,
-            image: 7,
-            force: false,
-            expected: None,
-        })?;
+        world.fulfil(&UP)?;
         world.checks.must_stay = true;
         for host in world.order_of_upgrades() {
             world.upgrade(host, 300);

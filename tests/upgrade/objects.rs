@@ -36,6 +36,8 @@ const CHANGED: &[(usize, &str)] = &[
     (4, "history/1/(guard/(deadline|paused_at)|assessment)"),
     (4, r"history/1/revisions/\d+/rollout/failed"),
     (4, "job/is_outdated"),
+    // `down -v` of a stack that is down already now also forgets where its host paths were.
+    (4, "homes$"),
 ];
 
 /// Returns the differences between a migrated state and the rows of release `0.minor`.

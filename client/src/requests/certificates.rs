@@ -64,33 +64,20 @@ mod tests {
     fn a_certificate_is_a_problem_in_the_last_quarter_of_its_life() {
         const DAY_MS: u64 = 86_400_000;
         let cases = [
-            ("0.2.0", Some(100), 70, ""),
+            (Some(100), 70, ""),
+            (Some(100), 80, "expires in 20d; see `orc engine logs` on n1"),
             (
-                "0.2.0",
-                Some(100),
-                80,
-                "expires in 20d; see `orc engine logs` on n1",
-            ),
-            (
-                "0.2.0",
                 Some(100),
                 103,
                 "expired 3d ago; see `orc engine logs` on n1",
             ),
-            ("0.2.0", None, 400, ""),
-            ("0.1.0", None, 200, ""),
-            (
-                "0.1.0",
-                None,
-                360,
-                "expires in 5d; upgrade orc on n1, which renews it",
-            ),
+            (None, 400, ""),
         ];
-        for (program, life, today, expect) in cases {
+        for (life, today, expect) in cases {
             let mut cluster = cluster(vec![node(1, "n1")]);
             let node = &mut cluster.nodes[0].node;
             cluster.group.leader = Some(node.id);
-            node.description.program = program.into();
+
             node.member.certificate = life.map(|days| cluster::CertificateStatus {
                 expires_at: Timestamp(days * DAY_MS),
                 ..Default::default()

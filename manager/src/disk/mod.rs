@@ -213,4 +213,6 @@ fn read_entry(index: u64, (key, value): (Vec<u8>, Vec<u8>)) -> Option<LogEntry> 
 }
 
 #[cfg(test)]
+mod migration_tests;
+#[cfg(test)]
 mod tests;

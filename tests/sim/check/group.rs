@@ -13,7 +13,7 @@ use crate::world::{World, host_of};
 const KEPT_STATES: usize = 200;
 /// More entries on a disk mean that no snapshots replace them.
 const MAX_ENTRIES: usize = 1_000;
-const MAX_WRONG_WAITS: u32 = 20;
+const WRONG_WAITS_MS: u64 = 5_000;
 const WAITS_CHECKED_EVERY: u64 = 16;
 
 /// All observations of managers so far.
@@ -31,8 +31,8 @@ pub(crate) struct GroupChecks {
     states: BTreeMap<u64, (State, Members)>,
     /// The last entry that was checked for each member.
     checked: BTreeMap<u64, u64>,
-    /// The steps of followers in a row in which the wrong slots were waiting, by member.
-    wrong_waits: BTreeMap<u64, u32>,
+    /// Since when the wrong slots have been waiting on each follower.
+    wrong_waits: BTreeMap<u64, Timestamp>,
 }
 
 impl GroupChecks {
@@ -100,13 +100,11 @@ impl GroupChecks {
         member: u64,
         now: Timestamp,
     ) -> Result<(), Violation> {
-        let wrong = self.wrong_waits.entry(member).or_default();
-        if core.is_leading() || core.awaits_migration() || core.leader().is_none() {
-            *wrong = 0;
-            return Ok(());
-        }
+        let wrong_since = self.wrong_waits.remove(&member);
+        let is_follower = !core.is_leading() && !core.awaits_migration() && core.leader().is_some();
         // A full round of the scheduler after each step would make the simulator several times slower.
-        if *wrong == 0 && !core.applied().is_multiple_of(WAITS_CHECKED_EVERY) {
+        let is_due = wrong_since.is_some() || core.applied().is_multiple_of(WAITS_CHECKED_EVERY);
+        if !is_follower || !is_due {
             return Ok(());
         }
         let slot = |blocked: &Blocked| (blocked.service.clone(), blocked.slot);
@@ -115,9 +113,15 @@ impl GroupChecks {
         let found = BTreeSet::from_iter(found.map(slot));
         let expected = scheduler::decide_all(core.state(), now).blocked;
         let expected = BTreeSet::from_iter(expected.values().flatten().map(slot));
-        // Some waits begin or end with time, which a follower notices only at its next step.
-        *wrong = if found == expected { 0 } else { *wrong + 1 };
-        if *wrong > MAX_WRONG_WAITS {
+        if found == expected {
+            return Ok(());
+        }
+        // Some waits begin or end with time, and the follower has its own clock.
+        let since = *self
+            .wrong_waits
+            .entry(member)
+            .or_insert(wrong_since.unwrap_or(now));
+        if now.ms_since(since) > WRONG_WAITS_MS {
             return Err(format!(
                 "{found:?} wait on a follower, instead of {expected:?}"
             ));

@@ -267,10 +267,12 @@ fn a_rollback_replaces_slots_that_were_updated_already() {
     );
     check(
         &bench.converge(),
-        "remove web-2
-         forget task web-2
-         open web-2
-         prepare web-1 on a
+        "remove web-2\nforget task web-2\nopen web-2",
+    );
+    advance_clock(&mut bench, 1_000);
+    check(
+        &bench.converge(),
+        "prepare web-1 on a
          remove web-1
          forget task web-1
          open web-1",
