@@ -146,16 +146,22 @@ fn nodes_before_the_previous_release_are_refused() {
     (1..=3).for_each(|node| cluster.on(node).install(Some(&program_of(VERSION_0_4))));
     cluster.create_with_managers(1, 2);
     let log = |node: &Machine| fs::read_to_string(node.data().join("engine.log")).expect("a log");
+    // `orc engine restart` would refuse to skip a release.
+    let replace = |node: &Machine| {
+        node.run("engine stop").ok();
+        node.install(None);
+        node.run("ls");
+    };
 
-    restart(n2, None);
+    replace(n2);
     eventually("the upgraded worker says what it needs", || {
         log(n2).contains("install orc 0.5 on all nodes first")
     });
-    restart(n1, None);
+    replace(n1);
     eventually("the old worker says what it needs", || {
         log(n3).contains("it needs orc 0.5 or later")
     });
-    restart(n3, None);
+    replace(n3);
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
     });
@@ -220,9 +226,10 @@ fn create_secrets_during(
             let attempts = managers.take_while(|_| !is_done.load(Ordering::SeqCst));
             Vec::from_iter(attempts.filter_map(|(number, manager)| {
                 let name = format!("during-{node}-{number}");
-                let created = cluster
-                    .on(manager)
-                    .shell(&format!("echo {name} | orc secret create {name} -"));
+                let manager = cluster.on(manager);
+                let created = manager
+                    .file("secret", &name)
+                    .run(&format!("secret create {name} secret"));
                 (created.code == 0).then_some(name)
             }))
         });

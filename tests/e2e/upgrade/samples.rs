@@ -80,35 +80,41 @@ fn format_2_opens_whole() {
 
 #[test]
 #[ignore = "slow"]
+fn a_cluster_of_format_2_opens_whole_and_its_version_waits_for_the_last_node() {
+    open_cluster(FORMAT_2);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_cluster_of_0_2_opens_whole_and_its_version_waits_for_the_last_node() {
-    open_cluster(VERSION_0_2, "0.2");
+    open_cluster(VERSION_0_2);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_cluster_of_0_3_opens_whole_and_its_version_waits_for_the_last_node() {
-    open_cluster(VERSION_0_3, "0.3");
+    open_cluster(VERSION_0_3);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_cluster_of_0_4_opens_whole_and_its_version_waits_for_the_last_node() {
-    open_cluster(VERSION_0_4, "0.4");
+    open_cluster(VERSION_0_4);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_cluster_of_0_5_opens_whole_and_its_version_waits_for_the_last_node() {
-    open_cluster(VERSION_0_5, "0.5");
+    open_cluster(VERSION_0_5);
 }
 
-fn open_cluster(release: &str, version: &str) {
+fn open_cluster(release: &str) {
     let cluster = Cluster::machines(&format!("cluster-{release}"), 2);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
     unpack(n1, release, "manager.tar.xz");
     unpack(n2, release, "worker.tar.xz");
     n1.run("cluster set --cert-expiry 30d").ok();
-    assert_eq!(cluster.status(1)["Version"], version);
+    assert_eq!(cluster.status(1)["Version"], "0.5");
     n2.run("ls").ok();
     eventually("the version rises", || {
         cluster.status(1)["Version"] == CURRENT
@@ -245,42 +251,17 @@ fn has_the_rest_of_its_sample(manager: &Machine) {
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_cluster_of_format_2_gets_new_commands_with_its_last_node() {
-    let cluster = Cluster::machines("cluster-format-2", 2);
-    let (n1, n2) = (cluster.on(1), cluster.on(2));
-    unpack(n1, FORMAT_2, "manager.tar.xz");
-    unpack(n2, FORMAT_2, "worker.tar.xz");
-    eventually("only n2 is missing", || {
-        n1.run("cluster ca rotate")
-            .exits(1)
-            .stderr
-            .contains("upgrade n2;")
-    });
-    n2.run("ls").ok();
-    eventually("the version rises", || {
-        cluster.status(1)["Version"] != "0.1"
-    });
-    n1.run("cluster ca rotate").ok();
-    check(n1);
-    has_the_rest_of_its_sample(n1);
-    go_through_daily_work(n1);
-}
-
-#[test]
 fn a_backup_of_format_2_is_restored_and_lost_nodes_do_not_block_the_version() {
     let cluster = Cluster::machines("backup-format-2", 1);
     let new = cluster.on(1);
     restore(new, FORMAT_2);
-    new.run("cluster set --cert-expiry 30d")
-        .exits(1)
-        .says("upgrade n1, n2;");
+    assert_eq!(cluster.status(1)["Version"], "0.5");
     for node in ["n1", "n2"] {
         eventually("the node is removed", || {
             new.run(&format!("node rm --lose-volumes {node}")).code == 0
         });
     }
     eventually("the version rises", || {
-        new.run("cluster set --cert-expiry 30d").code == 0
+        cluster.status(1)["Version"] == CURRENT
     });
 }

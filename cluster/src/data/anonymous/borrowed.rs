@@ -26,10 +26,7 @@ impl State {
 
     /// Returns whether a task has run with volumes from another service that `up -V` has renewed since.
     pub(crate) fn borrows_renewed_volume(&self, task: &Task) -> bool {
-        if self.predates(ClusterVersion::V0_5)
-            || task.spec.compose.volumes_from.is_empty()
-            || task.ready_at.is_none()
-        {
+        if task.spec.compose.volumes_from.is_empty() || task.ready_at.is_none() {
             return false;
         }
         let mut owners = (self.volumes.values()).flat_map(|volume| &volume.tracking.owner);
@@ -45,7 +42,8 @@ impl State {
     /// mounts, but a container gets the generation that is the newest when it starts.
     fn may_borrow(&self, task: &Task, owner: &SlotOwner) -> bool {
         let times = self.renewed_at(owner).zip(task.ready_at);
-        task.is_wanted()
+        !self.predates(ClusterVersion::V0_5)
+            && task.is_wanted()
             && task.has_run()
             && times.is_none_or(|(renewed_at, ready_at)| ready_at <= renewed_at)
             && self.has_volumes_from(&task.service, &task.spec, owner)
