@@ -148,6 +148,17 @@ impl GroupView {
         others.count() * 2 > self.voters().count()
     }
 
+    /// Returns whether the quorum is missing only because some voters run another release.
+    #[must_use]
+    pub fn lacks_only_upgrades(&self) -> bool {
+        let count =
+            |select: &dyn Fn(NodeId) -> bool| self.voters().filter(|node| select(*node)).count();
+        let ready = count(&|node| self.is_ready(node));
+        let others = count(&|node| self.has_other_release(node));
+        let majority = self.voters().count() / 2 + 1;
+        ready < majority && ready + others >= majority
+    }
+
     /// Describes an upgrade in which the managers run different releases.
     #[must_use]
     pub fn upgrade_in_progress(&self) -> Option<String> {
@@ -233,11 +244,19 @@ impl GroupView {
                 hint: Some("run `orc leave --force` on it, and join again".to_owned()),
             });
         }
-        if self.is_led_by_other_release() {
+        if self.lacks_only_upgrades() {
             let others = self.names(self.voters().filter(|node| self.has_other_release(*node)));
+            let hint = match self.is_led_by_other_release() {
+                true => {
+                    format!("upgrade the remaining managers, or run the command on one of {others}")
+                }
+                false => "upgrade the remaining managers".to_owned(),
+            };
             return Err(Refusal::Conflict {
-                message: format!("this manager waits for the end of an upgrade, because most voters ({others}) run another release"),
-                hint: Some("containers keep running; upgrade the remaining managers, or run the command on one of those voters".to_owned()),
+                message: format!(
+                    "this manager waits for the end of an upgrade, because it needs voters with another release ({others})"
+                ),
+                hint: Some(format!("containers keep running; {hint}")),
             });
         }
         let silent = failed
@@ -332,6 +351,26 @@ mod tests {
             "vvVVV",
             "no quorum, n3, n4 and n5 are silent since 14:02 UTC",
         );
+    }
+
+    #[test]
+    fn an_upgrade_is_advised_instead_of_a_recovery_whenever_it_restores_the_quorum() {
+        for (letters, is_advised) in [
+            ("vv", true),
+            ("vvV", true),
+            ("vvv", false),
+            ("vvVVV", false),
+        ] {
+            let mut group = group(letters);
+            let fault = ManagerFault::EarlierRelease.text().to_owned();
+            group.problems.insert(NodeId(2), fault);
+            let advice = text(group.check_quorum());
+            assert_eq!(
+                advice.contains("upgrade"),
+                is_advised,
+                "{letters}: {advice}"
+            );
+        }
     }
 
     #[test]

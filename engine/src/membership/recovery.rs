@@ -117,8 +117,8 @@ impl MembershipService {
             let hint = format!("run `orc join {address}`");
             return Err(Refused::new("it was recovered on another node", &hint));
         }
-        if view.is_led_by_other_release() {
-            let reason = "most managers respond, and run another release".to_owned();
+        if view.lacks_only_upgrades() {
+            let reason = "most managers respond, but not all of them run this release".to_owned();
             return Err(Refused::new(reason, "finish the upgrade instead"));
         }
         let changed_at = state.newest().await?.changed_at;
