@@ -24,6 +24,8 @@ const HEADER: Bytes = b"";
 /// An open file.
 pub(super) struct DataFile {
     pub(super) path: PathBuf,
+    /// The format that the next write declares.
+    pub(super) format: u64,
     cipher: Cipher,
     /// `None` after a failed write, because redb must then open the file again. The file is dropped first, see [`Backend`].
     open: Option<(Arc<File>, Database)>,
@@ -34,6 +36,7 @@ impl DataFile {
     pub(super) fn open(path: PathBuf, cipher: Cipher) -> Result<Self, DiskError> {
         let mut file = Self {
             path,
+            format: super::FORMAT,
             cipher,
             open: None,
         };
@@ -71,9 +74,10 @@ impl DataFile {
         let invalid = |_| damaged(&self.path, "its header is invalid");
         let (format, header): (u64, serde_json::Value) =
             serde_json::from_slice(&header).map_err(invalid)?;
-        if format != super::FORMAT {
+        if ![super::FORMAT, super::MIGRATING_FORMAT].contains(&format) {
             return Err(DiskError::OtherFormat { found: format });
         }
+        self.format = format;
         Ok(Some((
             serde_json::from_value(header).map_err(invalid)?,
             reader,
@@ -86,7 +90,7 @@ impl DataFile {
         header: &impl Serialize,
         change: impl FnOnce(&mut Writer<'_>) -> redb::Result,
     ) -> Result<(), DiskError> {
-        let cipher = self.cipher.clone();
+        let (cipher, format) = (self.cipher.clone(), self.format);
         let commit = |database: &Database| {
             let transaction = database.begin_write()?;
             let mut writer = Writer {
@@ -94,7 +98,7 @@ impl DataFile {
                 cipher,
             };
             change(&mut writer)?;
-            writer.put(HEADER, api::convert::to_json(&(super::FORMAT, header)))?;
+            writer.put(HEADER, api::convert::to_json(&(format, header)))?;
             drop(writer);
             Ok(transaction.commit()?)
         };

@@ -21,6 +21,20 @@ fn state(directory: &Path) -> State {
     open(directory).1.newest_state(NOW).expect("a whole log")
 }
 
+/// Checks that the previous release refuses the files if, and only if, they have something that it cannot read.
+fn check_downgrade(directory: &Path) {
+    let (disk, stored) = Disk::open(directory, None).expect("intact files");
+    let is_old = |entry: &LogEntry| {
+        !matches!(
+            Content::of(&entry.data),
+            Content::Changes(_) | Content::Migration(_)
+        )
+    };
+    if stored.snapshot.rows.are_old().expect("a known release") {
+        assert_eq!(disk.log.format == FORMAT, stored.entries.iter().all(is_old));
+    }
+}
+
 /// Runs a manager until it has made this many commits. Returns whether it has become idle before.
 fn run(directory: &Path, mut commits: u32) -> bool {
     let (mut disk, mut core) = open(directory);
@@ -73,6 +87,7 @@ fn each_recorded_machine_keeps_its_state_although_its_migration_is_interrupted()
             let mut commits = 1;
             while !run(&directory, commits) {
                 assert!(state(&directory) == expected, "{name}, {commits} commits");
+                check_downgrade(&directory);
                 commits += 1;
             }
             assert!(commits > 2, "{name}");

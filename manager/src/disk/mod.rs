@@ -19,10 +19,13 @@ use self::file::DataFile;
 pub(crate) use self::file::Reader;
 use self::mark::Mark;
 use crate::cipher::Cipher;
-use crate::core::{LogEntry, Persist, Snapshot, Stored, Vote};
+use crate::core::{Content, LogEntry, Persist, Snapshot, Stored, Vote};
 
 /// Version of everything stored in the files. Raise it whenever this program could misread older ones.
 const FORMAT: u64 = 2;
+/// The format of a log that has a [`Content::Migration`] while the rows are still old. The previous release would open
+/// those rows, and stop its whole cluster at that entry.
+const MIGRATING_FORMAT: u64 = 3;
 const LOG_FILE: &str = "entries.redb";
 const ROWS_FILE: &str = "rows.redb";
 const MARK_FILE: &str = "entries.mark";
@@ -171,6 +174,7 @@ impl Disk {
         // If this commit gets damaged, redb may return to the one before. So the log keeps the entries between them.
         self.header.base = std::mem::replace(&mut self.saved, snapshot.index);
         self.is_log_replaced |= replaces_all;
+        self.log.format = FORMAT;
         Ok(())
     }
 
@@ -178,6 +182,11 @@ impl Disk {
         let mut replaced_from = entries.first().map_or(u64::MAX, |first| first.index);
         if self.is_log_replaced {
             (self.header.base, replaced_from) = (self.saved, 0);
+        }
+        let is_migration =
+            |entry: &LogEntry| matches!(Content::of(&entry.data), Content::Migration(_));
+        if entries.iter().any(is_migration) {
+            self.log.format = MIGRATING_FORMAT;
         }
         self.header.vote = vote;
         self.header.writes += 1;
