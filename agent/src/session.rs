@@ -101,7 +101,7 @@ impl Session {
     ) -> Result<(), Status> {
         let (reports, outgoing) = mpsc::channel(STREAM_PARTS);
         let mut sequence = 1;
-        let (mut answer, mut has_assignments) = (None, false);
+        let mut answer = None;
         let mut provides = self.heartbeats.as_ref().map(|beats| beats.provides.clone());
         let (mut description, mut store) = (self.describe(), self.keeper.store());
         let first = convert::Report {
@@ -130,13 +130,6 @@ impl Session {
                     if answer.is_some_and(|answer| message.acknowledged >= answer) {
                         self.known.send_replace(true);
                     }
-                    // The cluster's version may have risen, so that the state takes more of the description.
-                    if has_assignments && matches!(update, Some(Received::Complete(_))) {
-                        self.routes.mark_changed();
-                        store.mark_changed();
-                        description = NodeDescription::default();
-                    }
-                    has_assignments |= update.is_some();
                     self.assigned(update, notice).await;
                     continue;
                 }

@@ -87,6 +87,7 @@ pub struct State {
     pub(crate) audit_log: Table<u64, crate::access::AuditEntry>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
+    /// Set only while the log of a release before 0.5 is replayed.
     pub(crate) earlier_judge: Option<&'static crate::rollout::progress::EarlierJudge>,
     /// Lookup tables for frequent queries.
     pub(crate) lookup: Index,

@@ -1,7 +1,7 @@
 //! Upgrades: opens the state of an earlier release, and tracks which release all nodes have reached.
 //!
-//! The *cluster version* is the oldest release that a node may run. No rule depends on it, because only the leader runs
-//! rules. A feature that the agents of the previous release cannot handle is refused until the version has risen.
+//! The *cluster version* is the oldest release that a node may run. Only the leader runs rules, so they depend on it only
+//! while an old log is replayed.
 
 use std::fmt;
 

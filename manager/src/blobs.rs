@@ -24,7 +24,6 @@ use crate::limits::{BLOB_GRACE_MS, MAX_BLOBS};
 pub(crate) struct Blobs {
     directory: PathBuf,
     cipher: Arc<Cipher>,
-
     /// Recently stored blobs, by digest. Their service may not be part of the state yet.
     recent: Arc<Mutex<BTreeMap<String, RecentBlob>>>,
 }
@@ -58,7 +57,6 @@ impl Blobs {
         Ok(Self {
             directory,
             cipher: Arc::new(cipher),
-
             recent: Arc::default(),
         })
     }
@@ -279,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_give_nothing_away_once_no_earlier_release_needs_them() {
+    fn names_give_nothing_away() {
         let directory = tempfile::tempdir().unwrap();
         let open =
             || Blobs::open(directory.path().to_owned(), Cipher::new(&[7; 32]).unwrap()).unwrap();

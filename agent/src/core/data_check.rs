@@ -140,7 +140,7 @@ pub(crate) fn is_same(old: &Directory, new: &Directory) -> bool {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckData {
     pub(super) mounts: Vec<DataMount>,
-    /// `None` if the managers record no consent, as during an upgrade from 0.4.
+    /// `None` if the managers record no consent for the service.
     pub(super) orders: Option<cluster::DataCheck>,
     /// Whether the container has run before.
     pub(super) has_run: bool,

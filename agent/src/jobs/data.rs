@@ -34,11 +34,9 @@ impl Work {
             return Err(failed("the service has no writable volume or path"));
         }
         let targets = Vec::from_iter(mounts.iter().map(|mount| mount.target.as_str()));
-        let dumped = match (&order.dump_scope, &order.database) {
-            _ if !is_dump => Vec::new(),
-            (Some(scope), _) => scope.select(&targets),
-            (None, Some(database)) => vec![database.trim_end_matches('/')],
-            (None, None) => targets,
+        let dumped = match is_dump {
+            true => order.dump_scope.select(&targets),
+            false => Vec::new(),
         };
         let mut labels = order.labels.clone();
         if is_dump {
@@ -53,9 +51,6 @@ impl Work {
         } in &mounts
         {
             let is_dumped = dumped.contains(&target.as_str()) && metadata.is_dir();
-            if is_dump && !is_dumped && order.dump_scope.is_none() {
-                continue;
-            }
             // A dump comes from the container, so it has the right data.
             if *lacks_writes && !is_dumped {
                 return Err(self.replaced_mount(target, source));

@@ -15,14 +15,14 @@ use crate::{ApplyStack, Permit, Refusal, ServiceKey, StackName, StackSpec, State
 /// The origin of a spec.
 #[derive(Clone, Copy)]
 pub(crate) enum Deployer<'a> {
-    /// An admin, who gives any permission except for host paths. A user's request counts as one in the log, because the
+    /// An admin, who gives any permission except for host paths. A user's request counts as one when it is applied, because the
     /// stack has received all its permissions by then.
     Admin,
     /// A user, who gives their own permissions and the objects of their other stacks.
     User(&'a User),
     /// A source, which is like an admin unless it is restricted.
     Source(&'a str),
-    /// A container of `orc run` or a job in the log. An admin may mount a host path in it, which the stack does not keep.
+    /// A container of `orc run` or a job. An admin may mount a host path in it, which the stack does not keep.
     OneOff,
     /// An automatic rollback or a restore, which gives nothing.
     Engine,

@@ -1,6 +1,6 @@
 //! Confines the containers of a stack.
 //!
-//! Invariant: from cluster version 0.5, only the specs of tasks and one-offs carry the confinement. Services and
+//! Invariant: only the specs of tasks and one-offs carry the confinement. Services and
 //! revisions describe the Compose file, so they are the same whoever has deployed it.
 
 use std::collections::BTreeSet;

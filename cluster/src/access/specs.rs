@@ -76,7 +76,7 @@ impl State {
                 && self.is_revision(&request.spec)
         });
 
-        // An admin may make the stack privileged before the request arrives in the log.
+        // An admin may make the stack privileged before the request is applied.
         let version = self.stacks.get(&stack).map(|stack| stack.version);
         request.expected.get_or_insert(version.unwrap_or_default());
         Ok(Admitted { unverified, change })

@@ -87,7 +87,7 @@ impl crate::State {
         self.volume_marks.get(name)?.left_by.as_ref()
     }
 
-    /// Changes the marks of a volume. Only a volume that has any gets a row, because earlier releases cannot read it.
+    /// Changes the marks of a volume. Only a volume that has any gets a row.
     pub(crate) fn mark_volume(&mut self, name: &VolumeName, change: impl FnOnce(&mut VolumeMarks)) {
         let old = self.volume_marks.get(name).cloned().unwrap_or_default();
         let mut new = old.clone();

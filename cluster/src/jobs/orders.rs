@@ -121,11 +121,8 @@ pub struct Save {
     pub task: TaskId,
     /// The paths in it whose mounts hold no data.
     pub skipped: BTreeSet<String>,
-    /// The only path that a dump stands for, if that is known. It counts only without `dump_scope`.
-    pub database: Option<String>,
-    /// `None` while a node of 0.3 might have to restore the backup, which cannot have files beside a dump then.
-    #[serde(default)]
-    pub dump_scope: Option<super::DumpScope>,
+    /// The mounts that a dump stands for.
+    pub dump_scope: super::DumpScope,
     /// Whether the service is stopped or starting, so that it counts as failing if it did in the last backup.
     #[serde(default)]
     pub is_health_unknown: bool,

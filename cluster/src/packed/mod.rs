@@ -2,7 +2,7 @@
 //!
 //! Only this module knows those forms. All other code uses the fields.
 //!
-//! Invariant: writing a value that was read gives the same bytes, because managers compare checksums of their rows.
+//! Invariant: writing a value that was read gives the same bytes, because the rows of a state have a checksum.
 
 mod image;
 pub(crate) mod marks;

@@ -33,7 +33,7 @@ pub(crate) struct Watch {
     pub(crate) period_ms: u64,
     /// The rules of the rollout, if the engine supervised it.
     pub(crate) policy: Option<RolloutPolicy>,
-    /// The restarts of containers before a watch of release 0.4. Release 0.5 cannot read a history without this field.
+    /// The restarts of containers before a watch of release 0.4. A client of 0.5 cannot read a history without this field.
     pub(crate) restarts: BTreeMap<TaskId, u32>,
     /// See [`crate::Supervision::AwaitReports`].
     #[serde(default, skip_serializing_if = "Option::is_none")]

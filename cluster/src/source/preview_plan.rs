@@ -5,7 +5,7 @@
 //! directory and build cache. Syncs, rollbacks and suspensions need no second implementation.
 //!
 //! The leader only records the matching branches. The previews are derived from them and from the parent source's
-//! rules, so a new leader reaches the same result. `apply::preview` rejects a spec that still has fixed ports,
+//! rules, so a new leader reaches the same result. `rules::preview` rejects a spec that still has fixed ports,
 //! schedules, backups or foreign hostnames.
 
 use std::collections::BTreeMap;

@@ -333,8 +333,7 @@ impl ServiceSpec {
         }
     }
 
-    /// Returns a container's name without the effect of `--compatibility`. The rules that managers of 0.3 also apply
-    /// must use this name, so that all managers reach the same result.
+    /// Returns a container's name without the effect of `--compatibility`.
     pub(crate) fn standard_name(&self, service: &ServiceKey, slot: u32) -> String {
         match &self.compose.container_name {
             Some(name) => name.clone(),

@@ -64,7 +64,7 @@ impl ManagerFault {
     pub fn text(self) -> &'static str {
         match self {
             Self::DiskFull => "cannot write its log: the disk is full",
-            Self::WrongState => "has another state than most managers, and is fetching theirs",
+            Self::WrongState => "has another state than the leader, and is fetching the leader's",
             Self::LostEntries => "has lost part of its log, and is fetching the state again",
             Self::OlderThanStandby => {
                 "has an older state than its standby; its disk was probably restored from a snapshot"

@@ -21,7 +21,7 @@ use leader::Leader;
 /// Tasks on each node, and replicas in each stack.
 const TASKS_PER_NODE: usize = 10;
 const REPLICAS: usize = 100;
-/// Enough entries for many saves of the rows, and for a comparison of their checksums.
+/// Enough entries for many saves of the rows.
 const ENTRIES: usize = 1_100;
 
 #[tokio::main(worker_threads = 2)]

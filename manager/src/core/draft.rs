@@ -93,10 +93,10 @@ impl ManagerCore {
             let result = (self.rules)(draft, Change { at, kind });
             match origin {
                 Origin::Request(id) => {
-                    let is_repeated = request.is_some_and(|id| draft.has_applied(id));
+                    let has_taken_effect = request.is_some_and(|id| draft.has_applied(id));
                     let reply = result.as_ref().map(|events| Applied {
                         version: draft.index,
-                        changed: is_repeated || !events.is_empty(),
+                        changed: has_taken_effect || !events.is_empty(),
                     });
                     let reply = reply.map_err(|refusal| Failure::Refused(refusal.clone()));
                     results.replies.push((id, reply));
@@ -116,7 +116,7 @@ impl ManagerCore {
         results
     }
 
-    /// Ends the batch whose place in the log a committed entry has. Returns whether this manager has proposed it.
+    /// Ends the pending batch once an entry is committed at its index. Returns whether this manager has proposed it.
     pub(super) fn finish_entry(&mut self, entry: &LogEntry, out: &mut Vec<Output>) -> bool {
         let Some(Awaited::Entry { index, term }) = self.in_flight.as_ref().map(|it| it.awaited)
         else {

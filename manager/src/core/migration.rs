@@ -8,10 +8,15 @@
 //! managers have saved other parts of the log and could get another result, so they take the leader's.
 
 use cluster::rows::{Rows, RowsError};
-use cluster::{State, Timestamp};
+use cluster::{ClusterVersion, State, Timestamp};
 
 use super::stored::Content;
 use super::{LogEntry, ManagerCore, Output};
+
+const _: () = assert!(
+    matches!(ClusterVersion::PREVIOUS, ClusterVersion(0, 5)),
+    "the log of release 0.6 has rows, which `migrate` must add to the saved ones"
+);
 
 impl ManagerCore {
     /// Returns whether the data still has the format of an earlier release.

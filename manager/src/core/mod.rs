@@ -112,7 +112,6 @@ impl ManagerCore {
             next_check: None,
             decide_after: None,
             wake_at: None,
-
             new_clock: None,
             is_superseded: false,
             stopped: false,

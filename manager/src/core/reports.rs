@@ -1,9 +1,9 @@
 //! Decides which parts of the agents' reports reach the state.
 //!
 //! No decision needs PIDs or the log of health checks, so the leader keeps them in memory. The next leader
-//! gets them again, because a session begins with the statuses in the log, and the agent reports all differences.
+//! gets them again, because a session begins with the stored statuses, and the agent reports all differences.
 //!
-//! Reports that only repeat what the state already says are left out too. The log does contain a task's error message
+//! Reports that only repeat what the state already says are left out too. The state does contain a task's error message
 //! and the output of the health check that made a task unhealthy, each truncated to 4 KiB. Scheduler decisions quote
 //! these texts, and an `orc up` that waits on a follower must be able to show them.
 

@@ -109,7 +109,6 @@ impl Life {
             promised: BTreeMap::new(),
         };
         life.driver.vault = Some(Vault::default());
-        // A target is refused until the leader has committed the cluster version.
         life.wait("the cluster is complete", |state| state.nodes.len() == 2)?;
         life.vault().now = life.world.now.plus_ms(24 * HOUR_MS);
         let target = crate::jobs::toggle_target(life.world.leader_state()?);

@@ -1,7 +1,7 @@
 //! The changes of users, permissions and trusted keys.
 
+mod adopt;
 mod restricted;
 mod rights;
-mod rights_upgrade;
 mod trust;
 mod users;

@@ -44,10 +44,7 @@ impl Runner<'_> {
             let save = Save {
                 task,
                 skipped: spec.targets_without_data(),
-                database: spec
-                    .shared_database_mount()
-                    .map(|mount| mount.target.clone()),
-                dump_scope: Some(dump_scope),
+                dump_scope,
                 is_health_unknown: !state.replica(container).is_proven(runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()

@@ -1,4 +1,4 @@
-//! Gives stacks the rights that users and specs had up to cluster version 0.4.
+//! Gives a stack the confinement that its specs carry.
 
 use std::collections::BTreeSet;
 
