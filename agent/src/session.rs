@@ -66,7 +66,7 @@ impl Session {
         loop {
             let mut connected = false;
             let result = self.run_once(&mut incoming, &mut connected).await;
-            let is_refused = result.as_ref().is_err_and(api::refusal::is_not_a_member);
+            let is_refused = result.as_ref().is_err_and(api::refusal::is_removal);
             refusals = if connected {
                 0
             } else {

@@ -84,14 +84,27 @@ pub fn with_excerpts(status: &Status, excerpts: Option<String>) -> Status {
     with_details(status.code(), status.message(), &details)
 }
 
+/// Marks the refusals of a release in which only the leader refuses the session of an unknown node.
+const LEADER_DECIDES_HEADER: &str = "orc-leader-decides";
+
 /// Returns the error for nodes that were removed from the cluster. Their certificates are still valid.
 #[must_use]
 pub fn not_a_member() -> Status {
-    status(
+    let mut refusal = status(
         Code::PermissionDenied,
         "this node no longer belongs to the cluster",
         Some("run `orc leave --force`, and join again"),
-    )
+    );
+    let mark = tonic::metadata::MetadataValue::from_static("1");
+    refusal.metadata_mut().insert(LEADER_DECIDES_HEADER, mark);
+    refusal
+}
+
+/// Returns whether the status of a session says that the node was removed. Managers of the previous release also refuse
+/// a node that they merely have not heard of.
+#[must_use]
+pub fn is_removal(status: &Status) -> bool {
+    is_not_a_member(status) && status.metadata().contains_key(LEADER_DECIDES_HEADER)
 }
 
 /// Returns whether a status is [`not_a_member`].

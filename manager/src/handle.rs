@@ -97,6 +97,15 @@ impl api::access::Replica for StateHandle {
         self.read(visitor).await
     }
 
+    async fn awaits_upgrade(&self) -> Result<bool, Status> {
+        ask(&self.0, |answer| {
+            Event::Read(Box::new(move |core| {
+                _ = answer.send(core.awaits_migration())
+            }))
+        })
+        .await
+    }
+
     async fn change(&self, kind: ChangeKind) -> Result<(), Status> {
         self.submit(kind).await
     }

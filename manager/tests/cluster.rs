@@ -151,6 +151,7 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let routers = Routers {
+            unknown: Router::new(),
             strangers: Router::new().with(manager.admission_service()),
             workers: Router::new().with(manager.dispatch_service()),
             managers: Router::new(),

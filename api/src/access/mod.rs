@@ -44,6 +44,8 @@ pub trait Replica: Send + Sync {
     /// Calls a function with the state.
     async fn visit(&self, visitor: Box<dyn for<'a> FnOnce(&'a State) + Send>)
     -> Result<(), Status>;
+    /// Returns whether the state gets no updates until an upgrade has gone further.
+    async fn awaits_upgrade(&self) -> Result<bool, Status>;
     /// Changes the state.
     async fn change(&self, kind: ChangeKind) -> Result<(), Status>;
     /// Returns a channel that is marked after each change.
@@ -164,9 +166,9 @@ impl Guard {
         services: &Router,
     ) -> Result<Caller, Status> {
         let found = self.find_caller(credential.clone()).await?;
-        if let Some(caller) = found
-            .ok()
-            .filter(|caller| caller.can(cluster::access::Role::Read, None))
+        if let Ok(caller) = found
+            && caller.can(cluster::access::Role::Read, None)
+            && !self.awaits_upgrade().await?
         {
             return Ok(caller);
         }
@@ -174,9 +176,23 @@ impl Guard {
         let _ = ControlClient::new(services.clone())
             .get_cluster(GetClusterRequest {})
             .await;
+        if self.awaits_upgrade().await? {
+            return Err(crate::refusal::status(
+                tonic::Code::Unavailable,
+                "this manager waits for the end of an upgrade, so it does not know who has access",
+                Some("connect to another manager"),
+            ));
+        }
         self.find_caller(credential.clone())
             .await?
             .map_err(Status::unauthenticated)
+    }
+
+    async fn awaits_upgrade(&self) -> Result<bool, Status> {
+        match &self.replica {
+            Some(replica) => replica.awaits_upgrade().await,
+            None => Ok(false),
+        }
     }
 
     async fn find_caller(&self, credential: Credential) -> Result<Result<Caller, String>, Status> {

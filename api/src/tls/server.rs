@@ -48,6 +48,8 @@ pub struct Routers {
     pub workers: Router,
     /// For managers of the cluster.
     pub managers: Router,
+    /// For nodes that have a certificate, but are not among the [`Members`]. Other services refuse them as removed.
+    pub unknown: Router,
 }
 
 /// The reason why a server cannot start.
@@ -348,7 +350,10 @@ impl Service<http::Request<Body>> for ByRole {
         }
         let (router, client) = match role {
             None => (&mut self.routers.strangers, "a machine outside the cluster"),
-            Some(_) if !is_member => return refuse(not_a_member()),
+            Some(_) if !is_member => match self.routers.unknown.has_service_of(&request) {
+                true => (&mut self.routers.unknown, "an unknown node"),
+                false => return refuse(not_a_member()),
+            },
             Some(Role::Worker) => (&mut self.routers.workers, "a worker"),
             Some(Role::Manager) => (&mut self.routers.managers, "another manager"),
         };

@@ -112,6 +112,7 @@ impl Served {
             Router::new().with(crate::dispatch_server(service))
         };
         let routers = Routers {
+            unknown: Router::new(),
             strangers: router("strangers"),
             workers: router("workers"),
             managers: router("managers"),

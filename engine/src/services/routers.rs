@@ -62,6 +62,7 @@ impl Services {
     pub(super) fn node_routers(&self, uplink: Uplink) -> Routers {
         let node = node_server(self.agent.node_service());
         let mut routers = Routers {
+            unknown: Router::new(),
             strangers: Router::new(),
             workers: Router::new().with(ImageAccess(node.clone())),
             managers: Router::new().with(node).with(api::epoch_server(uplink)),
@@ -72,6 +73,7 @@ impl Services {
                 .on_leader(for_nodes(manager, group))
                 .with_all(&routers.strangers);
             routers.strangers = routers.strangers.with_all(&group.renewal_service());
+            routers.unknown = group.for_unknown_nodes();
             routers.workers = routers.workers.with_all(&for_nodes);
             routers.managers = (routers.managers.with_all(&for_nodes))
                 .with_all(&group.on_leader(self.of_leader()))

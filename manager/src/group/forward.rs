@@ -51,6 +51,25 @@ impl Group {
         services.behind(move |request, local| group.clone().answer_up_to_date(request, local))
     }
 
+    /// Returns the refusals for the sessions of a node that this manager does not know. A refused node removes its
+    /// containers, and any other manager than the leader may have missed that it has joined.
+    #[must_use]
+    pub fn for_unknown_nodes(&self) -> Router {
+        let names = [
+            api::dispatch::dispatch_server::SERVICE_NAME,
+            api::managers::roster_server::SERVICE_NAME,
+        ];
+        names.into_iter().fold(Router::new(), |router, name| {
+            let group = self.clone();
+            router.with_handler(name, move |_| {
+                std::future::ready(Err(match group.leader() == Some(group.node()) {
+                    true => refusal::not_a_member(),
+                    false => failure_status(&Failure::NotLeader),
+                }))
+            })
+        })
+    }
+
     async fn answer_up_to_date(self, request: Request, local: Router) -> Result<Response, Status> {
         let warning = match LOCAL_FUNCTIONS.contains(&request.uri().path()) {
             true => None,

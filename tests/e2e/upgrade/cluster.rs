@@ -140,6 +140,46 @@ fn a_manager_can_go_back_until_most_are_upgraded() {
 
 #[test]
 #[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
+fn a_waiting_manager_knows_neither_who_has_joined_nor_who_has_access() {
+    let cluster = old_cluster("upgrade-and-join", 5);
+    let [n1, n3, n5] = [1, 3, 5].map(|node| cluster.on(node));
+    n1.run("access grant alice read shop").ok();
+    restart(n3, None);
+    await_release(&cluster, 3, CURRENT);
+    n1.run("access revoke alice").ok();
+    n3.run_as("alice", "-p shop ps")
+        .exits(1)
+        .says("waits for the end of an upgrade");
+
+    cluster.join(5, &[]).ok();
+    n1.run("node promote n5").ok();
+    let pinned = "image: orc/demo, command: [demo, sleep], deploy: {placement: {constraints: [node.hostname == n5]}}";
+    n1.compose(&format!("name: late\nservices: {{app: {{{pinned}}}}}"));
+    n1.run("up -d").ok();
+    let before = n5.pids_of("sleep");
+    eventually("the new manager explains its wait", || {
+        n5.run("node ls").stderr.contains("has not received")
+    });
+
+    // Only the waiting manager and the new one answer meanwhile.
+    for node in [1, 2] {
+        cluster.on(node).run("engine stop").ok();
+    }
+    eventually("the new manager has no leader", || {
+        n5.run("volume create probe").code == 1
+    });
+    for node in [1, 2] {
+        cluster.on(node).install(None);
+        cluster.on(node).run("ls");
+    }
+    cluster.becomes_healthy(1, 4);
+    assert_eq!(n5.pids_of("sleep"), before);
+    let log = fs::read_to_string(n5.data().join("engine.log")).expect("a log");
+    assert!(!log.contains("no longer belongs"), "{log}");
+}
+
+#[test]
+#[ignore = "run by tests/upgrade/run.sh, which builds the releases"]
 fn nodes_before_the_previous_release_are_refused() {
     let cluster = Cluster::machines("upgrade-too-old", 3);
     let [n1, n2, n3] = [1, 2, 3].map(|node| cluster.on(node));

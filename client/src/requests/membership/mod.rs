@@ -183,6 +183,12 @@ impl Client {
         let reply = self.control.get_cluster(GetClusterRequest {}).await;
         let reply = reply.map_err(|status| refusal("cannot show the cluster", &status))?;
         let json = self.unpack(reply).cluster_json;
+        if json.is_empty() && self.site.is_node() {
+            let hint = "run the command on another manager; during an upgrade, this lasts until most voters run this release";
+            return Err(
+                Failure::new("this manager has not received the cluster's state yet").hint(hint),
+            );
+        }
         if json.is_empty() {
             return Err(
                 Failure::new("this machine does not belong to a cluster").hint(
