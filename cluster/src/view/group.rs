@@ -169,8 +169,13 @@ impl GroupView {
             true => self.has_other_release(*node),
             false => !self.has_other_release(*node) && !self.silent.contains_key(node),
         };
-        members().find(|node| self.has_other_release(*node))?;
-        let (upgraded, others): (Vec<_>, Vec<_>) = members().partition(is_upgraded);
+        if self.recovered_at.is_some() || !members().any(|node| self.has_other_release(node)) {
+            return None;
+        }
+        // The release of a silent manager is unknown.
+        let known = members()
+            .filter(|node| self.has_other_release(*node) || !self.silent.contains_key(node));
+        let (upgraded, others): (Vec<_>, Vec<_>) = known.partition(is_upgraded);
         let votes = self.voters().filter(is_upgraded).count();
         let (upgraded, others) = (self.names(upgraded), self.names(others));
         Some(
@@ -247,14 +252,12 @@ impl GroupView {
         if self.lacks_only_upgrades() {
             let others = self.names(self.voters().filter(|node| self.has_other_release(*node)));
             let hint = match self.is_led_by_other_release() {
-                true => {
-                    format!("upgrade the remaining managers, or run the command on one of {others}")
-                }
-                false => "upgrade the remaining managers".to_owned(),
+                true => "upgrade the remaining managers, or run the command on the leader",
+                false => "upgrade the remaining managers",
             };
             return Err(Refusal::Conflict {
                 message: format!(
-                    "this manager waits for the end of an upgrade, because it needs voters with another release ({others})"
+                    "this manager waits for the end of an upgrade: it runs another release than {others}"
                 ),
                 hint: Some(format!("containers keep running; {hint}")),
             });

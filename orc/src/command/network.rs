@@ -118,6 +118,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             ..
         } => {
             let mut networks = client.resources().await?.networks;
+            client.warn_if_stale(output);
             networks.retain(|view| resource::passes(filter, &as_resource(view)));
             list(&networks, *quiet, format, output)
         }

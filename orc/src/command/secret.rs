@@ -105,6 +105,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         Command::Ls { quiet, format } => {
             let files = client.resources().await?.files;
+            client.warn_if_stale(output);
             list(&files, kind, *quiet, format, output)
         }
         Command::Rm { names } => {

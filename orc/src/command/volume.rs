@@ -116,6 +116,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             format,
         } => {
             let mut resources = client.resources().await?;
+            client.warn_if_stale(output);
             if *paths {
                 let (table, objects) = list::paths(&resources, client.data_dir(), |_| true);
                 return format.listing(&objects, &table, output);

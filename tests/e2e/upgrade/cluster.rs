@@ -172,7 +172,7 @@ fn a_waiting_manager_knows_neither_who_has_joined_nor_who_has_access() {
         cluster.on(node).install(None);
         cluster.on(node).run("ls");
     }
-    cluster.becomes_healthy(1, 4);
+    cluster.becomes_healthy(1, 3);
     assert_eq!(n5.pids_of("sleep"), before);
     let log = fs::read_to_string(n5.data().join("engine.log")).expect("a log");
     assert!(!log.contains("no longer belongs"), "{log}");
