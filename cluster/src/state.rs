@@ -42,9 +42,9 @@ pub struct State {
     pub(crate) detection: crate::membership::detection::Detection,
     /// The labels that tokens give to their nodes, by the id of the token.
     pub token_labels: Table<String, BTreeMap<String, String>>,
-    /// The ids of the latest requests that had an effect, by the version that they led to. See
+    /// The ids of the latest requests that had an effect, each with the version that it led to. See
     /// [`crate::ChangeKind::Once`].
-    pub requests: Table<Version, u64>,
+    pub requests: Table<u64, Version>,
     /// The nodes of the cluster.
     pub nodes: Table<NodeId, Node>,
     /// The disks of the nodes that have something to report.

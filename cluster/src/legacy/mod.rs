@@ -71,7 +71,9 @@ fn read_rows(rows: &Rows) -> Result<State, RowsError> {
     state.cluster_version = rows.release()?;
     if let Some(row) = rows.get(br#""cluster""#) {
         let ids = serde_json::from_slice::<Cluster>(row)?.managers.requests;
-        state.requests.extend((0..).map(Version).zip(ids));
+        state
+            .requests
+            .extend(ids.into_iter().zip((0..).map(Version)));
     }
     Ok(state)
 }

@@ -119,6 +119,6 @@ impl State {
     /// Returns whether the request with this id has had its effect already.
     #[must_use]
     pub fn has_applied(&self, request: u64) -> bool {
-        self.requests.values().any(|id| *id == request)
+        self.requests.contains_key(&request)
     }
 }

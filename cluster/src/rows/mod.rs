@@ -150,7 +150,7 @@ enum Key {
     Detection,
     Rights(StackName),
     VolumeMarks(VolumeName),
-    Request(Version),
+    Request(u64),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -163,7 +163,7 @@ impl Reader<'_> {
             Key::VolumeMarks(name) => state.volume_marks.read(name, value)?,
             Key::Certificate(host) => state.certificates.read(host, value)?,
             Key::TokenLabels(id) => state.token_labels.read(id, value)?,
-            Key::Request(version) => state.requests.read(version, value)?,
+            Key::Request(id) => state.requests.read(id, value)?,
             Key::User(name) => state.users.read(name, value)?,
             Key::Rights(name) => state.rights.read(name, value)?,
             Key::Login(hash) => state.logins.read(hash, value)?,

@@ -15,12 +15,14 @@ impl Step<'_> {
             return;
         }
         let requests = &mut self.state.requests;
-        if requests.len() >= REMEMBERED_REQUESTS
-            && let Some(oldest) = requests.keys().next().copied()
-        {
-            requests.remove(&oldest);
+        requests.insert(id, self.version);
+        // Finding the oldest one reads all of them, so many go at once.
+        if requests.len() > REMEMBERED_REQUESTS + REMEMBERED_REQUESTS / 4 {
+            let mut versions = Vec::from_iter(requests.values().copied());
+            let (_, oldest_kept, _) =
+                versions.select_nth_unstable(requests.len() - REMEMBERED_REQUESTS);
+            requests.retain(|_, version| version >= oldest_kept);
         }
-        requests.insert(self.version, id);
     }
 
     pub(crate) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {
