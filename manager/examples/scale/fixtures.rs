@@ -42,6 +42,7 @@ pub(crate) fn description(node: NodeId) -> NodeDescription {
         name: format!("n{}", node.0 - MANAGER.0),
         cpu_nanos: 16_000_000_000,
         memory_bytes: 64 << 30,
+        program: env!("CARGO_PKG_VERSION").to_owned(),
         os: "linux".to_owned(),
         architecture: "amd64".to_owned(),
         addresses: vec![address.into()],
@@ -54,7 +55,9 @@ pub(crate) fn description(node: NodeId) -> NodeDescription {
 
 /// Returns a stack with one network and one service.
 pub(crate) fn stack(name: &str, replicas: usize) -> ApplyStack {
-    let deploy = json!({"resources": {"reservations": {"cpus": 0.1}}});
+    // The watches of earlier stacks would end during the later measurements.
+    let deploy =
+        json!({"resources": {"reservations": {"cpus": 0.1}}, "update_config": {"monitor": "1ms"}});
     let web = json!({"image": "orc/demo", "scale": replicas, "deploy": deploy});
     let project = from_value(json!({"name": name, "services": {"web": web}})).unwrap();
     ApplyStack::new(StackSpec::from_project(&project, &FileDigests::default()).unwrap())
