@@ -126,6 +126,8 @@ fn slots_of<'a>(state: &'a State, key: &ServiceKey, service: &Service) -> BTreeM
     for slot in slots.values_mut() {
         slot.outdated.sort_by_key(|task| {
             (
+                // The last status of a lost task still says that it is ready.
+                !(task.is_ready() && state.is_up(task.node)),
                 !task.is_ready(),
                 !has_started(task),
                 task.created_at,

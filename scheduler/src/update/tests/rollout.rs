@@ -121,6 +121,29 @@ fn a_successor_on_a_lost_node_is_created_again() {
 }
 
 #[test]
+fn a_new_version_does_not_stop_the_replacement_of_a_lost_task() {
+    let deploy = json!({"update_config": {"order": "start-first"}});
+    let mut bench = Bench::with_nodes(2);
+    bench.up(web("old", 1, &deploy)).unwrap();
+    bench.converge();
+    let node = task(&bench, 1, "old").node;
+    let version = bench.state.nodes[&node].version;
+    bench.apply(ChangeKind::NodeDown { node, version }).unwrap();
+    let replacement = (0..5).find_map(|_| {
+        advance_clock(&mut bench, 1);
+        bench.decide();
+        perform_work(&mut bench);
+        let mut others = bench.state.tasks.values().filter(|task| task.node != node);
+        others.find(|task| task.is_ready()).map(|task| task.id)
+    });
+    assert_eq!(bench.state.tasks.len(), 2);
+
+    bench.up(web("new", 1, &deploy)).unwrap();
+    bench.decide();
+    assert!(bench.state.tasks[&replacement.unwrap()].is_ready());
+}
+
+#[test]
 fn an_unready_task_of_an_earlier_update_delays_the_next_one() {
     let deploy = json!({"update_config": {"delay": "0s"}});
     let mut bench = updated(2, &deploy);
