@@ -84,8 +84,8 @@ pub fn with_excerpts(status: &Status, excerpts: Option<String>) -> Status {
     with_details(status.code(), status.message(), &details)
 }
 
-/// Marks the refusals of a release in which only the leader refuses the session of an unknown node.
-const LEADER_DECIDES_HEADER: &str = "orc-leader-decides";
+/// Marks the refusals of a release whose managers catch up with the leader before they refuse a session.
+const CHECKED_HEADER: &str = "orc-checked";
 
 /// Returns the error for nodes that were removed from the cluster. Their certificates are still valid.
 #[must_use]
@@ -96,7 +96,7 @@ pub fn not_a_member() -> Status {
         Some("run `orc leave --force`, and join again"),
     );
     let mark = tonic::metadata::MetadataValue::from_static("1");
-    refusal.metadata_mut().insert(LEADER_DECIDES_HEADER, mark);
+    refusal.metadata_mut().insert(CHECKED_HEADER, mark);
     refusal
 }
 
@@ -104,7 +104,7 @@ pub fn not_a_member() -> Status {
 /// a node that they merely have not heard of.
 #[must_use]
 pub fn is_removal(status: &Status) -> bool {
-    is_not_a_member(status) && status.metadata().contains_key(LEADER_DECIDES_HEADER)
+    is_not_a_member(status) && status.metadata().contains_key(CHECKED_HEADER)
 }
 
 /// Returns whether a status is [`not_a_member`].

@@ -52,7 +52,7 @@ impl Group {
     }
 
     /// Returns the refusals for the sessions of a node that this manager does not know. A refused node removes its
-    /// containers, and any other manager than the leader may have missed that it has joined.
+    /// containers, so the manager first makes sure that it has not merely missed the node's arrival.
     #[must_use]
     pub fn for_unknown_nodes(&self) -> Router {
         let names = [
@@ -61,13 +61,19 @@ impl Group {
         ];
         names.into_iter().fold(Router::new(), |router, name| {
             let group = self.clone();
-            router.with_handler(name, move |_| {
-                std::future::ready(Err(match group.leader() == Some(group.node()) {
-                    true => refusal::not_a_member(),
-                    false => failure_status(&Failure::NotLeader),
-                }))
-            })
+            router.with_handler(name, move |request| group.clone().refuse_unknown(request))
         })
+    }
+
+    async fn refuse_unknown(self, request: Request) -> Result<Response, Status> {
+        let node = request.extensions().get::<Peer>().map(|peer| peer.node);
+        let is_current = self.catch_up().await.is_none();
+        let is_member =
+            move |state: &cluster::State| node.is_some_and(|node| state.nodes.contains_key(&node));
+        match is_current && !crate::ask::read(&self.0.events, is_member).await? {
+            true => Err(refusal::not_a_member()),
+            false => Err(failure_status(&Failure::NotLeader)),
+        }
     }
 
     async fn answer_up_to_date(self, request: Request, local: Router) -> Result<Response, Status> {
