@@ -63,7 +63,7 @@ fn a_service_that_crashes_after_seconds_fails_the_test_and_the_restore() {
     in_box(&machine, "echo >/data/poison");
     machine.run("job run box/backup").ok();
     in_box(&machine, "mv /data/poison /data/harmless");
-    machine.run("backup verify").exits(1).says("exited (1)");
+    machine.run("backup verify").exits(1).says("`box` exited");
     machine
         .run("backup restore box")
         .exits(1)
