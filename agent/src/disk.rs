@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::node::{DataDisk, DiskUsageReply};
 use host_ops::file::disk_usage;
 use host_ops::mounts::mount_point;
+use images::volume::TRASH;
 use runtime::MountSource;
 use rustix::fs::StatVfsMountFlags;
 use tonic::Status;
@@ -45,7 +46,7 @@ impl Space {
     /// Returns whether less is free than both a percentage and a number of bytes. The percentage alone would be too
     /// strict for a large disk. A file counts as 16 KiB.
     fn is_below(self, (percent, bytes): (u64, u64)) -> bool {
-        self.free_bytes < (self.bytes / 100 * percent).min(bytes)
+        self.free_bytes < self.threshold((percent, bytes))
             || self.free_inodes < (self.inodes / 100 * percent).min(bytes >> 14)
     }
 
@@ -66,6 +67,15 @@ impl Space {
                 api::size_text(self.free_bytes)
             ),
         })
+    }
+
+    /// Returns the bytes that the trash leaves free beyond those of a nearly full disk.
+    pub(crate) fn trash_margin(self) -> u64 {
+        self.threshold(ROOMY_DISK) - self.threshold(FULL_DISK)
+    }
+
+    fn threshold(self, (percent, bytes): (u64, u64)) -> u64 {
+        (self.bytes / 100 * percent).min(bytes)
     }
 
     /// Returns the least time in which containers could fill the disk.
@@ -142,7 +152,9 @@ pub(crate) fn largest(data_dir: &Path) -> BTreeMap<String, u64> {
             .flatten()
         {
             let name = entry.file_name().to_string_lossy().into_owned();
-            *sizes.entry(name).or_default() += disk_usage(&entry.path());
+            if name != TRASH {
+                *sizes.entry(name).or_default() += disk_usage(&entry.path());
+            }
         }
     }
     let mut sizes = Vec::from_iter(sizes);
@@ -174,7 +186,8 @@ fn add_up(node: &NodeService, data_disks: Vec<DataDisk>) -> Result<DiskUsageRepl
     let volumes = std::fs::read_dir(data.join("volumes"))
         .into_iter()
         .flatten()
-        .flatten();
+        .flatten()
+        .filter(|own| own.file_name() != TRASH);
     let volumes = Vec::from_iter(volumes.map(|own| {
         (
             own.file_name().to_string_lossy().into_owned(),
@@ -186,6 +199,7 @@ fn add_up(node: &NodeService, data_disks: Vec<DataDisk>) -> Result<DiskUsageRepl
         images: size("images").saturating_sub(in_images),
         volumes: volumes.iter().map(|(_, bytes)| bytes).sum(),
         each_volume: volumes.into_iter().collect(),
+        trash: crate::trash::bytes(&node.volumes),
         containers: size("snapshots"),
         // The other files of a container are tiny.
         logs: size("containers") + size("logs") + size("build/logs"),

@@ -169,7 +169,8 @@ impl Tools {
             Action::CheckData(check) => self.check_data(*check).await,
             Action::RecordData(request) => Ok(self.record_data(request).await),
             Action::CheckOut(request) => self.check_out(*request).await,
-            Action::RemoveVolume(name) => self.remove_volume(name).await,
+            Action::RemoveVolume(name) => self.remove_volume(name, None).await,
+            Action::TrashVolume(name, owner) => self.remove_volume(name, Some(owner)).await,
             Action::CreateNetns(task, hostname, users) => {
                 self.create_netns(&task.to_string(), &hostname, users).await
             }

@@ -59,6 +59,7 @@ mod session;
 mod settings;
 mod signatures;
 mod store;
+mod trash;
 mod turns;
 
 use std::collections::BTreeMap;

@@ -206,6 +206,8 @@ pub(crate) const ROOMY_DISK: (u64, u64) = (7, 3 << 30);
 pub(crate) const DISK_CHECK: Duration = Duration::from_secs(2);
 /// The same on a single machine, which should be able to rest.
 pub(crate) const SINGLE_DISK_CHECK: Duration = Duration::from_secs(60);
+/// The time between two searches for expired entries in the trash.
+pub(crate) const TRASH_CHECK: Duration = Duration::from_secs(600);
 /// The bytes and inodes that containers are assumed to use up per second at most. A single machine measures its disk
 /// before they could have filled it.
 pub(crate) const FASTEST_FILLING: (u64, u64) = (1 << 30, 50_000);

@@ -283,7 +283,7 @@ pub enum ResourceAction {
     CreateVolume(Box<VolumeSpec>),
     /// `orc network rm`. Refused while a service uses the network.
     RemoveNetwork(NetworkName),
-    /// `orc volume rm`. Refused while a service uses the volume.
+    /// `orc volume rm`. Refused while a container or another stack uses the volume.
     RemoveVolume(VolumeName),
     /// `orc secret create`. The content must be stored already.
     CreateFile {

@@ -131,6 +131,13 @@ impl State {
         self.cluster_version < release
     }
 
+    /// Returns whether a node would keep a removed volume in its trash. Release 0.5 has none, and a full disk has no room.
+    #[must_use]
+    pub fn has_trash(&self, node: crate::NodeId) -> bool {
+        let is_full = self.stores.get(&node).is_some_and(|store| store.is_full);
+        !self.predates(ClusterVersion(0, 6)) && !is_full
+    }
+
     /// Returns the version that all nodes support, if the cluster has not reached it. Nodes that are down count, because
     /// they may return.
     #[must_use]

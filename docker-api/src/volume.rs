@@ -222,13 +222,12 @@ pub(crate) async fn prune(call: Call) -> Answer {
         let selected = call.volumes(&view).filter(is_selected);
         Vec::from_iter(selected.map(|volume| volume.spec.clone()))
     };
-    let (mut deleted, mut bytes) = (Vec::new(), 0);
+    let mut deleted = Vec::new();
     for volume in unused {
-        let size = size(&call, &volume).await;
         if call.remove_volume(&volume.name).await.is_ok() {
             deleted.push(volume.name);
-            bytes += size;
         }
     }
-    ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": bytes}))
+    // The files are in the trash, which frees their space only when something needs it.
+    ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": 0}))
 }

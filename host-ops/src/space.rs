@@ -72,11 +72,11 @@ pub fn refuses_new_files(directory: &Path) -> bool {
         .is_err_and(|error| is_exhausted(&error))
 }
 
-/// Moves a directory into `trash`, so that a crash during its deletion leaves no part of it under its name. Returns its
+/// Moves a directory into `parent`, so that a crash during its deletion leaves no part of it under its name. Returns its
 /// new path, whose name begins with `prefix`. If the disk has no room for that name, the directory is deleted in place.
-pub fn move_to_trash(directory: &Path, trash: &Path, prefix: &str) -> io::Result<PathBuf> {
+pub fn set_aside(directory: &Path, parent: &Path, prefix: &str) -> io::Result<PathBuf> {
     let random = u64::from_ne_bytes(crate::random::bytes()?);
-    let target = trash.join(format!("{prefix}{random:016x}"));
+    let target = parent.join(format!("{prefix}{random:016x}"));
     match fs::rename(directory, &target) {
         Err(error) if is_exhausted(&error) => fs::remove_dir_all(directory)?,
         moved => moved?,

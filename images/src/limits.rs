@@ -121,3 +121,12 @@ pub const LISTING_BYTES: u64 = 256 << 20;
 pub const SPARSE_PARTS: usize = 30_000;
 /// The time that `cosign` gets to check an image with one key.
 pub const COSIGN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Milliseconds for which the trash keeps an entry.
+pub const TRASH_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Number of entries in the trash.
+pub const TRASH_ENTRIES: usize = 5_000;
+/// The trash takes at most the size of its disk divided by this number ...
+pub const TRASH_DISK_SHARE: u64 = 10;
+/// ... not counting this many of its largest entries.
+pub const TRASH_LARGE_ENTRIES: usize = 10;

@@ -25,6 +25,7 @@ mod mirror;
 mod receive;
 mod replace;
 mod send;
+mod trash;
 mod unpack;
 mod walk;
 
@@ -36,6 +37,7 @@ pub use mirror::{Mirror, Permit};
 pub use receive::Incoming;
 pub use replace::{Kept, Receipt, Replacement, Reversal, create_empty};
 pub use send::{Sender, export};
+pub use trash::{Entry, Note, Owner, TRASH};
 
 /// All named volumes of an engine. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -168,7 +170,7 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Removes a volume and its content. Returns `false` if it does not exist. The caller must know that no
+    /// Removes a volume and its content for good. Returns `false` if it does not exist. The caller must know that no
     /// container uses it.
     ///
     /// # Errors
@@ -178,8 +180,8 @@ impl Volumes {
         let data = dir.join(DATA);
         // Unmount first, so that only the volume is deleted, and not the content of a mounted device.
         device::detach(&data).map_err(Error::file("cannot unmount", &data))?;
-        match host_ops::space::move_to_trash(&dir, &self.dir, REMOVED_PREFIX) {
-            Ok(trash) => delete(&trash).map(|()| true),
+        match host_ops::space::set_aside(&dir, &self.dir, REMOVED_PREFIX) {
+            Ok(removed) => delete(&removed).map(|()| true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(Error::file("cannot remove", &dir)(error)),
         }

@@ -11,7 +11,8 @@ use crate::command::{
     df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
     image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
     node, notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret,
-    server, stats, status, top, trust, ui, unshare, up, version, volume, volumes, wait, watch, why,
+    server, stats, status, top, trash, trust, ui, unshare, up, version, volume, volumes, wait,
+    watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -19,7 +20,7 @@ use crate::help;
 use crate::lazy::Lazy;
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 20] = [
+const ASK_FIRST: [&str; 17] = [
     "backup restore",
     "backup rm",
     "backup target rm",
@@ -27,7 +28,6 @@ const ASK_FIRST: [&str; 20] = [
     "docker link",
     "git rm",
     "image prune",
-    "import docker",
     "leave",
     "network prune",
     "node rm",
@@ -37,9 +37,7 @@ const ASK_FIRST: [&str; 20] = [
     "secret rm",
     "server setup",
     "volume forget",
-    "volume import",
     "volume prune",
-    "volume rm",
 ];
 
 /// Run Compose files without Docker
@@ -234,6 +232,9 @@ pub(crate) enum Command {
     /// Manage all volumes of this machine or cluster
     #[command(subcommand)]
     Volume(volume::Command),
+    /// Restore or purge deleted volumes
+    #[command(subcommand)]
+    Trash(trash::Command),
     /// Serve the web dashboard
     Ui(ui::Args),
     /// Check a Compose file or a running stack for security risks

@@ -193,11 +193,18 @@ fn each_command_that_destroys_something_shows_yes_in_its_short_help() {
         "notify rm",
         "trust rm",
     ];
+    let uses_trash = [
+        "import docker",
+        "trash restore",
+        "volume import",
+        "volume rm",
+    ];
     for leaf in leaves() {
         let verbs = ["forget", "leave", "prune", "recover", "restore", "rm"];
         let replaces_data = leaf.flag("replace").is_some();
         if (verbs.contains(&leaf.verb()) || replaces_data)
             && !harmless.contains(&leaf.name.as_str())
+            && !uses_trash.contains(&leaf.name.as_str())
         {
             let help = leaf.command.clone().render_help().to_string();
             assert!(help.contains("-y, --yes"), "{}", leaf.name);

@@ -6,7 +6,7 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 use crate::cli::Command;
 use crate::command::{
     access, backup, cluster, context, docker, engine, git, image, import, job, network, node,
-    notify, route, secret, server, trust, volume,
+    notify, route, secret, server, trash, trust, volume,
 };
 
 /// The effect of a command.
@@ -117,7 +117,7 @@ describe! {
         groups: Access(access::Command), Backup(backup::Command), Job(job::Command),
             Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
-            Notify(notify::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trust(trust::Command), Volume(volume::Command);
+            Notify(notify::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trash(trash::Command), Trust(trust::Command), Volume(volume::Command);
     }
     access::Command {
         [Grant, Revoke, Unconfine] => Changes;
@@ -202,6 +202,10 @@ describe! {
     }
     secret::Command {
         [Create, Rm, Update] => Changes;
+        [Ls] => Reads;
+    }
+    trash::Command {
+        [Purge, Restore] => Changes;
         [Ls] => Reads;
     }
     volume::Command {

@@ -51,12 +51,7 @@ fn a_terminal_gets_a_question_and_a_script_does_not() {
         .run(&format!("git add --name site {}", server.url))
         .ok();
     for (line, question) in [
-        ("volume rm a b", "Delete all data in `a`, `b`?"),
-        (
-            "volume prune --all",
-            "Delete all data in `a`, `b`, `c`, `d`?",
-        ),
-        ("volume import --replace a files.tar", "Replace all files"),
+        ("volume prune --all", "Remove `a`, `b`, `c`, `d`?"),
         ("volume forget a", "without the data in `a`"),
         ("network prune", "Remove all networks"),
         ("image prune --all", "Remove all unused images"),
@@ -69,13 +64,15 @@ fn a_terminal_gets_a_question_and_a_script_does_not() {
     assert_eq!(machine.run("secret list -q").ok(), "key");
     machine.run("git list").exits(0).says("site");
 
-    answering(&machine, "volume rm a", "y")
-        .exits(0)
-        .says("[y/N]");
-    answering(&machine, "volume rm b -y", "n")
+    answering(&machine, "volume rm a b c", "n")
         .exits(0)
         .never_says("[y/N]");
-    machine.run("volume rm c").ok();
+    answering(&machine, "secret rm key", "y")
+        .exits(0)
+        .says("[y/N]");
+    answering(&machine, "network prune -y", "n")
+        .exits(0)
+        .never_says("[y/N]");
     machine.run("volume prune --all").exits(1).says("`--yes`");
     assert_eq!(machine.run("volume ls -q").ok(), "d");
     machine.run("volume prune --all -y").ok();

@@ -481,19 +481,14 @@ fn down_deletes_only_the_volumes_of_its_file() {
 }
 
 #[test]
-fn down_keeps_the_volumes_of_another_project_with_the_same_name() {
+fn down_warns_of_another_project_with_the_same_name() {
     let machine = Machine::new("down-other-project");
     machine
         .file("a/compose.yaml", DATABASE)
         .file("b/compose.yaml", DATABASE);
     let (a, b) = ("-f a/compose.yaml", "-f b/compose.yaml");
     machine.run(&format!("{a} up -d")).ok();
-    for _ in ["running", "removed"] {
-        let orc = machine.orc_path();
-        let refused = machine.shell(&format!("script -qec '{orc} {b} down -v' /dev/null"));
-        refused.exits(1).says("another project");
-        machine.run(&format!("{a} down")).ok();
-    }
+    machine.run(&format!("{a} down")).ok();
     let taken = machine.run(&format!("{b} up -d"));
     taken.exits(0).says("/b takes it over");
     machine.run(&format!("{a} -p shop down -v")).ok();

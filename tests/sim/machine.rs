@@ -224,7 +224,7 @@ impl Machine {
             Action::IdentifyVolume { name } => {
                 Outcome::VolumeId(self.volumes.get(name).map(|volume| volume.id.clone()))
             }
-            Action::RemoveVolume(name) => {
+            Action::RemoveVolume(name) | Action::TrashVolume(name, _) => {
                 self.volumes.remove(name);
                 self.markers.remove(&volume_path(name));
                 Outcome::Done

@@ -159,7 +159,7 @@ pub(crate) fn corrupt_state(state: &State, sabotage: Option<Sabotage>) -> Cow<'_
 pub(crate) fn skipped_action(action: &Action, sabotage: Option<Sabotage>) -> Option<Outcome> {
     matches!(
         (action, sabotage),
-        (Action::RemoveVolume(_), Some(Sabotage::KeptVolumes))
+        (Action::TrashVolume(..), Some(Sabotage::KeptVolumes))
     )
     .then_some(Outcome::Done)
 }

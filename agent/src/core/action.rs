@@ -155,6 +155,8 @@ pub enum Action {
     CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
     RemoveVolume(String),
+    /// Removes a volume, and moves its files to the trash.
+    TrashVolume(String, cluster::TrashOwner),
     /// Creates the task's network namespace unless it exists. Some back ends need the host name for that. Results in
     /// [`Outcome::Path`].
     CreateNetns(TaskId, String, Option<runtime::UserNamespace>),

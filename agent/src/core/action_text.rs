@@ -23,7 +23,9 @@ impl fmt::Display for Action {
             Action::CheckData(_) => f.write_str("check data"),
             Action::RecordData(_) => f.write_str("record data"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
-            Action::RemoveVolume(name) => write!(f, "remove volume {name}"),
+            Action::RemoveVolume(name) | Action::TrashVolume(name, _) => {
+                write!(f, "remove volume {name}")
+            }
             Action::CreateNetns(task, ..) => write!(f, "create netns {task}"),
             Action::RemoveNetns(task) => write!(f, "remove netns {task}"),
             Action::Attach(task, endpoints) => {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{AssignedVolume, ExpectedVolume, Task, TaskId, Timestamp, VolumeName};
+use cluster::{
+    AssignedVolume, ExpectedVolume, StackName, Task, TaskId, Timestamp, TrashOwner, VolumeName,
+};
 
 use super::action::{Action, Outcome, Output};
 use super::shared::{Operation, Step};
@@ -19,6 +21,19 @@ pub(super) fn find_if_expected(volume: &AssignedVolume) -> Option<Action> {
     };
     let name = volume.spec.name.0.clone();
     Some(Action::FindVolume { name, id })
+}
+
+/// Returns the action that removes a volume. Only the copy that has tested a backup is not worth keeping.
+fn removal(name: &VolumeName, assigned: Option<&AssignedVolume>) -> Action {
+    let owner = assigned.and_then(|volume| volume.tracking.trash_owner.clone());
+    let owner = owner.unwrap_or_else(|| TrashOwner {
+        stack: assigned.map_or_else(StackName::standalone, |volume| volume.stack.clone()),
+        users: BTreeSet::new(),
+    });
+    match owner.stack.is_copy() {
+        true => Action::RemoveVolume(name.0.clone()),
+        false => Action::TrashVolume(name.0.clone(), owner),
+    }
 }
 
 impl AgentCore {
@@ -77,7 +92,12 @@ impl AgentCore {
                     Operation::Create => {
                         find.unwrap_or_else(|| Action::EnsureVolume(name.0.clone(), labels))
                     }
-                    Operation::Remove => Action::RemoveVolume(name.0.clone()),
+                    Operation::Remove => removal(
+                        name,
+                        self.assigned
+                            .as_ref()
+                            .and_then(|assigned| assigned.volumes.get(name)),
+                    ),
                 };
                 let id = self.begin(Owner::Volume(name.clone()), action, outputs);
                 if let Some(shared) = self.volumes.get_mut(name) {

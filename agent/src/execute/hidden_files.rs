@@ -14,8 +14,6 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use super::HostDisk;
 use crate::core::{DataDisk, DataRecord, is_same};
 
-/// Exists in the directory of a volume whose removal has found hidden files.
-const HIDDEN_MARKER: &str = "was-hidden";
 const USE_VISIBLE: &str = "or start a service on the volume to use the files that are there now";
 const GIVE_UP: &str = "or give that data up with `orc volume forget`, and start its service";
 
@@ -112,9 +110,8 @@ impl HostDisk {
             .find(|point| point.starts_with(&directory))
     }
 
-    /// Removes a volume, but not the files of the disks that are mounted in it. Files that these disks hide, and lack a
-    /// copy of, were never seen by a move or by the user, so they become a new volume.
-    pub(super) fn remove_volume(&self, name: &str) -> images::Result<()> {
+    /// Unmounts the disks in a volume, so that its removal leaves their files alone.
+    pub(super) fn unmount_disks_in(&self, name: &str) -> images::Result<()> {
         let location = Location::Volume(VolumeName(name.to_owned()), String::new());
         let path = real_path(&self.path(&location));
         let mut points = mount_points();
@@ -123,32 +120,15 @@ impl HostDisk {
         if points.contains(&path) {
             points = vec![path.clone()];
         }
-        let failed = |doing| {
-            let path = path.clone();
-            move |source| images::Error::File {
-                doing,
-                path,
-                source,
-            }
-        };
-        // After the unmount, only this file tells a repeated attempt that the files were hidden.
-        let marker = path.with_file_name(HIDDEN_MARKER);
-        if points.iter().any(|point| hides_files(point, point)) {
-            host_ops::file::replace(&marker, b"").map_err(failed("cannot keep the files of"))?;
-        }
-        for point in points.iter().rev() {
-            device::detach(point).map_err(failed("cannot unmount a disk in"))?;
-        }
-        if marker.exists() && path.exists() {
-            let mut new_name = format!("hidden-{}-{name}", api::now_ms());
-            new_name.truncate(images::limits::VOLUME_NAME_BYTES);
-            let kept = self.0.create(&new_name, &Default::default())?;
-            fs::rename(&path, &kept.path).map_err(failed("cannot keep the files of"))?;
-            tracing::warn!(
-                "a disk was hiding files of volume `{name}`; they are now in volume `{new_name}`"
-            );
-        }
-        self.0.remove(name).map(drop)
+        let detached = points
+            .iter()
+            .rev()
+            .try_for_each(|point| device::detach(point));
+        detached.map_err(|source| images::Error::File {
+            doing: "cannot unmount a disk in",
+            path,
+            source,
+        })
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Bundle, FoundVolume, VolumeName};
-use images::volume::{Checkout, Volumes};
+use cluster::{Bundle, FoundVolume, TrashOwner, VolumeName};
+use images::volume::{Checkout, Owner, Volumes};
 use images::{Error, ImageStore};
 
 use super::{ActionResult, Executor, HostDisk, Tools, image_failure};
 use crate::blobs::copy_bundle;
-use crate::chain;
 use crate::core::{CheckOut, Failure, FailureKind, Outcome};
+use crate::{chain, trash};
 
 impl Executor {
     /// Returns the volumes with data on the disk, except the known ones.
@@ -78,11 +78,28 @@ impl Tools {
         Ok(Outcome::VolumeId(found.await?.and_then(|volume| volume.id)))
     }
 
-    pub(super) async fn remove_volume(&self, name: String) -> ActionResult {
+    /// Removes a volume. With an owner, its files go to the trash.
+    pub(super) async fn remove_volume(
+        &self,
+        name: String,
+        owner: Option<TrashOwner>,
+    ) -> ActionResult {
         self.on_disk(move |volumes| {
-            HostDisk(volumes)
-                .remove_volume(&name)
-                .map(|()| Outcome::Done)
+            HostDisk(volumes.clone()).unmount_disks_in(&name)?;
+            let Some(TrashOwner { stack, users }) = owner else {
+                return volumes.remove(&name).map(|_| Outcome::Done);
+            };
+            // Older entries go first if the disk is full, and the new one only if that is not enough.
+            trash::give_way(&volumes);
+            volumes.move_to_trash(
+                &name,
+                Owner {
+                    stack: stack.0,
+                    users,
+                },
+            )?;
+            trash::give_way(&volumes);
+            Ok(Outcome::Done)
         })
         .await
     }

@@ -177,8 +177,11 @@ impl Work {
         match step {
             Step::Check(repository) => self.restic(repository, "").check().await?,
             Step::CheckRoom { repository, bytes } => {
-                let space = crate::Space::of(self.node.volumes.path());
-                space.check_room(bytes).map_err(failed)?;
+                let volumes = &self.node.volumes;
+                tokio::task::block_in_place(|| {
+                    crate::trash::make_room(volumes, volumes.path(), bytes)
+                })
+                .map_err(failed)?;
                 self.restic(repository, "").check().await?;
             }
             Step::Revert { service } => return self.revert(&service).await,

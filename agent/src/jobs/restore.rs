@@ -13,7 +13,6 @@ use images::volume::{Kept, Receipt, Replacement, Reversal, TRACKED, create_empty
 use tokio::task::block_in_place;
 
 use super::{Done, Work, data, failed};
-use crate::Space;
 use crate::core::missing_disk;
 use crate::execute::HostDisk;
 
@@ -164,7 +163,11 @@ impl Work {
             false => return Ok(()),
         };
         for directory in directories {
-            let room = Space::of(directory).check_room(bytes);
+            // The trash must be able to keep the replaced data.
+            let margin = crate::Space::of(directory).trash_margin();
+            let bytes = bytes + if self.job.name == VERIFY { 0 } else { margin };
+            let room =
+                block_in_place(|| crate::trash::make_room(&self.node.volumes, directory, bytes));
             room.map_err(|reason| failed(format!("cannot fetch the backup: {reason}; {advice}")))?;
         }
         Ok(())

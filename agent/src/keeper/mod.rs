@@ -100,6 +100,7 @@ impl Keeper {
             () = keeper.save() => {}
             () = keeper.fetch() => {}
             () = keeper.watch_space() => {}
+            () = keeper.watch_trash() => {}
             () = keeper.watch_disk() => {}
             () = keeper.watch_network() => {}
             () = keeper.watch_memory() => {}

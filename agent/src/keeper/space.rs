@@ -1,16 +1,36 @@
 //! Measures the free space of the data directory, reports it, and prepares the node for a full disk.
 
+use std::time::Instant;
+
 use host_ops::space::{self, reserve};
 
 use super::Shared;
-use crate::limits::DISK_CHECK;
+use crate::limits::{DISK_CHECK, TRASH_CHECK};
 
 impl Shared {
+    /// Keeps the trash within its bounds.
+    pub(super) async fn watch_trash(&self) {
+        let (mut checked, mut next_expiry) = (None, Instant::now());
+        loop {
+            let volumes = self.node.volumes.clone();
+            let changed_at = volumes.trash_changed_at();
+            if changed_at.is_some() && (changed_at != checked || Instant::now() >= next_expiry) {
+                (checked, next_expiry) = (changed_at, Instant::now() + TRASH_CHECK);
+                // Only a panic ends it early.
+                let _ =
+                    host_ops::task::spawn_blocking(move || crate::trash::purge_excess(&volumes))
+                        .await;
+            }
+            tokio::time::sleep(self.disk_period()).await;
+        }
+    }
+
     pub(super) async fn watch_space(&self) {
         let (mut is_reserve_complete, mut was_full) = (false, false);
         loop {
-            let data_dir = self.node.data_dir.clone();
+            let (data_dir, volumes) = (self.node.data_dir.clone(), self.node.volumes.clone());
             let measure = move || {
+                crate::trash::give_way(&volumes);
                 let is_exhausted = space::is_full(&data_dir);
                 // Only a full disk borrows from the reserve.
                 let is_complete = is_reserve_complete && !is_exhausted || reserve::fill(&data_dir);

@@ -18,6 +18,7 @@ mod recording;
 mod registry;
 mod service;
 mod stats;
+mod trash;
 mod volumes;
 
 use std::pin::Pin;
@@ -393,5 +394,20 @@ impl Node for NodeService {
         let is_written =
             tokio::task::block_in_place(|| volumes::is_written(&self.volumes, request.get_ref()))?;
         Ok(Response::new(VolumeWrittenReply { is_written }))
+    }
+
+    async fn list_trash(&self, request: Request<TrashRequest>) -> Answer<TrashReply> {
+        let reply = tokio::task::block_in_place(|| trash::list(&self.volumes, request.get_ref()));
+        Ok(Response::new(reply))
+    }
+
+    async fn restore_trash(&self, request: Request<TrashRequest>) -> Answer<Done> {
+        tokio::task::block_in_place(|| trash::restore(self, request.get_ref()))?;
+        Ok(Response::new(Done {}))
+    }
+
+    async fn purge_trash(&self, request: Request<TrashRequest>) -> Answer<Done> {
+        tokio::task::block_in_place(|| trash::purge(&self.volumes, request.get_ref()))?;
+        Ok(Response::new(Done {}))
     }
 }

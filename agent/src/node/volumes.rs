@@ -33,7 +33,7 @@ fn from_thread<T: Send + 'static>(
     Box::pin(ReceiverStream::new(stream))
 }
 
-fn failed(error: impl std::error::Error) -> Status {
+pub(super) fn failed(error: impl std::error::Error) -> Status {
     Status::internal(chain(&error))
 }
 
@@ -122,13 +122,14 @@ pub(super) fn receive(node: NodeService, mut parts: Streaming<VolumePart>) -> An
             incoming
                 .commit(target.move_id, target.replace)
                 .map_err(failed)?;
+            crate::trash::give_way(&node.volumes);
         }
         acknowledge()
     })
 }
 
 /// Refuses to replace files without permission, under a container, or under a mounted disk.
-fn check_unused(
+pub(super) fn check_unused(
     node: &NodeService,
     VolumePart {
         name,
@@ -175,8 +176,9 @@ fn check_unused(
     {
         true => refuse(
             "it has files on that node already",
-            (*move_id == 0)
-                .then_some("choose another name, or add `--replace` to delete the existing files"),
+            (*move_id == 0).then_some(
+                "choose another name, or add `--replace` to move the existing files to the trash",
+            ),
         ),
         false => Ok(()),
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cluster::access::{Admitted, Role, Target, Unverified};
 use cluster::compose_spec::{self, Project};
 use cluster::{
-    ApplyStack, ResourceAction, ServiceKey, SourceAction, StackName, StackSpec, VolumeName, jobs,
+    ApplyStack, DataAction, ResourceAction, ServiceKey, SourceAction, StackName, StackSpec,
+    VolumeName, jobs,
 };
 use tonic::Status;
 
@@ -34,6 +35,8 @@ pub(super) enum Check {
     Image,
     Context,
     Build,
+    Trash,
+    Undeletion,
 }
 
 impl Call {
@@ -84,6 +87,12 @@ impl Call {
             Check::Image => self.check_image_request(incoming).await,
             Check::Context => self.separate_context(incoming),
             Check::Build => self.check_build(incoming).await,
+            Check::Trash => self.set_trash_user(incoming).map(drop),
+            Check::Undeletion => {
+                let request = self.set_trash_user(incoming)?;
+                self.check_undeletion(StackName(request.stack), VolumeName(request.volume))
+                    .await
+            }
         }
     }
 
@@ -182,6 +191,19 @@ impl Call {
         .await
     }
 
+    /// The node knows which users could reach each entry of its trash.
+    fn set_trash_user(&self, incoming: &mut Incoming) -> Result<node::TrashRequest, Status> {
+        let mut request: node::TrashRequest = incoming.decode()?;
+        request.user = Some(self.caller.name.clone());
+        incoming.replace(&request);
+        Ok(request)
+    }
+
+    async fn check_undeletion(&self, stack: StackName, volume: VolumeName) -> Result<(), Status> {
+        self.decide(move |state, caller| state.check_undeletion(caller, &stack, &volume))
+            .await
+    }
+
     async fn check_resource(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: control::SetResourceRequest = incoming.decode()?;
         let mut action = from_json(&request.action_json, "the action")?;
@@ -192,6 +214,12 @@ impl Call {
             _ if self.caller.limited().is_none() => {}
             ResourceAction::CreateFile { file, .. } | ResourceAction::UpdateFile { file, .. } => {
                 self.check_uploaded(&file.digest)?;
+            }
+            ResourceAction::Data(DataAction::Undelete(undeleted)) => {
+                // A label could make the volume pass for the working directory of a source.
+                undeleted.labels.clear();
+                self.check_undeletion(undeleted.stack.clone(), undeleted.volume.clone())
+                    .await?;
             }
             ResourceAction::Jobs(action) => {
                 if let jobs::Action::Start(key, jobs::Cause::Restore(snapshot, _)) = &mut **action {

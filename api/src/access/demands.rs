@@ -97,6 +97,14 @@ pub(super) fn one_off(bytes: &Bytes, demand: Demand) -> Demanded {
     Ok(demand.stack(request.stack).detail(request.service))
 }
 
+pub(super) fn trash(bytes: &Bytes, demand: Demand) -> Demanded {
+    let request: node::TrashRequest = decode(bytes)?;
+    let destination = Some(request.volume).filter(|name| !name.is_empty());
+    let destination = destination.map(|name| format!(" as {name}"));
+    let detail = request.ids.join(", ") + &destination.unwrap_or_default();
+    Ok(demand.stack(request.stack).detail(detail))
+}
+
 pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
     use ResourceAction as Action;
     let request: control::SetResourceRequest = decode(bytes)?;
@@ -111,6 +119,9 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
         Action::Data(DataAction::RemoveAnonymous(key, _)) => {
             deploy("volume rm").stack(key.stack.0).detail(key.service)
         }
+        Action::Data(DataAction::Undelete(undeleted)) => deploy("trash restore")
+            .stack(undeleted.stack.0)
+            .detail(undeleted.volume),
         Action::Jobs(action) => match *action {
             jobs::Action::Start(key, Cause::Command) => {
                 demand.needs(Role::Operate, "job run").job(key)

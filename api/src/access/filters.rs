@@ -298,6 +298,13 @@ pub(super) fn disk_usage(audience: &Audience, bytes: &Bytes) -> Filtered {
     })
 }
 
+pub(super) fn trash(audience: &Audience, bytes: &Bytes) -> Filtered {
+    audience.edit_if_limited(bytes, |reply: &mut node::TrashReply| {
+        let is_visible = |stack: &str| audience.caller.sees(&StackName(stack.to_owned()));
+        reply.entries.retain(|entry| is_visible(&entry.stack));
+    })
+}
+
 pub(super) fn port_owners(audience: &Audience, bytes: &Bytes) -> Filtered {
     audience.edit_if_limited(bytes, |reply: &mut node::CheckPortsReply| {
         for owner in &mut reply.taken {

@@ -256,6 +256,16 @@ fn of_node(method: &str) -> Option<Rule> {
         "Record" => change(Admin, "engine record"),
         "VolumeSend" => change(Admin, "volume export"),
         "VolumeReceive" => change(Admin, "volume import"),
+        "ListTrash" => query(Read, "trash ls")
+            .about(demands::unchanged)
+            .checked(Check::Trash)
+            .filtered(filters::trash),
+        "RestoreTrash" => change(Deploy, "trash restore")
+            .about(demands::trash)
+            .checked(Check::Undeletion),
+        "PurgeTrash" => change(Deploy, "trash purge")
+            .about(demands::trash)
+            .checked(Check::Trash),
         "ReadHostFile" | "ListHostFiles" => change(Admin, "read host files"),
         "Steer" | "Work" => change(Admin, "order work"),
         _ => return None,

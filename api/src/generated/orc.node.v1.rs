@@ -1030,6 +1030,8 @@ pub struct DiskUsageReply {
     pub each_volume: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
     #[prost(message, repeated, tag = "10")]
     pub data_disks: ::prost::alloc::vec::Vec<DataDisk>,
+    #[prost(uint64, tag = "11")]
+    pub trash: u64,
 }
 /// Another file system that containers can write to.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1066,7 +1068,7 @@ pub struct VolumePart {
     /// 0 for an archive
     #[prost(uint64, tag = "2")]
     pub move_id: u64,
-    /// deletes the files that the volume has
+    /// moves the files that the volume has to the trash
     #[prost(bool, tag = "3")]
     pub replace: bool,
     #[prost(bytes = "vec", tag = "4")]
@@ -1083,6 +1085,54 @@ pub struct VolumePath {
 pub struct VolumeWrittenReply {
     #[prost(bool, tag = "1")]
     pub is_written: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrashRequest {
+    /// only the entries that this user could reach; the engine sets it for all but admins
+    #[prost(string, optional, tag = "1")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// only lists recent entries, without their sizes
+    #[prost(uint64, optional, tag = "2")]
+    pub max_age_ms: ::core::option::Option<u64>,
+    /// of the entries to restore or purge
+    #[prost(string, tag = "3")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// gets the restored files
+    #[prost(string, tag = "5")]
+    pub volume: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrashReply {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<TrashEntry>,
+    /// within `max_age_ms`, so that new entries may be gone
+    #[prost(bool, tag = "2")]
+    pub was_short_of_space: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrashEntry {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
+    /// differs from `volume` for the data that a backup's restore has replaced
+    #[prost(string, tag = "3")]
+    pub destination: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "4")]
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, tag = "5")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub deleted_at_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub age_ms: u64,
+    #[prost(uint64, optional, tag = "8")]
+    pub bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HostFileRequest {
@@ -2336,6 +2386,70 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeWritten"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_trash(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrashReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/ListTrash",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "ListTrash"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes an entry the content of a volume, whose current files go to the trash.
+        pub async fn restore_trash(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/RestoreTrash",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "RestoreTrash"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn purge_trash(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/PurgeTrash",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "PurgeTrash"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Begins a step of a job's run unless it has begun, and follows it. The step continues if the caller disconnects.
         pub async fn work(
             &mut self,
@@ -2871,6 +2985,19 @@ pub mod node_server {
             tonic::Response<super::VolumeWrittenReply>,
             tonic::Status,
         >;
+        async fn list_trash(
+            &self,
+            request: tonic::Request<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrashReply>, tonic::Status>;
+        /// Makes an entry the content of a volume, whose current files go to the trash.
+        async fn restore_trash(
+            &self,
+            request: tonic::Request<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        async fn purge_trash(
+            &self,
+            request: tonic::Request<super::TrashRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Server streaming response type for the Work method.
         type WorkStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WorkProgress, tonic::Status>,
@@ -5131,6 +5258,135 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VolumeWrittenSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/ListTrash" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTrashSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::TrashRequest>
+                    for ListTrashSvc<T> {
+                        type Response = super::TrashReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrashRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::list_trash(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTrashSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/RestoreTrash" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreTrashSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::TrashRequest>
+                    for RestoreTrashSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrashRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::restore_trash(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreTrashSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/PurgeTrash" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeTrashSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::TrashRequest>
+                    for PurgeTrashSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrashRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::purge_trash(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeTrashSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

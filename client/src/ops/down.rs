@@ -13,6 +13,7 @@ use cluster::{RunAction, StopOptions, VolumeName};
 use self::volumes::{OrphanVolumes, volumes_to_remove};
 use super::lifecycle::{OneOffs, PreStopHooks, Target};
 use super::scope::Scope;
+use super::trash::Deletion;
 use super::wait_steps::{check_not_stuck, removal_step};
 use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
@@ -22,6 +23,7 @@ use crate::report::progress::{Renderer, Status, Step, Widths, step};
 use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
+pub(crate) use part::await_removal;
 pub use part::remove_orphans;
 
 /// The parts of a stack to remove.
@@ -29,8 +31,10 @@ pub use part::remove_orphans;
 pub struct Options {
     /// Removes only the containers of these services; empty means the whole stack.
     pub services: Vec<String>,
-    /// Also removes the stack's named volumes with their data, its history and its logs.
+    /// Also removes the stack's volumes, its history and its logs.
     pub volumes: bool,
+    /// Deletes the data of those volumes for good, instead of leaving it in the trash.
+    pub purges: bool,
     pub images: Option<Images>,
     pub stop: StopOptions,
     /// Only reports what would be removed.
@@ -65,11 +69,14 @@ pub async fn down(
     }
     let mut client = site.connect().await?;
     let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
-    if options.volumes {
-        volumes::check_project(&scope, watch.stored(), &mut client, output).await?;
-    } else if names.is_empty() {
+    if options.volumes || names.is_empty() && watch.stored().is_some() {
         super::other_project::warn(&mut client, &scope, watch.stored(), output).await;
     }
+    let deletion = match options.volumes && !dry_run {
+        true => Some(Deletion::begin(&mut client).await?),
+        false => None,
+    };
+    let deleted = (deletion.as_ref()).map(|deletion| volumes::concerned(deletion, &scope, &watch));
     let images = images::select(&scope, watch.view(), options);
     let mut hooks_result = Ok(());
     if names.is_empty() {
@@ -98,22 +105,12 @@ pub async fn down(
             crate::logs::remove_kept(&mut client, &scope.stack.name, output).await?;
         }
     } else {
-        let mut target =
-            Target::find(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
-        let slots = target.slots();
-        let hooks = PreStopHooks::of(target.tasks());
-        if dry_run || hooks.is_empty() {
-            target.remove(options.stop.clone(), output).await?;
-        } else {
-            client.refuse_followed(&scope.stack.name).await?;
-            target.stop(options.stop.clone(), output).await?;
-            hooks_result = hooks.report(target.watch.view(), output);
-            target.remove_after_stop(output).await?;
-        }
-        if options.volumes {
-            target.remove_anonymous(slots.clone()).await?;
-            target.warn_of_kept_volumes(&slots, output).await?;
-        }
+        hooks_result = remove_services(site, &scope, options, output).await?;
+    }
+    if let Some((deletion, volumes)) = deletion.zip(deleted) {
+        deletion
+            .finish(&mut client, &volumes, options.purges, output)
+            .await?;
     }
     images::remove(&mut client, images, dry_run, output).await;
     if dry_run {
@@ -121,6 +118,33 @@ pub async fn down(
     }
     scope.stack.providers.only(names).down(output).await?;
     hooks_result
+}
+
+/// Removes the containers of the named services. Returns the result of their `pre_stop` hooks.
+async fn remove_services(
+    site: &Site,
+    scope: &Scope,
+    options: &Options,
+    output: &dyn Report,
+) -> Outcome<Outcome> {
+    let (names, dry_run) = (&options.services, options.dry_run);
+    let mut target = Target::find(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
+    let slots = target.slots();
+    let hooks = PreStopHooks::of(target.tasks());
+    let mut hooks_result = Ok(());
+    if dry_run || hooks.is_empty() {
+        target.remove(options.stop.clone(), output).await?;
+    } else {
+        target.client.refuse_followed(&scope.stack.name).await?;
+        target.stop(options.stop.clone(), output).await?;
+        hooks_result = hooks.report(target.watch.view(), output);
+        target.remove_after_stop(output).await?;
+    }
+    if options.volumes {
+        target.remove_anonymous(slots.clone()).await?;
+        target.warn_of_kept_volumes(&slots, output).await?;
+    }
+    Ok(hooks_result)
 }
 
 /// Stops all but the kept services if one of them has a `pre_stop` hook, and returns the result of the hooks. A removed
@@ -171,7 +195,7 @@ async fn remove(
 ) -> Outcome<bool> {
     let (stack, stop) = (&scope.stack.name, &options.stop);
     let mut exists = send_removal(stack, None, stop, &mut client, &mut watch, output).await?;
-    // The engine finishes a request even if the command ends. This one comes last, so that Ctrl-C saves the data while containers stop.
+    // The engine finishes a request even if the command ends. This one comes last, so that Ctrl-C keeps the volumes while containers stop.
     if options.volumes {
         let kept = BTreeSet::new();
         let volumes =

@@ -195,7 +195,9 @@ impl Target {
             return Ok(());
         }
         let stored = self.watch.stored();
-        super::other_project::warn(&mut self.client, &self.scope, stored, output).await;
+        if stored.is_some() {
+            super::other_project::warn(&mut self.client, &self.scope, stored, output).await;
+        }
         if self.dry_run {
             return self.plan("stop", |task| task.task.is_alive(), output);
         }

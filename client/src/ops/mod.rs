@@ -15,6 +15,7 @@ pub mod restore;
 pub mod rollback;
 pub mod scope;
 pub mod transfer;
+pub mod trash;
 pub mod up;
 pub mod volume;
 pub mod wait;

@@ -16,7 +16,7 @@ pub(super) async fn warn(
     output: &dyn Report,
 ) {
     let stack = &scope.stack.name;
-    if let Some(file) = scope.selecting_file().filter(|_| view.is_some())
+    if let Some(file) = scope.selecting_file()
         && let Some(directory) = find(client, stack, view, file).await
     {
         output.warning(&format!(
@@ -64,8 +64,13 @@ fn other_directory(recorded: &Path, file: &Path) -> Option<PathBuf> {
     let directory = recorded.parent()?;
     let old = origin(directory).canonicalize().ok()?;
     let new = origin(file.parent()?).canonicalize().ok()?;
-    // A project may have further files in subdirectories.
-    (!old.starts_with(&new) && !new.starts_with(&old)).then(|| directory.to_owned())
+    (!is_part_of(&old, &new) && !is_part_of(&new, &old)).then(|| directory.to_owned())
+}
+
+/// A project may have further files in subdirectories, but a checkout in one of them is another project.
+fn is_part_of(directory: &Path, project: &Path) -> bool {
+    let mut between = directory.ancestors().take_while(|path| *path != project);
+    directory.starts_with(project) && !between.any(|path| path.join(".git").exists())
 }
 
 /// Returns the directory of its repository for a downloaded project, whose versions are one project.
@@ -86,13 +91,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let file = |directory: &str| root.path().join(directory).join("compose.yaml");
         let versions = ["orc/remote/shop/1", "orc/remote/shop/2"];
-        for directory in ["a/app", "a/app/tests", "b/app"]
+        for directory in ["a/app", "a/app/tests", "a/app/trees/x", "b/app"]
             .into_iter()
             .chain(versions)
         {
             std::fs::create_dir_all(root.path().join(directory)).unwrap();
             std::fs::write(file(directory), "").unwrap();
         }
+        std::fs::write(root.path().join("a/app/trees/x/.git"), "").unwrap();
         std::os::unix::fs::symlink("a", root.path().join("link")).unwrap();
         for (recorded, own, is_other) in [
             ("a/app", "b/app", true),
@@ -102,6 +108,8 @@ mod tests {
             ("link/app", "a/app", false),
             ("a/app", "a/app/tests", false),
             ("a/app/tests", "a/app", false),
+            ("a/app", "a/app/trees/x", true),
+            ("a/app/trees/x", "a/app", true),
             (versions[0], versions[1], false),
         ] {
             let found = other_directory(&file(recorded), &file(own));

@@ -24,8 +24,6 @@ pub struct Scope {
     pub(super) has_invalid_file: bool,
     /// Whether `down -v` also deletes the anonymous volumes of services that are not in the file.
     removes_orphans: bool,
-    /// Whether a person has typed the command.
-    pub(super) is_interactive: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -47,7 +45,6 @@ impl From<Stack> for Scope {
             file: None,
             has_invalid_file: false,
             removes_orphans: false,
-            is_interactive: false,
         }
     }
 }
@@ -100,19 +97,12 @@ impl Scope {
             file: Some(file),
             has_invalid_file: false,
             removes_orphans: false,
-            is_interactive: false,
         }
     }
 
     /// Applies `--remove-orphans` of `down`.
     pub fn set_removes_orphans(&mut self, removes_orphans: bool) {
         self.removes_orphans = removes_orphans;
-    }
-
-    /// Lets `down -v` refuse the stack of another project. Scripts get a warning, because CI runs one project from several
-    /// checkouts.
-    pub fn set_interactive(&mut self, is_interactive: bool) {
-        self.is_interactive = is_interactive;
     }
 
     /// Returns the first file of the project, if only the project has selected the stack.

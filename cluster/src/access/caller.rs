@@ -99,7 +99,7 @@ impl Caller {
         Self::new(READ_ONLY_KEY, Rights::ReadOnlyKey)
     }
 
-    fn new(name: &str, rights: Rights) -> Self {
+    pub(super) fn new(name: &str, rights: Rights) -> Self {
         Self {
             name: name.to_owned(),
             rights,

@@ -307,7 +307,7 @@ fn dns_names(key: &ServiceKey, spec: &ServiceSpec, network: &NetworkName) -> Vec
 }
 
 /// Returns whether a name begins with a stack's name, as default names do.
-fn has_prefix(name: &str, stack: &StackName) -> bool {
+pub(super) fn has_prefix(name: &str, stack: &StackName) -> bool {
     // The test of another stack would restore its backup into a volume with such a name.
     let is_own =
         |rest: &str| rest.starts_with(['_', '-']) && !rest.contains(crate::jobs::COPY_SUFFIX);

@@ -26,6 +26,7 @@ mod rules;
 mod specs;
 #[cfg(test)]
 mod tests;
+mod trash;
 pub mod trust;
 mod visible;
 mod well_formed;

@@ -25,7 +25,10 @@ impl ServiceSpec {
 impl Volume {
     /// Returns the start of the name, if the rest says that a restore has replaced this data.
     fn restored_name(&self) -> Option<&str> {
-        let (name, _) = self.spec.name.0.rsplit_once("-before-")?;
+        let name = &self.spec.name.0;
+        let (name, _) = name
+            .rsplit_once("-before-")
+            .or(name.rsplit_once("-rejected-"))?;
         self.tracking.is_undeclared.then_some(name)
     }
 }

@@ -16,6 +16,7 @@ mod rules;
 pub(crate) mod storage;
 #[cfg(test)]
 mod tests;
+mod trash;
 mod volume;
 mod writers;
 
@@ -27,5 +28,6 @@ pub use identity::{AssignedVolume, ExpectedVolume};
 pub use left::LeftPlace;
 pub use paths::PathKind;
 pub use storage::{DataDirectory, DataMove};
+pub use trash::{TrashOwner, Undeleted};
 pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};

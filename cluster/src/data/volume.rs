@@ -59,6 +59,9 @@ pub struct Tracking {
     pub returned_at: Option<Timestamp>,
     /// The nodes that must delete their copy.
     pub discarded: BTreeSet<NodeId>,
+    /// Whose data it has, while it is being removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trash_owner: Option<crate::TrashOwner>,
 }
 
 /// What only the state knows about a volume. It is a row of its own.
@@ -154,6 +157,8 @@ pub enum DataAction {
     Forget(Place),
     /// `orc rm -v`: deletes the anonymous volumes of a service or of one slot, except those of containers that stay.
     RemoveAnonymous(ServiceKey, Option<u32>),
+    /// `orc trash restore`: records that a node has the files of a deleted volume again.
+    Undelete(crate::Undeleted),
 }
 
 impl Volume {

@@ -21,6 +21,12 @@ pub(super) fn replay(state: &mut State, change: Change) {
             step.convert_to(version);
             Ok(())
         }
+        // A service without containers counted as a user of its volumes.
+        ChangeKind::SetResource(ResourceAction::RemoveVolume(name))
+            if !step.state.users_of_volume(&name).is_empty() =>
+        {
+            Err(conflict(format!("volume `{name}` is in use")))
+        }
         kind if is_before_0_5 => step.replay_before_0_5(kind, is_forwarded),
         kind => step.apply_protected(kind),
     });

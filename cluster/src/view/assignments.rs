@@ -111,6 +111,7 @@ impl State {
             removing: volume.removing || is_discarded,
             tracking: Tracking {
                 is_restored: volume.tracking.is_restored && volume.node == Some(node),
+                trash_owner: volume.tracking.trash_owner.clone(),
                 ..Tracking::default()
             },
             ..*volume

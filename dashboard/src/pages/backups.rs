@@ -53,7 +53,7 @@ impl View<'_> {
 
     fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot, overview: &Overview) -> Markup {
         let mut effect = format!(
-            "Replaces the data of `{}` with the backup from {}. Services that use the data are stopped meanwhile, and the replaced data is kept as a copy.",
+            "Replaces the data of `{}` with the backup from {}. Services that use the data are stopped meanwhile, and the replaced data stays for at least a week, unless the disk fills up.",
             key.service,
             created(snapshot)
         );

@@ -153,7 +153,7 @@ impl Layers {
             {
                 continue;
             }
-            host_ops::space::move_to_trash(&path, &self.tmp, "gone-")
+            host_ops::space::set_aside(&path, &self.tmp, "gone-")
                 .map_err(Error::file("cannot move away", &path))?;
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use rustix::fs::{CWD, FallocateFlags, RenameFlags};
+use rustix::fs::FallocateFlags;
 
 use super::send::{BLOCK, END, METADATA, NAMES, read_block};
 use super::walk::{names_in, walk};
@@ -94,26 +94,22 @@ impl Incoming {
         }
     }
 
-    /// Makes this the content of the volume.
+    /// Makes this the content of the volume. Its previous files go to the trash.
     ///
     /// # Errors
     /// The volume has files and `replace` is not set, or an I/O error.
     pub fn commit(self, last_move: u64, replace: bool) -> Result<()> {
         let mut volume = self.volumes.create(&self.name, &Default::default())?;
-        let directory = self.volumes.dir_of(&self.name)?;
-        // Without a flag, the kernel replaces only an empty directory.
-        let flags = if replace {
-            RenameFlags::EXCHANGE
-        } else {
-            RenameFlags::empty()
-        };
+        let (directory, previous) = (self.volumes.dir_of(&self.name)?, volume.clone());
         volume.last_move = volume.last_move.max(last_move);
         // An archive has other data, while a moved volume inherits its id.
         volume.id = (last_move == 0).then(super::identity::new_id).transpose()?;
         let write = |volume: &Volume| {
-            // The next container would otherwise repeat an interrupted copy from its image, and delete these files first.
-            let _ = fs::remove_file(directory.join(super::FILLING));
-            rustix::fs::renameat_with(CWD, &self.data, CWD, &volume.path, flags)?;
+            if !replace && previous.has_files() {
+                return Err(io::ErrorKind::DirectoryNotEmpty.into());
+            }
+            self.volumes
+                .replace_files(&previous, &self.data, Default::default())?;
             host_ops::file::replace(
                 &directory.join(super::METADATA),
                 &serde_json::to_vec(volume)?,

@@ -347,7 +347,9 @@ impl Item {
             Ok(()) | Err(Errno::NOENT)
         ) {
             if let Kept::Volume(kept) = &self.kept {
-                volumes.create(kept, &Default::default())?;
+                let whole = self.volume.clone().filter(|_| self.subpath().is_empty());
+                let labels = whole.map(|name| (super::trash::REPLACED_LABEL.to_owned(), name));
+                volumes.create(kept, &labels.into_iter().collect())?;
             }
             rustix::fs::renameat(&parent, name, CWD, &self.old).map_err(failed)?;
         }

@@ -35,18 +35,20 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         "CONTAINERS",
         "LOGS",
         "CACHES",
+        "TRASH",
         "FREE",
     ]);
     let (mut objects, mut failures) = (Vec::new(), Vec::new());
     for (name, usage) in nodes.disk_usage().await {
         match usage {
             Ok(usage) => {
-                let [images, volumes, containers, logs, caches] = [
+                let [images, volumes, containers, logs, caches, trash] = [
                     usage.images,
                     usage.volumes,
                     usage.containers,
                     usage.logs,
                     usage.caches,
+                    usage.trash,
                 ]
                 .map(bytes);
                 table.row([
@@ -56,6 +58,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                     containers,
                     logs,
                     caches,
+                    trash,
                     free(usage.free, usage.size, usage.is_full),
                 ]);
                 let disks = usage.data_disks.iter();
@@ -63,6 +66,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                 objects.push(json!({
                     "Node": name, "ImageBytes": usage.images, "VolumeBytes": usage.volumes,
                     "ContainerBytes": usage.containers, "LogBytes": usage.logs, "CacheBytes": usage.caches,
+                    "TrashBytes": usage.trash,
                     "FreeBytes": usage.free, "SizeBytes": usage.size, "NearlyFull": usage.is_full,
                     "DataDisks": disks,
                 }));
@@ -88,7 +92,7 @@ fn free(free_bytes: u64, size: u64, is_full: bool) -> String {
 fn add_data_disk(table: &mut Table, node: &str, disk: &DataDisk) -> Value {
     let space = free(disk.free, disk.size, disk.is_full);
     let text = format!("{space} at {}", disk.mount_point);
-    table.row([node, "", "", "", "", "", &text].map(str::to_owned));
+    table.row([node, "", "", "", "", "", "", &text].map(str::to_owned));
     json!({
         "MountPoint": disk.mount_point, "FreeBytes": disk.free, "SizeBytes": disk.size,
         "NearlyFull": disk.is_full,

@@ -11,14 +11,17 @@ use client::ops::grace;
 #[command(after_help = "\
 Examples:
   orc down        Remove the containers and networks, and keep the volumes
-  orc down -v     Also delete the volumes and their data
+  orc down -v     Also move the volumes to the trash
   orc down web    Remove only the containers of `web`")]
 pub(crate) struct Args {
     /// Also remove named and anonymous volumes, the revision history and the logs
     ///
-    /// This deletes the data in the volumes.
+    /// The data of the volumes stays in the trash for a week. See `orc trash`.
     #[arg(short, long)]
     volumes: bool,
+    /// Delete the data of the volumes permanently, instead of moving it to the trash
+    #[arg(long, requires = "volumes")]
+    purge: bool,
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
@@ -53,10 +56,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         false => super::lifecycle::existing_scope(global, output).await?,
     };
     scope.set_removes_orphans(args.remove_orphans);
-    scope.set_interactive(crate::terminal::interactive());
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,
+        purges: args.purge,
         images: args.rmi.map(|rmi| match rmi {
             Rmi::All => Images::All,
             Rmi::Local => Images::Local,

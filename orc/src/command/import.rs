@@ -28,9 +28,6 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Outcome {
     let dirs = global.local_dirs("import")?;
-    if *replace {
-        global.confirm_on_terminal("Overwrite this project's volumes in orc with Docker's?")?;
-    }
     // A closed terminal must not leave both copies of the project stopped.
     let interrupted = async {
         let kinds = [
@@ -48,5 +45,9 @@ pub(crate) async fn run(
         }
     };
     let request = project::request(global, &[])?;
-    client::ops::import::from_docker(&dirs, &request, *replace, interrupted, output).await
+    client::ops::import::from_docker(&dirs, &request, *replace, interrupted, output).await?;
+    if *replace {
+        output.note("to get replaced data back, see `orc trash ls`");
+    }
+    Ok(())
 }

@@ -57,7 +57,7 @@ pub(crate) struct RmArgs {
     /// Stop the containers first
     #[arg(short, long)]
     stop: bool,
-    /// Also remove the containers' anonymous volumes and their data
+    /// Also move the containers' anonymous volumes to the trash
     #[arg(short, long)]
     volumes: bool,
     /// Services, or replicas such as `web-2` [default: all]
@@ -160,9 +160,18 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
     };
     target.remove_stopped(args.stop, confirm, output).await?;
     if args.volumes {
-        let slots = target.slots();
+        let (slots, stack) = (
+            target.slots(),
+            client::cluster::StackName(target.stack.name.clone()),
+        );
+        let deletion = client::ops::trash::Deletion::begin(&mut target.client).await?;
+        let volumes = deletion
+            .volumes(|view| view.volume.belongs_to(&stack) || view.volume.spec.name.is_random());
         target.remove_anonymous(slots.clone()).await?;
         target.warn_of_kept_volumes(&slots, output).await?;
+        deletion
+            .finish(&mut target.client, &volumes, false, output)
+            .await?;
     }
     Ok(())
 }

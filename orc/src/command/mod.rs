@@ -59,6 +59,7 @@ pub(crate) mod server;
 pub(crate) mod stats;
 pub(crate) mod status;
 pub(crate) mod top;
+pub(crate) mod trash;
 pub(crate) mod trust;
 pub(crate) mod ui;
 pub(crate) mod unshare;
@@ -215,6 +216,7 @@ pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Ou
         Command::Job(command) => run_async(job::run(&command, global, output)),
         Command::Route(command) => run_async(route::run(&command, global, output)),
         Command::Access(command) => run_async(access::run(&command, global, output)),
+        Command::Trash(command) => run_async(trash::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Server(command) => run_async(server::run(&command, global, output)),

@@ -12,6 +12,7 @@ use crate::output::Output;
 use crate::output::form::Form;
 use client::Client;
 use client::failure::{Failure, Outcome};
+use client::ops::trash::Deletion;
 use client::status::watch::StackWatch;
 use list::{as_resource, details, labels, list, name};
 
@@ -62,20 +63,23 @@ pub(crate) enum Command {
         #[arg(required = true)]
         volumes: Vec<String>,
     },
-    /// Remove unused volumes and their data
+    /// Remove unused volumes, and move their data to the trash
     #[command(alias = "remove")]
     Rm {
         /// Only remove the volume's copy on this node
         #[arg(long, conflicts_with = "force")]
         node: Option<String>,
-        /// Do not ask for confirmation, and do not fail if a volume does not exist
+        /// Do not fail if a volume does not exist
         #[arg(short, long)]
         force: bool,
+        /// Delete the data permanently, instead of moving it to the trash
+        #[arg(long, conflicts_with = "node")]
+        purge: bool,
         /// Volumes to remove
         #[arg(required = true)]
         volumes: Vec<String>,
     },
-    /// Remove all unused anonymous volumes and their data
+    /// Remove all unused anonymous volumes, and move their data to the trash
     Prune {
         /// Also remove unused named volumes
         #[arg(short, long)]
@@ -83,6 +87,9 @@ pub(crate) enum Command {
         /// Do not ask for confirmation
         #[arg(short, long)]
         force: bool,
+        /// Delete the data permanently, instead of moving it to the trash
+        #[arg(long)]
+        purge: bool,
         /// Only remove volumes that match `label=`, `label!=` or `until=`
         #[arg(long, value_name = "KEY=VALUE", value_parser = Filter::parse_prune)]
         filter: Vec<Filter>,
@@ -137,11 +144,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Rm {
             node,
             force,
+            purge,
             volumes,
         } => {
-            if !force {
-                global.confirm_on_terminal(&removal_question(volumes, node.as_deref()))?;
-            }
             if let Some(node) = client.named_node(node.as_deref()).await? {
                 return data::discard(&mut client, volumes, node, output).await;
             }
@@ -150,22 +155,21 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 let all = client.resources().await?.volumes;
                 names.retain(|name| all.iter().any(|view| self::name(view) == name));
             }
-            remove(&mut client, &names, output).await
+            remove(&mut client, &names, *purge, output).await
         }
-        Command::Prune { all, force, filter } => {
+        Command::Prune {
+            all,
+            force,
+            purge,
+            filter,
+        } => {
             let names = unused(&mut client, *all, filter, output).await?;
             if !force && !names.is_empty() {
-                global.confirm(&removal_question(&names, None))?;
+                global.confirm(&format!("Remove `{}`?", names.join("`, `")))?;
             }
-            remove(&mut client, &names, output).await
+            remove(&mut client, &names, *purge, output).await
         }
     }
-}
-
-fn removal_question(volumes: &[String], node: Option<&str>) -> String {
-    let place = node.map(|node| format!(" on node {node}"));
-    let (names, place) = (volumes.join("`, `"), place.unwrap_or_default());
-    format!("Delete all data in `{names}`{place}?")
 }
 
 async fn create(
@@ -228,12 +232,22 @@ async fn unused(
     Ok(names)
 }
 
-async fn remove(client: &mut Client, names: &[String], output: &Output) -> Outcome {
+async fn remove(client: &mut Client, names: &[String], purges: bool, output: &Output) -> Outcome {
     let action = |name: &str| ResourceAction::RemoveVolume(VolumeName(name.to_owned()));
     let is_there = |watch: &StackWatch, name: &str| {
         watch
             .view()
             .is_some_and(|view| view.volumes.contains_key(&VolumeName(name.to_owned())))
     };
-    resource::remove(client, names, (action, is_there), output).await
+    let deletion = Deletion::begin(client).await?;
+    let volumes = deletion.volumes(|view| names.contains(&view.volume.spec.name.0));
+    let removed = resource::remove(client, names, (action, is_there), output).await;
+    match removed {
+        // Some volumes were refused, and the others are gone.
+        Ok(()) | Err(Failure::Exit(_)) => deletion
+            .finish(client, &volumes, purges, output)
+            .await
+            .and(removed),
+        Err(_) => removed,
+    }
 }

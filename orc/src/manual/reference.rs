@@ -28,9 +28,9 @@ These options and names work the same way in all commands:
 
 ### Confirmation prompts
 
-Commands that delete or replace data ask for confirmation when you run them on a terminal. Add `-y`
-to skip the question. `--force` skips it too, where a command has that option. As in Docker Compose,
-`orc down -v` does not ask.
+Commands that are hard to undo ask for confirmation when you run them on a terminal. Add `-y` to
+skip the question. `--force` skips it too, where a command has that option. `orc down -v` and
+`orc volume rm` do not ask, because of the [trash](../concepts/volumes.md#the-trash).
 
 If standard input or standard error is not a terminal, as in CI, cron or a pipeline, most of these
 commands go ahead without asking. A script that you start from a terminal inherits that terminal, so

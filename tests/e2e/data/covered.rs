@@ -166,12 +166,9 @@ fn a_move_never_deletes_files_that_a_disk_hides() {
     eventually("the old copy is gone", || {
         host(n1, "test ! -e ${V%/*}").code == 0
     });
-    assert_eq!(
-        host(n1, "cat ${V%/*/*}/hidden-*-shop_data/_data/photo").ok(),
-        "kept"
-    );
+    assert_eq!(host(n1, "cat ${V%/*/*}/.trash/*/_data/photo").ok(), "kept");
 
-    // A complete copy leaves nothing to keep.
+    // The files of a mounted disk stay where they are.
     n1.run("stop").ok();
     host(n2, "cp -a $V copy; mount --bind copy $V").ok();
     n1.run("volume move shop_data n1").ok();

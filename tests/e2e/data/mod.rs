@@ -10,6 +10,7 @@ mod places;
 mod random;
 mod replaced;
 mod settings;
+mod trash;
 
 use crate::support::{Cluster, Machine, Outcome, eventually_some};
 

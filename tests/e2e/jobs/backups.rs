@@ -35,9 +35,12 @@ fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
         .exits(0)
         .says("shop_data-before-");
     has(&machine, "old");
-    machine
-        .shell("grep -rq migrated \"$ORC_DATA_DIR\"/volumes/shop_data-before-*")
-        .ok();
+    eventually("the replaced data is in the trash", || {
+        machine
+            .shell("grep -rq migrated $ORC_DATA_DIR/volumes/.trash")
+            .code
+            == 0
+    });
     machine
         .run("backup target rm vault")
         .exits(1)

@@ -276,6 +276,7 @@ fn files(data: &Path) -> Vec<PathBuf> {
                 .iter()
                 .flat_map(|dir| names(&data.join(dir))),
         )
+        .filter(|path| *path != data.join("volumes/.trash"))
         // A complete log stays until `down -v`.
         .filter(|path| !(path.starts_with(data.join("logs")) && path.join("about.json").exists()))
         .collect()

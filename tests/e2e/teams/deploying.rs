@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{add_user, entries};
 use crate::remote::Site;
-use crate::support::{GitServer, Outcome, Receiver, eventually, eventually_some};
+use crate::support::{GitServer, Outcome, Receiver, eventually};
 
 const SHOP: &str = "name: shop
 services:
@@ -229,14 +229,11 @@ volumes: {data: }";
     ci(&site, "exec -T db demo write /data/row lost").ok();
     ci(&site, "backup restore db --yes").ok();
     assert_eq!(ci(&site, "exec -T db demo cat /data/row").ok(), "saved");
-    let replaced = eventually_some("the replaced data is listed", || {
-        let names = ci(&site, "volume ls -q").ok().to_owned();
-        names
-            .lines()
-            .find(|name| name.contains("-before-"))
-            .map(str::to_owned)
+    eventually("the replaced data is in the trash", || {
+        ci(&site, "trash ls").ok().contains("-before-")
     });
-    ci(&site, &format!("volume rm {replaced}")).ok();
+    ci(&site, "trash restore shop_data").ok();
+    assert_eq!(ci(&site, "exec -T db demo cat /data/row").ok(), "lost");
 
     let git = GitServer::local(server);
     git.push(

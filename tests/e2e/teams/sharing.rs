@@ -203,13 +203,13 @@ volumes: {data: }",
     }
     let ci = |command: &str| machine.run_as("ci", command);
     ci("-p shop backup restore db").ok();
-    let replaced = eventually_some("the replaced data is listed", || {
-        let names = ci("volume ls -q").ok().to_owned();
+    let replaced = eventually_some("the replaced data is in the trash", || {
+        let names = ci("trash ls --format {{.Volume}}").ok().to_owned();
         let name = names.lines().find(|name| name.contains("-before-"));
         name.map(str::to_owned)
     });
     ci("-p shop down -v").ok();
-    assert_eq!(ci("volume ls -q").ok(), replaced);
+    assert_eq!(ci("volume ls -q").ok(), "");
     ci("backup ls --all")
         .exits(0)
         .says("shop/db")
@@ -218,7 +218,7 @@ volumes: {data: }",
         .run_as("other", "backup ls --all")
         .exits(1)
         .says("no backup target");
-    let removal = format!("volume rm {replaced}");
+    let removal = format!("trash purge {replaced}");
     machine.run_as("other", &removal).exits(1);
     ci(&removal).ok();
     machine

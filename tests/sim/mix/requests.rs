@@ -63,6 +63,16 @@ impl Requests<'_> {
             Kind::RemoveVolume => SetResource(ResourceAction::RemoveVolume(volume)),
             Kind::CreateFile | Kind::UpdateFile => SetResource(self.put_file(kind, key)),
             Kind::RemoveFile => SetResource(ResourceAction::RemoveFile(key)),
+            Kind::Data if self.rng.percent(50) => {
+                let undeleted = cluster::Undeleted {
+                    replaces: self.state.volumes.get(&volume).and_then(|known| known.node),
+                    stack: cluster::StackName::standalone(),
+                    labels: Default::default(),
+                    volume,
+                    node,
+                };
+                SetResource(ResourceAction::Data(DataAction::Undelete(undeleted)))
+            }
             Kind::Data => SetResource(ResourceAction::Data(DataAction::Add(volume, node))),
             Kind::Container => SetResource(self.container()),
             Kind::ConnectTask => SetResource(self.connect_task(network)?),

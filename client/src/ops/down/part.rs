@@ -186,27 +186,31 @@ async fn has_leaving_network(view: &StackView, client: &mut Client) -> Outcome<b
 }
 
 async fn remove_volumes(names: &[VolumeName], client: &mut Client, output: &dyn Report) -> Outcome {
-    // A volume that is removed by itself moves to this stack first.
-    let mut watch = StackWatch::open(client, &StackName::standalone().0).await?;
     for name in names {
-        let (action, doing) = (
-            ResourceAction::RemoveVolume(name.clone()),
-            format!("cannot remove volume `{name}`"),
-        );
-        let version = client.set_resource(&action, &doing).await?;
-        watch.wait_for_version(version).await?;
+        let action = ResourceAction::RemoveVolume(name.clone());
+        let doing = format!("cannot remove volume `{name}`");
+        client.set_resource(&action, &doing).await?;
     }
-    while watch
-        .view()
-        .is_some_and(|view| names.iter().any(|name| view.volumes.contains_key(name)))
-    {
+    await_removal(names, client).await?;
+    let mut renderer = output.progress_or_events();
+    show(None, names, None, renderer.as_mut());
+    renderer.finish();
+    Ok(())
+}
+
+/// Waits for those of these volumes that are being removed without their stack.
+pub(crate) async fn await_removal(names: &[VolumeName], client: &mut Client) -> Outcome {
+    // Such a volume moves to this stack first.
+    let mut watch = StackWatch::open(client, &StackName::standalone().0).await?;
+    let is_left = |view: &StackView| {
+        let mut volumes = names.iter().filter_map(|name| view.volumes.get(name));
+        volumes.any(|volume| volume.removing)
+    };
+    while watch.view().is_some_and(is_left) {
         match tokio::time::timeout(STALL, watch.changed()).await {
             Ok(changed) => changed?,
             Err(_) => check_nodes(client, watch.view()).await?,
         }
     }
-    let mut renderer = output.progress_or_events();
-    show(None, names, None, renderer.as_mut());
-    renderer.finish();
     Ok(())
 }

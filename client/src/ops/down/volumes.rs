@@ -7,42 +7,25 @@ use cluster::{ServiceKey, StackName, Volume, VolumeName};
 
 use super::Options;
 use crate::Client;
-use crate::failure::{Failure, Outcome};
-use crate::ops::other_project;
+use crate::failure::Outcome;
 use crate::ops::scope::{Scope, declared_name};
+use crate::ops::trash::Deletion;
 use crate::report::Report;
 use crate::status::compose_containers;
+use crate::status::watch::StackWatch;
 
-/// Stops a person from deleting the volumes of another project with the same name.
-pub(super) async fn check_project(
-    scope: &Scope,
-    view: Option<&StackView>,
-    client: &mut Client,
-    output: &dyn Report,
-) -> Outcome {
+/// Returns all volumes that `down -v` might remove.
+pub(super) fn concerned(deletion: &Deletion, scope: &Scope, watch: &StackWatch) -> Vec<VolumeName> {
     let stack = StackName(scope.stack.name.clone());
-    let Some(file) = scope.selecting_file() else {
-        return Ok(());
+    let containers = watch.compose_containers();
+    let is_container = |user: &ServiceKey| {
+        user.stack.is_standalone() && containers.iter().any(|found| *found.handle == user.service)
     };
-    let Some(directory) = other_project::find(client, &stack.0, view, file).await else {
-        return Ok(());
-    };
-    let volumes = client.resources().await?.volumes;
-    if !volumes.iter().any(|view| view.volume.belongs_to(&stack)) {
-        return Ok(());
-    }
-    let origin = format!(
-        "was started from another project, in {}",
-        directory.display()
-    );
-    if !scope.is_interactive {
-        output.warning(&format!("stack `{stack}` {origin}"));
-        return Ok(());
-    }
-    let message = format!("cannot delete the volumes of stack `{stack}`: it {origin}");
-    Err(Failure::new(message).hint(format!(
-        "if these are two projects, give one of them another `name:`; `orc -p {stack} down -v` deletes the volumes anyway"
-    )))
+    deletion.volumes(|VolumeView { volume, users }| {
+        volume.belongs_to(&stack)
+            || is_selected(volume, false, scope)
+            || users.iter().any(is_container)
+    })
 }
 
 /// Named volumes, each with a service that mounts it and is not in the file.

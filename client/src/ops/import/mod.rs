@@ -214,6 +214,7 @@ impl Import<'_> {
             let options = down::Options {
                 services: Vec::new(),
                 volumes: false,
+                purges: false,
                 images: None,
                 stop: StopOptions::default(),
                 dry_run: false,

@@ -74,7 +74,7 @@ impl RevisionData {
         let stacks = Vec::from_iter(stacks);
         for (key, own) in &self.0 {
             let (name, id) = (&key.service, own.short_id());
-            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in a copy of the replaced data.", own.revision, ago(own.at)));
+            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in the replaced data, which goes to the trash.", own.revision, ago(own.at)));
             let old_spec = put.spec.services.get(name).map(|spec| &**spec);
             for warning in restore::warnings_among(&stacks, key, old_spec, own) {
                 output.warning(&warning);

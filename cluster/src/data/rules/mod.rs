@@ -4,6 +4,7 @@ mod check;
 mod homes;
 mod left_places;
 mod renamed_server;
+mod trash;
 mod volume;
 mod volume_ids;
 mod volume_move;

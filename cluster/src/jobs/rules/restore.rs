@@ -225,6 +225,7 @@ impl Step<'_> {
             self.skip_repeated_migration(migration);
         }
         self.add_volumes_on(restore.node, rejected);
+        self.move_to_trash(rejected, restore.node);
         self.doubt_volume_ids(&restore.places, restore.node);
         if previous_node != restore.node {
             self.move_data(&key.service, &restore.places, previous_node);
@@ -263,12 +264,24 @@ impl Step<'_> {
         if run.verdict() == Some(Verdict::Unknown) || run.restore.phase == RestorePhase::Reverting {
             self.doubt_volume_ids(&places, *node);
         } else if run.verdict() == Some(Verdict::Succeeded) {
+            self.move_to_trash(&run.restore.kept_volumes, *node);
             for place in places {
                 self.record_filled(&match place {
                     Location::Volume(name, _) => crate::Place::Volume(name),
                     Location::Host(path) => crate::Place::Host(path),
                 });
             }
+        }
+    }
+
+    /// Removes the copies that a restore no longer needs, unless that would delete them for good.
+    fn move_to_trash(&mut self, copies: &[VolumeName], node: NodeId) {
+        if !self.state.has_trash(node) {
+            return;
+        }
+        for name in copies {
+            // This fails only if a user has removed it, or has begun to use it.
+            let _ = self.remove_volume(name);
         }
     }
 

@@ -159,12 +159,18 @@ impl Step<'_> {
         if self.volume(name)?.removing {
             return Ok(());
         }
-        refuse_while_used(
-            &format!("volume `{name}`"),
-            &self.state.users_of_volume(name),
-        )?;
+        let stack = &self.volume(name)?.stack;
+        let mut users = self.state.users_of_volume(name);
+        // The stack declares the volume again before such a service gets containers.
+        users.retain(|key| {
+            let is_idle = |service| self.state.is_without_containers(key, service);
+            key.stack != *stack || !self.state.service(key).is_some_and(is_idle)
+        });
+        refuse_while_used(&format!("volume `{name}`"), &users)?;
+        let owner = self.state.trash_owner(name);
         self.standalone();
         if let Some(volume) = self.state.volumes.get_mut(name) {
+            volume.tracking.trash_owner = owner;
             // Watchers of `orc volume rm` follow this stack. The volume's own stack may no longer exist.
             volume.stack = StackName::standalone();
             volume.removing = true;

@@ -70,6 +70,7 @@ impl Step<'_> {
         if removes_data {
             self.forget_homes_of_stack(name);
         }
+        let owners = Vec::from_iter(volumes.iter().map(|volume| self.state.trash_owner(volume)));
         let forgets = self.end_history(name, removes_data);
         // Volumes can outlive their stack. An empty stack is created for their removal, so that watchers see its end.
         let stack = self
@@ -88,8 +89,9 @@ impl Step<'_> {
             self.adopt_network(&network, name, None);
         }
         self.remove_networks(name);
-        for volume in volumes {
+        for (volume, owner) in volumes.into_iter().zip(owners) {
             if let Some(value) = self.state.volumes.get_mut(&volume) {
+                value.tracking.trash_owner = value.tracking.trash_owner.take().or(owner);
                 // Another stack may have created the volume. It moves to this stack, whose removal then waits for it.
                 value.stack = name.clone();
                 value.removing = true;

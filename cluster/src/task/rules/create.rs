@@ -156,10 +156,14 @@ fn expand(
         .volumes()
         .filter(|(_, own)| !state.volumes.contains_key(own));
     let missing = missing.filter_map(|(name, _)| declared.clone().find(|spec| spec.name == *name));
-    (
-        templates.spec(),
-        missing.map(|spec| templates.volume(spec)).collect(),
-    )
+    // `orc volume rm` takes the volumes of a service without containers.
+    let removed = declared.clone().filter(|spec| {
+        let is_mounted = service.spec.volumes.values().any(|name| *name == spec.name);
+        let is_plain = !spec.compose.external && !crate::has_template(&spec.name.0);
+        is_mounted && is_plain && !state.volumes.contains_key(&spec.name)
+    });
+    let missing = missing.map(|spec| templates.volume(spec));
+    (templates.spec(), missing.chain(removed.cloned()).collect())
 }
 
 /// Checks that a slot can have a new task on this node, and returns the task's endpoints.

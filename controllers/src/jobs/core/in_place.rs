@@ -70,8 +70,13 @@ impl Runner<'_> {
             files.map(|mount| format!("; skipped the files of `{}`", mount.target)),
         );
         Ok(format!(
-            "restored {}{migrations}{skipped}; a dump of the replaced data is in `{volume}`",
-            snapshot.short_id()
+            "restored {}{migrations}{skipped}{}",
+            snapshot.short_id(),
+            self.trash_note(
+                "a dump of the replaced data",
+                &[cluster::jobs::Location::Volume(volume, String::new())],
+                node
+            )
         ))
     }
 

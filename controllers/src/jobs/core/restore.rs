@@ -63,7 +63,7 @@ impl Runner<'_> {
             "restored {}{}{status}{others}{}",
             snapshot.short_id(),
             Vec::from_iter(skipped).join(", and"),
-            self.kept_data_note()
+            self.trash_note("the replaced data", self.kept_data(), *node)
         ))
     }
 
@@ -305,10 +305,27 @@ impl Runner<'_> {
     pub(super) fn kept_data_note(&self) -> String {
         location_note("the replaced data", self.kept_data())
     }
+
+    /// Does the same as [`location_note`], for data that the run no longer needs. Its volumes go to the trash.
+    pub(super) fn trash_note(&self, subject: &str, places: &[Location], node: NodeId) -> String {
+        let volumes = volumes_among(places);
+        if volumes.is_empty() || !self.state.has_trash(node) {
+            return location_note(subject, places);
+        }
+        let paths = places
+            .iter()
+            .filter(|place| matches!(place, Location::Host(_)));
+        let names = Vec::from_iter(volumes.into_iter().map(|name| name.0));
+        format!(
+            "; {subject} is in the trash, for `orc trash restore {}`{}",
+            names.join(" "),
+            location_note("the rest", &Vec::from_iter(paths.cloned()))
+        )
+    }
 }
 
 /// Returns the end of a message that says where some data is.
-pub(super) fn location_note(subject: &str, places: &[Location]) -> String {
+fn location_note(subject: &str, places: &[Location]) -> String {
     let names = Vec::from_iter(places.iter().map(|place| match place {
         Location::Volume(name, _) => name.0.as_str(),
         Location::Host(path) => path,

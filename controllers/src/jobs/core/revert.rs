@@ -5,7 +5,7 @@
 use cluster::NodeId;
 use cluster::jobs::{Action, Cause, Order, RestorePhase, Step, Verdict};
 
-use super::restore::{check_stopped, location_note, volumes_among};
+use super::restore::{check_stopped, volumes_among};
 use super::run::{Flow, Halt, Runner};
 use super::{Effect, Reply, RunError, Stage};
 use crate::jobs::limits::SERVICES_WAIT_MS;
@@ -115,7 +115,7 @@ impl Runner<'_> {
             )?;
             return Err(Halt::Pending);
         }
-        Ok(location_note("the restored data", &rejected))
+        Ok(self.trash_note("the rejected data", &rejected, node))
     }
 
     /// Adds what a failed restore has done to the data. Its verdict is `Unknown` exactly if the data may have been

@@ -49,8 +49,8 @@ Examples:
     Ls(list::Args),
     /// Restore a service's data from a backup
     ///
-    /// orc keeps the replaced data, as a separate volume or next to the bind-mounted path, until
-    /// you remove it.
+    /// orc moves a volume's previous data to the trash, and keeps a bind mount's next to its
+    /// path.
     #[command(after_help = "\
 Examples:
   orc backup restore db             Restore the newest backup

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use client::Client;
 use client::cluster::{Bundle, DataAction, NodeId, Place, VolumeName};
 use client::failure::{Context, Failure, Outcome};
+use client::ops::trash::Deletion;
 use client::ops::volume;
 
 use crate::command::resource::check_name;
@@ -65,7 +66,7 @@ Examples:
         node: Option<String>,
         /// Replace the volume's existing files
         ///
-        /// orc deletes them only after it has received the complete archive.
+        /// orc moves them to the trash after it has received the complete archive.
         #[arg(long)]
         replace: bool,
         /// Name of the volume
@@ -137,10 +138,10 @@ pub(super) async fn run(
                     }
                     None => Box::new(tokio::io::stdin()),
                 };
-            if *replace {
-                global.confirm_on_terminal(&format!("Replace all files in volume `{volume}`?"))?;
-            }
-            volume::import(client, volume, node, *replace, archive, output).await
+            let deletion = Deletion::begin(client).await?;
+            volume::import(client, volume, node, *replace, archive, output).await?;
+            let replaced = deletion.volumes(|view| *replace && view.volume.spec.name.0 == *volume);
+            deletion.finish(client, &replaced, false, output).await
         }
         Command::Forget { place } => {
             global.confirm_on_terminal(&format!(
@@ -218,5 +219,6 @@ pub(super) async fn discard(
         discarded.map_err(|failure| failure.while_doing(&format!("cannot remove `{name}`")))?;
         output.line(name);
     }
+    output.note("the node moves its data to the trash; see `orc trash ls`");
     Ok(())
 }

@@ -106,6 +106,7 @@ impl Step<'_> {
         match action {
             DataAction::Move(volumes, moving, step) => self.move_volumes(&volumes, moving, step)?,
             DataAction::Add(name, node) => self.add_imported(&name, node),
+            DataAction::Undelete(undeleted) => self.undelete(undeleted)?,
             DataAction::Discard(name, node) => self.discard(&name, node)?,
             DataAction::Forget(place) => self.give_up_data(&place)?,
             DataAction::RemoveAnonymous(key, slot) => self.remove_anonymous(&key, slot),
@@ -311,6 +312,7 @@ impl Step<'_> {
             return self.touch_volume(name);
         }
         volume.tracking.is_restored = false;
+        volume.tracking.trash_owner = None;
         let stack = state
             .stacks
             .get(&volume.stack)
