@@ -44,7 +44,6 @@ pub(super) fn encode(message: &Message) -> PeerMessage {
         entries: message.entries.iter().map(from_raft).map(entry).collect(),
         snapshot: snapshot.map(Into::into),
         request_snapshot: message.request_snapshot,
-        ..RaftMessage::default()
     }
 }
 

@@ -128,9 +128,8 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 let (table, objects) = list::paths(&resources, client.data_dir(), |_| true);
                 return format.listing(&objects, &table, output);
             }
-            resources
-                .volumes
-                .retain(|view| resource::passes(filter, &as_resource(view)));
+            let passes = |view: &VolumeView| resource::passes(filter, &as_resource(view));
+            resources.volumes.retain(passes);
             list(&resources, *quiet, format, client.data_dir(), output)
         }
         Command::Inspect { format, volumes } => {
@@ -150,11 +149,10 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             if let Some(node) = client.named_node(node.as_deref()).await? {
                 return data::discard(&mut client, volumes, node, output).await;
             }
-            let mut names = volumes.clone();
-            if *force {
-                let all = client.resources().await?.volumes;
-                names.retain(|name| all.iter().any(|view| self::name(view) == name));
-            }
+            let names = match force {
+                true => existing(&mut client, volumes).await?,
+                false => volumes.clone(),
+            };
             remove(&mut client, &names, *purge, output).await
         }
         Command::Prune {
@@ -170,6 +168,12 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             remove(&mut client, &names, *purge, output).await
         }
     }
+}
+
+async fn existing(client: &mut Client, names: &[String]) -> Outcome<Vec<String>> {
+    let all = client.resources().await?.volumes;
+    let exists = |wanted: &&String| all.iter().any(|view| name(view) == *wanted);
+    Ok(names.iter().filter(exists).cloned().collect())
 }
 
 async fn create(

@@ -63,17 +63,7 @@ impl Requests<'_> {
             Kind::RemoveVolume => SetResource(ResourceAction::RemoveVolume(volume)),
             Kind::CreateFile | Kind::UpdateFile => SetResource(self.put_file(kind, key)),
             Kind::RemoveFile => SetResource(ResourceAction::RemoveFile(key)),
-            Kind::Data if self.rng.percent(50) => {
-                let undeleted = cluster::Undeleted {
-                    replaces: self.state.volumes.get(&volume).and_then(|known| known.node),
-                    stack: cluster::StackName::standalone(),
-                    labels: Default::default(),
-                    volume,
-                    node,
-                };
-                SetResource(ResourceAction::Data(DataAction::Undelete(undeleted)))
-            }
-            Kind::Data => SetResource(ResourceAction::Data(DataAction::Add(volume, node))),
+            Kind::Data => SetResource(ResourceAction::Data(self.add_data(volume, node))),
             Kind::Container => SetResource(self.container()),
             Kind::ConnectTask => SetResource(self.connect_task(network)?),
             Kind::GrantDockerApi => SetResource(GrantDockerApi(self.service(|_| true)?, false)),
@@ -236,6 +226,19 @@ impl Requests<'_> {
                 Some(_) => RolloutStep::End { output: None },
             },
             stack,
+        })
+    }
+
+    fn add_data(&mut self, volume: VolumeName, node: cluster::NodeId) -> DataAction {
+        if self.rng.percent(50) {
+            return DataAction::Add(volume, node);
+        }
+        DataAction::Undelete(cluster::Undeleted {
+            replaces: self.state.volumes.get(&volume).and_then(|known| known.node),
+            stack: StackName::standalone(),
+            labels: Default::default(),
+            volume,
+            node,
         })
     }
 
