@@ -160,7 +160,8 @@ impl Before {
     fn removed(&mut self, stack: &StackName, view: Option<&StackView>) -> Vec<Event> {
         let removed = |object: Object, name: &str| object.event(name, Action::Remove, Status::Done);
         let volumes = view.into_iter().flat_map(|view| &view.volumes);
-        let removing = volumes.filter(|(_, volume)| volume.removing);
+        let removing =
+            volumes.filter(|(_, volume)| volume.removing && volume.tracking.owner.is_none());
         self.removed_volumes
             .extend(removing.map(|(name, _)| name.clone()));
         let volumes = self.removed_volumes.iter();
