@@ -7,7 +7,9 @@ mod failures;
 mod hidden_files;
 mod routes;
 mod sockets;
+mod survey;
 mod volumes;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -168,6 +170,7 @@ impl Tools {
             Action::IdentifyVolume { name } => self.identify_volume(name).await,
             Action::CheckData(check) => self.check_data(*check).await,
             Action::RecordData(request) => Ok(self.record_data(request).await),
+            Action::AwaitWrite(volumes, since) => self.await_write(volumes, since).await,
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name, None).await,
             Action::TrashVolume(name, owner) => self.remove_volume(name, Some(owner)).await,

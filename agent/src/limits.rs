@@ -334,6 +334,14 @@ pub(crate) const FORWARDING_PEM_BYTES: usize = 4 << 20;
 pub(crate) const MOUNT_RECORDS: usize = 10_000;
 /// The number of subdirectories up to which a mount without files counts as empty.
 pub(crate) const EMPTY_DIRECTORIES: usize = 256;
+/// The number of files from its image up to which an anonymous volume can count as unused.
+pub(crate) const UNWRITTEN_FILES: usize = 10_000;
+/// The pause between two searches for that first write, relative to the duration of one.
+pub(crate) const SCAN_PAUSE_FACTOR: u32 = 5;
+/// How long one wait for the first write to an anonymous volume lasts. Its container may be gone by then.
+pub(crate) const WRITE_WAIT: Duration = Duration::from_secs(600);
+/// The number of files that are read to compare a directory with its copy.
+pub(crate) const SURVEYED_FILES: usize = 200_000;
 /// The OOM score of build steps. When memory runs out, the kernel kills them first.
 pub(crate) const BUILD_OOM_SCORE_ADJ: i32 = 1_000;
 /// The lowest OOM score of previews and restore tests, which come next.

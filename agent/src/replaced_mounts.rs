@@ -110,6 +110,8 @@ impl MountPoints {
         let mounted = fs::symlink_metadata(self.outside(&target)).ok()?;
         let differs = match source.metadata() {
             Ok(found) => (found.dev(), found.ino()) != (mounted.dev(), mounted.ino()),
+            // A deleted directory has no files and can get none. The next start mentions it.
+            Err(_) if mounted.is_dir() && mounted.nlink() == 0 => false,
             Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
         };
         differs.then_some(Replaced {

@@ -171,3 +171,5 @@ pub(crate) const FILES_QUERY: Duration = Duration::from_secs(20);
 pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
 /// The errors in an `orc.yaml` that are shown with an excerpt.
 pub(crate) const MANIFEST_ERRORS: usize = 5;
+/// A program can write this long before its start time is recorded.
+pub(crate) const START_MARGIN_MS: u64 = 100;

@@ -211,3 +211,7 @@ pub(crate) const AUDIT_REFUSALS_PER_USER: usize = 100;
 pub(crate) const AUDIT_TEXT_BYTES: usize = 200;
 /// Milliseconds within which equal requests share an entry.
 pub(crate) const AUDIT_REPEAT_MS: u64 = 60_000;
+/// The number of names at the top of a directory by which a copy is recognized.
+pub const COMPARED_NAMES: usize = 64;
+/// The time after its join within which a node reports the volumes that it has brought.
+pub(crate) const FIRST_REPORT_MS: u64 = 600_000;

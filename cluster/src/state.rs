@@ -89,6 +89,9 @@ pub struct State {
     pub touched: Touched,
     /// Set only while the log of a release before 0.5 is replayed.
     pub(crate) earlier_judge: Option<&'static crate::rollout::progress::EarlierJudge>,
+    /// Set only while the log of an earlier release is replayed. It takes the place of [`State::check_data`].
+    pub(crate) earlier_data_check:
+        Option<fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>>,
     /// Lookup tables for frequent queries.
     pub(crate) lookup: Index,
 }

@@ -179,8 +179,7 @@ impl Names {
             let mut successors = spec.services.iter().filter(|(name, new)| {
                 !self.services.contains(&ServiceKey::new(&spec.name, name))
                     && repository(new, &spec.name) == data.image
-                    && (**name == data.key.service
-                        || data.is_database && new.database_mount().is_some())
+                    && (**name == data.key.service || data.is_database)
             });
             if let Some((name, _)) = successors.next() {
                 let Data { key, place, .. } = data;

@@ -7,7 +7,10 @@ use std::os::fd::OwnedFd;
 use tokio::io::unix::AsyncFd;
 
 /// Registers a descriptor, so that tasks can wait until it is ready.
-pub(crate) fn register(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+///
+/// # Errors
+/// The descriptor cannot be polled.
+pub fn register(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an OwnedFd stays open, and keeps its file description, until the AsyncFd that owns it is dropped.
     Ok(unsafe { AsyncFd::register(fd) }?)
 }

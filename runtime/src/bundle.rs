@@ -117,6 +117,9 @@ pub(crate) struct Failure {
     /// 127: the command does not exist. 126: it cannot be executed. `None`: the container could not be created.
     pub(crate) code: Option<i32>,
     pub(crate) reason: String,
+    /// Whether another container holds the lock of its directory.
+    #[serde(default)]
+    pub(crate) is_in_use: bool,
 }
 
 impl Failure {
@@ -124,13 +127,14 @@ impl Failure {
         Failure {
             code: None,
             reason: reason.into(),
+            is_in_use: false,
         }
     }
 
     pub(crate) fn command(code: i32, reason: impl Into<String>) -> Failure {
         Failure {
             code: Some(code),
-            reason: reason.into(),
+            ..Failure::new(reason)
         }
     }
 }
@@ -139,7 +143,7 @@ impl From<crate::error::Error> for Failure {
     fn from(error: crate::error::Error) -> Failure {
         Failure {
             code: error.exit_code(),
-            reason: crate::error::chain(&error),
+            ..Failure::new(crate::error::chain(&error))
         }
     }
 }

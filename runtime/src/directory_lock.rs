@@ -7,6 +7,7 @@
 
 use std::os::fd::{IntoRawFd, OwnedFd};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use rustix::fs::{CWD, Mode, OFlags};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bundle::{Bundle, Failure};
 use crate::config::MountSource;
+use crate::limits::{LOCK_RETRY_MS, LOCK_WAIT};
 
 /// The length of each program's range.
 const RANGE: i64 = 1 << 28;
@@ -26,6 +28,9 @@ const RANGES: i64 = 1 << 34;
 pub struct DirectoryLock {
     /// The mount's path in the container.
     pub target: String,
+    /// The directory's path below the mount. It need not exist yet.
+    #[serde(default)]
+    pub inner: String,
     /// Only containers with the same program exclude each other.
     pub program: String,
     /// Containers of one engine that have the same owner do not exclude each other.
@@ -35,40 +40,88 @@ pub struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Holds the lock until the shim exits. If the directory cannot be opened or locked, the container runs without it.
+    /// Holds the lock until the shim exits.
     pub(crate) fn hold(&self, bundle: &Bundle) -> Result<(), Failure> {
-        let Some(directory) = self.open(bundle) else {
-            return Ok(());
+        let mut mounts = bundle.config.mounts.iter().enumerate();
+        let found = mounts.find(|(_, mount)| *Path::new(&mount.target) == self.target);
+        let path = match found.map(|(index, mount)| (index, &mount.source)) {
+            Some((
+                index,
+                MountSource::Volume {
+                    subpath: Some(_), ..
+                },
+            )) => bundle.directories().subpath_mount(index),
+            Some((_, MountSource::Bind { path, .. } | MountSource::Volume { path, .. })) => {
+                path.clone()
+            }
+            _ => return Ok(()),
         };
-        // A cluster file system may keep the locks of a dead host, which must not delay its replacement.
-        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let engine = bundle.durable.parent().unwrap_or(&bundle.durable);
-        let owner = format!("{} {}", engine.display(), self.owner);
-        if !claim(&directory, &format!("{boot}{}", self.program), &owner) {
-            return Err(Failure::new(&self.refusal));
-        }
-        let _ = directory.into_raw_fd();
+        let held = self.acquire(&path, &engine.to_string_lossy());
+        let held = held.ok_or_else(|| Failure {
+            is_in_use: true,
+            ..Failure::new(&self.refusal)
+        })?;
+        held.into_iter()
+            .for_each(|directory| _ = directory.into_raw_fd());
         Ok(())
     }
 
-    /// Opens the directory in a detached mount. The shim's children have the descriptor until they execute their
-    /// programs, so it must not lead to the rest of the host (CVE-2024-21626). Nor does it keep the host's mount busy.
-    fn open(&self, bundle: &Bundle) -> Option<OwnedFd> {
-        let mut mounts = bundle.config.mounts.iter().enumerate();
-        let (index, mount) = mounts.find(|(_, mount)| *Path::new(&mount.target) == self.target)?;
-        let path = match &mount.source {
-            MountSource::Volume {
-                subpath: Some(_), ..
-            } => bundle.directories().subpath_mount(index),
-            MountSource::Bind { path, .. } | MountSource::Volume { path, .. } => path.clone(),
-            MountSource::Image { .. } | MountSource::Tmpfs(_) => return None,
-        };
+    /// Locks the directory in the mount whose source is `path`. Returns the descriptors that hold the lock, or `None` if
+    /// another owner has it. A directory that cannot be opened or locked excludes nothing. Blocks for a moment.
+    #[must_use]
+    pub fn acquire(&self, path: &Path, engine: &str) -> Option<Vec<OwnedFd>> {
+        // A cluster file system may keep the locks of a dead host, which must not delay its replacement.
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let owner = format!("{engine} {}", self.owner);
+        let end = Instant::now() + LOCK_WAIT;
+        // Two simultaneous starts refuse each other, and try again at different times.
+        for attempt in 0.. {
+            let directories = self.open(path);
+            let is_claimed = |(directory, rest): &(OwnedFd, String)| {
+                claim(directory, &format!("{boot}{}{rest}", self.program), &owner)
+            };
+            if directories.iter().all(is_claimed) {
+                return Some(
+                    directories
+                        .into_iter()
+                        .map(|(directory, _)| directory)
+                        .collect(),
+                );
+            }
+            drop(directories);
+            if Instant::now() > end {
+                break;
+            }
+            let pause = hash(&format!("{owner} {attempt}")) % LOCK_RETRY_MS;
+            std::thread::sleep(Duration::from_millis(pause.unsigned_abs()));
+        }
+        None
+    }
+
+    /// Opens the existing directories from the top of the mount down to the locked one, each with the rest of that path.
+    /// Another container may mount any of them.
+    ///
+    /// They are in a detached mount. The shim's children have the descriptors until they execute their programs, so these
+    /// must not lead to the rest of the host (CVE-2024-21626). Nor do they keep the host's mount busy.
+    fn open(&self, path: &Path) -> Vec<(OwnedFd, String)> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
             | OpenTreeFlags::OPEN_TREE_CLOEXEC
             | OpenTreeFlags::AT_RECURSIVE;
-        let tree = open_tree(CWD, &path, flags).ok()?;
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        rustix::fs::openat(&tree, ".", flags, Mode::empty()).ok()
+        let Ok(tree) = open_tree(CWD, path, flags) else {
+            return Vec::new();
+        };
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let names = Vec::from_iter(["."].into_iter().chain(self.inner.split_terminator('/')));
+        let mut opened: Vec<(OwnedFd, String)> = Vec::new();
+        for (index, name) in names.iter().enumerate() {
+            let parent = opened.last().map_or(&tree, |(parent, _)| parent);
+            let Ok(directory) = rustix::fs::openat(parent, *name, flags, Mode::empty()) else {
+                break;
+            };
+            opened.push((directory, names[index + 1..].join("/")));
+        }
+        opened
     }
 }
 

@@ -35,6 +35,9 @@ pub enum Error {
     /// The shim failed before it could execute the container's program, or did not report in time.
     #[error("container `{id}` did not start: {reason}")]
     Start { id: String, reason: String },
+    /// Another container holds the [`crate::DirectoryLock`].
+    #[error("{reason}")]
+    InUse { reason: String },
     /// The host or the image lacks something that a container needs.
     #[error("{reason}")]
     Host { reason: String },

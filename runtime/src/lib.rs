@@ -21,7 +21,7 @@
 #[macro_use]
 extern crate skip;
 
-mod asyncfd;
+pub mod asyncfd;
 mod bundle;
 mod cgroup;
 mod config;

@@ -92,3 +92,7 @@ pub(crate) const FENCE_BLIND_ABORTS: usize = 250;
 pub(crate) const RECORD_BYTES: u64 = 4_096;
 /// A container that fails within this time is expected to fail again.
 pub(crate) const SHORT_RUN_MS: u64 = 10_000;
+/// How long a start waits for the lock of its directory.
+pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(1);
+/// The longest pause between two attempts to get that lock.
+pub(crate) const LOCK_RETRY_MS: i64 = 50;

@@ -46,6 +46,9 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
                 Some(pin) => remaining_replicas(state, &tasks, task.node)
                     .filter(|_| pins.is_empty() && spec.has_data_per_replica())
                     .unwrap_or_else(|| pin.cause.effect(state, &key, now)),
+                None if state.fails_over_manually(task) => {
+                    "waits for that node, or for `orc node rm`".to_owned()
+                }
                 None if nodes.len() > 1 => continue,
                 None if !can_move => "fits on no other node".to_owned(),
                 None if task.exclusive => format!("waits {} for its lease", state.lease_in_words()),
@@ -111,7 +114,7 @@ impl Cause {
                 None => "loses all its data, because no backup has succeeded yet".to_owned(),
             },
             Self::Volume(_) => "waits for its volume".to_owned(),
-            Self::Anonymous(name) if is_database(state, name) => "waits for its volume".to_owned(),
+            Self::Anonymous(name) if is_awaited(state, name) => "waits for its volume".to_owned(),
             Self::Anonymous(_) => "starts without its anonymous volumes".to_owned(),
             Self::Home(place) => format!("waits for its files in `{place}`"),
             Self::Paths => "waits for the files that it mounts".to_owned(),
@@ -120,9 +123,9 @@ impl Cause {
     }
 }
 
-fn is_database(state: &State, name: &cluster::VolumeName) -> bool {
+fn is_awaited(state: &State, name: &cluster::VolumeName) -> bool {
     let volume = state.volumes.get(name);
-    volume.is_some_and(|volume| state.holds_anonymous_database(volume))
+    volume.is_some_and(|volume| state.slot_waits_for(volume))
 }
 
 /// Returns the choices for a service whose node is up, but lacks one of its volumes.
@@ -172,7 +175,7 @@ fn ways(
 ) -> Option<Vec<String>> {
     let places = BTreeSet::from_iter(pins.iter().filter_map(|pin| match &pin.cause {
         Cause::Volume(name) => Some(Place::Volume(name.clone())),
-        Cause::Anonymous(name) if is_database(round.state, name) => {
+        Cause::Anonymous(name) if is_awaited(round.state, name) => {
             Some(Place::Volume(name.clone()))
         }
         Cause::Home(place) => Some(place.clone()),

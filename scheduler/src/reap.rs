@@ -15,7 +15,8 @@ use crate::decide::Round;
 pub(crate) fn task(round: &mut Round<'_>, task: &Task) -> bool {
     let given_up = matches!(task.desired, DesiredState::Remove(_))
         && round.is_lost(task.node)
-        && !round.has_lease(task);
+        && !round.has_lease(task)
+        && !(round.state.nodes.contains_key(&task.node) && round.state.fails_over_manually(task));
     let gone = task.status.phase == Phase::Removed || given_up;
     if gone {
         round

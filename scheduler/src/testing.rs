@@ -139,7 +139,15 @@ impl Bench {
                 self.finish_rollouts();
                 return text;
             }
-            for report in reports {
+            for mut report in reports {
+                if let ChangeKind::Report { statuses, .. } = &mut report {
+                    for (id, status) in statuses {
+                        status.data = status
+                            .data
+                            .take()
+                            .or_else(|| Some(facts_of(&self.state.tasks[id].spec)));
+                    }
+                }
                 self.apply(report).expect("a report");
             }
         }
@@ -222,6 +230,29 @@ impl Bench {
                 at,
             });
         });
+    }
+}
+
+/// Returns what an agent reports about a container. The image `postgres` is a server, unless it gets another program.
+fn facts_of(spec: &cluster::ServiceSpec) -> cluster::DataFacts {
+    let compose = &spec.compose;
+    let is_server = compose.image.as_deref() == Some("postgres")
+        && compose
+            .command
+            .iter()
+            .flatten()
+            .take(1)
+            .all(|word| word.starts_with('-'));
+    let mut mounts = compose.volumes.iter();
+    let mount = mounts.find(|mount| is_server && mount.target.starts_with("/var/lib/postgresql"));
+    cluster::DataFacts {
+        database: mount.map(|mount| cluster::Database {
+            mount: mount.target.clone(),
+            inner: String::new(),
+            locks_itself: false,
+            is_assumed: false,
+        }),
+        ..Default::default()
     }
 }
 

@@ -246,6 +246,7 @@ impl Machine {
             Action::ServeDns(_) => Outcome::Done,
             Action::CheckData(check) => return Some(check.perform(self)),
             Action::RecordData(request) => request.perform(self),
+            Action::AwaitWrite(..) => Outcome::Written(true),
             Action::SaveRecord(task, record) => {
                 match record {
                     Some(record) => self.records.insert(*task, record.clone()),

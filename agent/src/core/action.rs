@@ -151,6 +151,9 @@ pub enum Action {
     CheckData(Box<super::CheckData>),
     /// Remembers the directories of mounts for that check. Never fails, and may result in [`Outcome::Shared`].
     RecordData(super::RecordData),
+    /// Waits for a while for the first write to any of these volumes, by a container that has started at this time.
+    /// Results in [`Outcome::Written`].
+    AwaitWrite(Vec<cluster::VolumeName>, cluster::Timestamp),
     /// Updates the tracked files of mounts. Results in [`Outcome::Saved`].
     CheckOut(Box<CheckOut>),
     /// Deletes a volume and its data. Succeeds if it does not exist.
@@ -253,6 +256,8 @@ pub enum Outcome {
     Exited(Exit),
     /// The health check or hook exited.
     Probed(CheckOutput),
+    /// Whether a container has written to a volume.
+    Written(bool),
     /// Whether the container listens.
     Listening(bool),
     /// Host ports that could not be published.
@@ -291,6 +296,8 @@ pub enum FailureKind {
     Command(i32),
     /// The container or image does not exist, or the container does not run.
     Gone,
+    /// Another server has the files of the container's database.
+    InUse,
     /// The back end has lost the network namespace of the container.
     NetnsGone,
 }

@@ -21,6 +21,7 @@ impl fmt::Display for Action {
             Action::FindVolume { name, .. } => write!(f, "find volume {name}"),
             Action::IdentifyVolume { name } => write!(f, "identify volume {name}"),
             Action::CheckData(_) => f.write_str("check data"),
+            Action::AwaitWrite(..) => f.write_str("await a write"),
             Action::RecordData(_) => f.write_str("record data"),
             Action::CheckOut(request) => write!(f, "check out the files of {}", request.task),
             Action::RemoveVolume(name) | Action::TrashVolume(name, _) => {

@@ -1,10 +1,10 @@
 //! Decides whether the mounts of a container still lead to their data.
 //!
-//! A mount has lost its data if its directory had files, and is now missing, or is a different directory without
-//! files. So an application can empty its own directory, and a user can replace it with a copy.
+//! A node has one record of each mounted directory. A container starts on that directory, on files that a user has put
+//! in its place on the same file system, or on a copy that was made after the last container had exited.
 
 use cluster::jobs::Location;
-use cluster::{Consent, Directory, Place};
+use cluster::{Consent, Contents, Directory, Place};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, FailureKind, Outcome};
@@ -31,7 +31,34 @@ pub enum DataRecord {
     /// It was empty when its last container exited, or a user has given up its data.
     Empty,
     /// This directory has files, or a container may be writing some.
-    Data(Directory),
+    Data(Recorded),
+}
+
+/// A directory with data.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Recorded {
+    #[serde(flatten)]
+    pub directory: Directory,
+    /// Set if it had files before the first container started at this time. Those are not a container's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_at_ms: Option<u64>,
+    /// Whether a database server has used it.
+    #[serde(default, skip_serializing_if = "cluster::is_default")]
+    pub is_database: bool,
+    /// Its files when the last container exited; `None` while one may write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_rest: Option<Contents>,
+}
+
+impl From<Directory> for Recorded {
+    fn from(directory: Directory) -> Self {
+        Self {
+            directory,
+            is_database: false,
+            found_at_ms: None,
+            at_rest: None,
+        }
+    }
 }
 
 /// The file systems of a node. All methods block.
@@ -43,6 +70,12 @@ pub trait DataDisk {
     fn identify(&self, location: &Location) -> std::io::Result<Option<Directory>>;
     /// Returns whether a location is known to be a directory without files.
     fn is_empty(&self, location: &Location) -> bool;
+    /// Returns the names at the top of a location, as of now.
+    fn contents(&self, location: &Location) -> Contents;
+    /// Returns whether a location has a copy of these contents.
+    fn has_copy(&self, location: &Location, of: &Contents) -> bool;
+    /// Returns whether a directory was deleted from its parent, which is still there. It may have been created again.
+    fn is_deleted(&self, location: &Location, old: &Directory) -> bool;
     /// Returns whether a location is the top of a file system in memory.
     fn is_ram_disk(&self, location: &Location) -> bool;
     /// Returns whether a file system is mounted at a path.
@@ -56,26 +89,63 @@ pub trait DataDisk {
 }
 
 /// What has happened to the data of a mount.
-enum Loss {
+pub(crate) enum Loss {
     Replaced,
     Vanished,
     /// Nothing is mounted at the former mount point of its file system.
     Unmounted(String),
+    /// Another file system has files there, which are no current copy.
+    OtherDisk,
 }
 
 /// Ends the warning about an accepted loss.
 pub(super) const STARTED_WITHOUT: &str = "so the container started without that data";
 
 impl Loss {
-    /// Compares a location with the directory that had its data.
-    fn at(disk: &impl DataDisk, location: &Location, old: &Directory) -> Option<Self> {
+    /// Compares a location with the directory that had its data. This precedes each start, backup, export and move.
+    pub(crate) fn at(
+        disk: &impl DataDisk,
+        location: &Location,
+        recorded: &Recorded,
+    ) -> Option<Self> {
+        let old = &recorded.directory;
+        let is_copied = || {
+            (recorded.at_rest.as_ref()).is_some_and(|contents| disk.has_copy(location, contents))
+        };
         // The start reports a path that cannot be read.
         match disk.identify(location).ok()? {
-            Some(new) if is_same(old, &new) || !disk.is_empty(location) => None,
+            Some(new) if is_same(old, &new) || is_copied() => None,
             _ if !disk.is_mounted(&old.disk) => Some(Self::Unmounted(old.disk.clone())),
-            Some(_) => Some(Self::Replaced),
             None => Some(Self::Vanished),
+            Some(_) if disk.is_empty(location) => Some(Self::Replaced),
+            Some(new) if new.is_on_disk_of(old) => None,
+            Some(_) => Some(Self::OtherDisk),
         }
+    }
+
+    /// Returns what has happened to a place, and how to undo that.
+    pub(crate) fn describe(&self) -> (String, &'static str) {
+        let (what, remedy) = match self {
+            Self::Replaced => (
+                "has been replaced by an empty directory",
+                "put the data back",
+            ),
+            Self::Vanished => (
+                "has vanished",
+                "put it back, run `orc up -d` if the project has moved",
+            ),
+            Self::Unmounted(disk) => {
+                return (
+                    format!("lacks its data, because no disk is mounted at `{disk}`"),
+                    "mount the disk",
+                );
+            }
+            Self::OtherDisk => (
+                "is on another disk now, which has no current copy of its data",
+                "correct the mount",
+            ),
+        };
+        (what.to_owned(), remedy)
     }
 }
 
@@ -84,47 +154,61 @@ pub(crate) fn missing_disk(disk: &impl DataDisk, location: &Location) -> Option<
     let DataRecord::Data(old) = disk.record(location)? else {
         return None;
     };
-    matches!(Loss::at(disk, location, &old)?, Loss::Unmounted(_)).then_some(old.disk)
+    matches!(Loss::at(disk, location, &old)?, Loss::Unmounted(_)).then_some(old.directory.disk)
 }
 
 impl DataMount {
-    fn loss(&self, disk: &impl DataDisk, old: &Directory) -> Option<Loss> {
+    fn loss(&self, disk: &impl DataDisk, old: &Recorded) -> Option<Loss> {
         match Loss::at(disk, &self.location, old)? {
-            Loss::Replaced if !self.is_database && disk.is_ram_disk(&self.location) => None,
+            Loss::Replaced
+                if !(self.is_database || old.is_database) && disk.is_ram_disk(&self.location) =>
+            {
+                None
+            }
             loss => Some(loss),
         }
     }
 
-    /// Records the directory that a container is about to start with, if another one is recorded.
-    fn record_replacement(&self, disk: &mut impl DataDisk) {
-        if let Some(DataRecord::Data(old)) = disk.record(&self.location)
-            && let Ok(Some(new)) = disk.identify(&self.location)
-            && !is_same(&old, &new)
-        {
-            disk.set_record(&self.location, &DataRecord::Data(new));
-        }
+    /// Returns whether a user has deleted the directory, so that waiting would not bring it back.
+    fn is_deleted(&self, disk: &impl DataDisk) -> bool {
+        let is_users = matches!(self.place, Place::Host(_) | Place::Checkout(..))
+            && !self.is_database
+            && !self.is_shared;
+        matches!(disk.record(&self.location), Some(DataRecord::Data(old)) if is_users && !old.is_database && disk.is_deleted(&self.location, &old.directory))
+    }
+
+    /// Records the directory that a container is about to start with, unless that is recorded.
+    fn record_found(&self, disk: &mut impl DataDisk) {
+        let Ok(Some(directory)) = disk.identify(&self.location) else {
+            return;
+        };
+        let new = match disk.record(&self.location) {
+            Some(DataRecord::Data(old)) if !is_same(&old.directory, &directory) => Recorded {
+                directory,
+                at_rest: None,
+                ..old
+            },
+            None if self.place.is_on_host() && !disk.is_empty(&self.location) => Recorded {
+                found_at_ms: Some(disk.contents(&self.location).changed_at_ms),
+                ..directory.into()
+            },
+            _ => return,
+        };
+        disk.set_record(&self.location, &DataRecord::Data(new));
     }
 
     fn describe(&self, loss: &Loss) -> String {
-        let what = match loss {
-            Loss::Replaced => "has been replaced by an empty directory",
-            Loss::Vanished => "has vanished",
-            Loss::Unmounted(disk) => {
-                &format!("lacks its data, because no disk is mounted at `{disk}`")
-            }
-        };
-        self.place.describe_loss(&self.target, what)
+        self.place.describe_loss(&self.target, &loss.describe().0)
     }
 
     fn refusal(&self, loss: &Loss) -> Failure {
-        let remedy = match loss {
-            Loss::Replaced => "put the data back",
-            Loss::Vanished => "put it back, run `orc up -d` if the project has moved",
-            Loss::Unmounted(_) => "mount the disk",
-        };
-        let (cause, command) = (self.describe(loss), self.place.forget_command());
+        let (cause, remedy, command) = (
+            self.describe(loss),
+            loss.describe().1,
+            self.place.forget_command(),
+        );
         Failure {
-            message: format!("{cause}; {remedy}, or start empty with `{command}`"),
+            message: format!("{cause}; {remedy}, or start without that data with `{command}`"),
             kind: FailureKind::Transient,
         }
     }
@@ -155,10 +239,10 @@ impl CheckData {
         let mut warnings = Vec::new();
         for mount in &self.mounts {
             let Some(loss) = self.loss(disk, mount) else {
-                mount.record_replacement(disk);
+                mount.record_found(disk);
                 continue;
             };
-            if !self.accepts(&mount.place, &loss) {
+            if !self.accepts(&mount.place, &loss) && !mount.is_deleted(disk) {
                 return Err(mount.refusal(&loss));
             }
             disk.set_record(&mount.location, &DataRecord::Empty);
@@ -173,6 +257,8 @@ impl CheckData {
             }
             warnings.push(format!("{}, {STARTED_WITHOUT}", mount.describe(&loss)));
         }
+        warnings.sort();
+        warnings.dedup();
         Ok(match warnings.is_empty() {
             true => Outcome::Done,
             false => Outcome::Warning(warnings.join("; ")),
@@ -186,7 +272,8 @@ impl CheckData {
             .and_then(|orders| orders.shared.get(mount.key.as_ref()?));
         match (&disk.record(&mount.location), shared) {
             (Some(DataRecord::Empty), _) => None,
-            (Some(DataRecord::Data(old)), _) | (None, Some(old)) => mount.loss(disk, old),
+            (Some(DataRecord::Data(old)), _) => mount.loss(disk, old),
+            (None, Some(old)) => mount.loss(disk, &old.clone().into()),
             // Releases before 0.5 kept no records.
             (None, None) => {
                 let was_there = self.has_run && mount.place.is_on_host();
@@ -202,8 +289,9 @@ impl CheckData {
         };
         match (&orders.consent, loss) {
             (Some(Consent::Forget(forgotten)), _) => forgotten.contains(place),
-            (Some(Consent::Up), Loss::Replaced | Loss::Vanished)
-            | (Some(Consent::Start), Loss::Replaced) => true,
+            (Some(Consent::Up), Loss::Vanished) | (Some(_), Loss::Replaced | Loss::OtherDisk) => {
+                true
+            }
             _ => false,
         }
     }
@@ -227,15 +315,23 @@ impl RecordData {
                 continue;
             };
             // A container keeps the directory that it started with, even if its path now leads to another one.
-            if matches!(&old, Some(DataRecord::Data(old)) if !is_same(old, &directory)) {
-                continue;
-            }
+            let earlier = match &old {
+                Some(DataRecord::Data(old)) if !is_same(&old.directory, &directory) => continue,
+                Some(DataRecord::Data(old)) => old.clone(),
+                _ => directory.clone().into(),
+            };
             if let Some(key) = mount.key.as_ref().filter(|_| self.is_in_use) {
                 shared.push((key.clone(), directory.clone()));
             }
             // Other nodes may still write to shared storage.
-            let new = match self.is_in_use || mount.is_shared || !disk.is_empty(&mount.location) {
-                true => DataRecord::Data(directory),
+            let may_change = self.is_in_use || mount.is_shared;
+            let new = match may_change || !disk.is_empty(&mount.location) {
+                true => DataRecord::Data(Recorded {
+                    directory,
+                    found_at_ms: earlier.found_at_ms,
+                    is_database: earlier.is_database || mount.is_database,
+                    at_rest: (!may_change).then(|| disk.contents(&mount.location)),
+                }),
                 false => DataRecord::Empty,
             };
             if old.as_ref() != Some(&new) {

@@ -300,6 +300,9 @@ impl AgentCore {
             Owner::VolumeId(name) => self.report_volume_id(name, result.ok()),
             Owner::Watch(task) => self.update_task(task, |local| local.exited(id, result, now)),
             Owner::Scan(task) => self.update_task(task, |local| local.scanned(&result, now)),
+            Owner::WriteWatch(task) => {
+                self.update_task(task, |local| local.write_watch_ended(&result))
+            }
             Owner::Probe(task) => self.update_task(task, |local| local.probed(id, result, now)),
             Owner::Network(name, spec) => {
                 let assigned_spec = self

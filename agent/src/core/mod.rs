@@ -42,8 +42,8 @@ pub use action::{
     Action, ActionId, CheckOut, CheckOutput, Failure, FailureKind, Input, Inventory, Outcome,
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
-pub use data_check::{CheckData, DataDisk, DataRecord, RecordData};
-pub(crate) use data_check::{is_same, missing_disk};
+pub use data_check::{CheckData, DataDisk, DataRecord, RecordData, Recorded};
+pub(crate) use data_check::{Loss, is_same, missing_disk};
 pub use endpoints::routes::RoutePlan;
 pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
 
@@ -120,6 +120,7 @@ enum Owner {
     Watch(TaskId),
     Probe(TaskId),
     Scan(TaskId),
+    WriteWatch(TaskId),
     /// With the spec that the network will have.
     Network(NetworkName, Option<NetworkSpec>),
     Volume(VolumeName),

@@ -88,6 +88,9 @@ impl AgentCore {
         if let Some(action) = local.next_scan(self.assigned.as_ref(), now) {
             self.begin(Owner::Scan(id), action, outputs);
         }
+        if let Some(action) = local.next_write_watch() {
+            self.begin(Owner::WriteWatch(id), action, outputs);
+        }
         self.timers.set(&Key::Task(id), local.lane.wake);
         self.note_endpoint_status(&local);
         self.note_endpoint_wait(&local);

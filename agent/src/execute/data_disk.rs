@@ -2,20 +2,22 @@
 //!
 //! Each record is one file: beside `_data` for a volume, and in `mounts` in the data directory for a host path.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
-use cluster::Directory;
 use cluster::jobs::Location;
+use cluster::{Contents, Directory};
 use host_ops::mounts::mount_point;
 use images::volume::Volumes;
 
-use super::{ActionResult, Tools};
-use crate::core::{CheckData, DataDisk, DataRecord, Outcome, RecordData};
+use super::{ActionResult, Tools, survey};
+use crate::core::{CheckData, DataDisk, DataRecord, Outcome, RecordData, Recorded, is_same};
 use crate::limits::{DISK_RESPONSE, EMPTY_DIRECTORIES, MOUNT_RECORDS};
 
+/// Stands for the disk of a volume's record, which moves with the volume. Releases before 0.6 read it as the root.
+const BESIDE_RECORD: &str = "/.";
 /// The value of `f_type` for tmpfs, from statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -74,7 +76,7 @@ impl HostDisk {
             .filter(|_| !self.is_empty(location));
         self.set_record(
             location,
-            &directory.map_or(DataRecord::Empty, DataRecord::Data),
+            &directory.map_or(DataRecord::Empty, |found| DataRecord::Data(found.into())),
         );
     }
 
@@ -96,22 +98,25 @@ impl HostDisk {
     }
 }
 
+pub(super) fn identify(path: &Path) -> io::Result<Option<Directory>> {
+    let metadata = match path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        metadata => metadata?,
+    };
+    let created = metadata.created().ok();
+    let age = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let disk_id = rustix::fs::statvfs(path).ok().map(|disk| disk.f_fsid);
+    Ok(Some(Directory {
+        inode: metadata.ino(),
+        created_ns: age.and_then(|age| age.as_nanos().try_into().ok()),
+        disk: mount_point(path).display().to_string(),
+        disk_id: disk_id.filter(|id| *id != 0),
+    }))
+}
+
 impl DataDisk for HostDisk {
     fn identify(&self, location: &Location) -> io::Result<Option<Directory>> {
-        let path = self.path(location);
-        let metadata = match path.metadata() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            metadata => metadata?,
-        };
-        let age = metadata
-            .created()
-            .ok()
-            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Ok(Some(Directory {
-            inode: metadata.ino(),
-            created_ns: age.and_then(|age| age.as_nanos().try_into().ok()),
-            disk: mount_point(&path).display().to_string(),
-        }))
+        identify(&self.path(location))
     }
 
     /// Subdirectories do not count, because other containers' mounts create them.
@@ -136,6 +141,36 @@ impl DataDisk for HostDisk {
         true
     }
 
+    fn contents(&self, location: &Location) -> Contents {
+        Contents {
+            names: survey::names(&self.path(location)),
+            changed_at_ms: api::now_ms(),
+        }
+    }
+
+    fn has_copy(&self, location: &Location, of: &Contents) -> bool {
+        !self.is_empty(location)
+            && survey::Survey::of(&self.path(location))
+                .contents
+                .is_copy_of(of)
+    }
+
+    fn is_deleted(&self, location: &Location, old: &Directory) -> bool {
+        let path = self.path(location);
+        let is_on_its_disk =
+            |path: &Path| matches!(identify(path), Ok(Some(found)) if found.is_on_disk_of(old));
+        let Some(parent) = path.parent().filter(|parent| is_on_its_disk(parent)) else {
+            return false;
+        };
+        // Otherwise it was only renamed.
+        let is_other = |entry: fs::DirEntry| {
+            entry.ino() != old.inode
+                || !matches!(identify(&entry.path()), Ok(Some(found)) if is_same(old, &found))
+        };
+        (!path.exists() && !path.is_symlink() || is_on_its_disk(&path))
+            && fs::read_dir(parent).is_ok_and(|entries| entries.flatten().all(is_other))
+    }
+
     fn is_ram_disk(&self, location: &Location) -> bool {
         let path = self.path(location);
         mount_point(&path) == path
@@ -151,7 +186,15 @@ impl DataDisk for HostDisk {
     }
 
     fn record(&self, location: &Location) -> Option<DataRecord> {
-        serde_json::from_slice(&fs::read(self.record_file(location)?).ok()?).ok()
+        let file = self.record_file(location)?;
+        let mut record = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
+        if let DataRecord::Data(Recorded { directory, .. }) = &mut record
+            && directory.disk == BESIDE_RECORD
+        {
+            let own = identify(&file).ok()??;
+            (directory.disk, directory.disk_id) = (own.disk, own.disk_id);
+        }
+        Some(record)
     }
 
     /// A full disk must not keep containers from starting, so errors are only logged.
@@ -159,13 +202,19 @@ impl DataDisk for HostDisk {
         let Some(file) = self.record_file(location) else {
             return;
         };
-        // A power cut cannot take away the disk of the record itself, so most starts need not wait for a sync.
-        let is_durable = matches!(record, DataRecord::Data(directory) if mount_point(&file) != Path::new(&directory.disk));
+        let (mut record, mut is_durable) = (record.clone(), false);
+        if let DataRecord::Data(Recorded { directory, .. }) = &mut record {
+            // A power cut cannot take away the disk of the record itself, so most starts need not wait for a sync.
+            is_durable = mount_point(&file) != Path::new(&directory.disk);
+            if !is_durable && matches!(location, Location::Volume(..)) {
+                BESIDE_RECORD.clone_into(&mut directory.disk);
+            }
+        }
         let write = || {
             if let Location::Host(_) = location {
                 fs::create_dir_all(self.host_records())?;
             }
-            host_ops::file::replace_with(&file, &serde_json::to_vec(record)?, 0o600, is_durable)
+            host_ops::file::replace_with(&file, &serde_json::to_vec(&record)?, 0o600, is_durable)
         };
         if let Err(error) = write() {
             tracing::warn!("cannot write `{}`: {error}", file.display());

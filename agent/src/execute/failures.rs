@@ -21,6 +21,7 @@ pub(super) fn runtime_failure(error: &runtime::Error) -> Failure {
         runtime::Error::Command { code, .. } => FailureKind::Command(*code),
         runtime::Error::NotFound { .. } | runtime::Error::NotRunning { .. } => FailureKind::Gone,
         runtime::Error::NetnsGone { .. } => FailureKind::NetnsGone,
+        runtime::Error::InUse { .. } => FailureKind::InUse,
         runtime::Error::Invalid { .. } => FailureKind::Permanent,
         _ => FailureKind::Transient,
     };

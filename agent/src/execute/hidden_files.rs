@@ -12,7 +12,7 @@ use images::volume::device;
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::HostDisk;
-use crate::core::{DataDisk, DataRecord, is_same};
+use crate::core::{DataDisk, DataRecord, Loss, is_same};
 
 const USE_VISIBLE: &str = "or start a service on the volume to use the files that are there now";
 const GIVE_UP: &str = "or give that data up with `orc volume forget`, and start its service";
@@ -25,14 +25,14 @@ impl HostDisk {
     pub(crate) fn check_in_place(&self, location: &Location) -> Result<(), String> {
         let path = real_path(&self.path(location));
         let recorded = match self.record(location) {
-            Some(DataRecord::Data(directory)) => Some(directory),
+            Some(DataRecord::Data(recorded)) => Some(recorded),
             _ => None,
         };
         let visible = self.identify(location).ok().flatten();
         let is_recorded =
-            matches!((&recorded, &visible), (Some(old), Some(new)) if is_same(old, new));
-        let points = mount_points();
-        for point in &points {
+            matches!((&recorded, &visible), (Some(old), Some(new)) if is_same(&old.directory, new));
+        let mut is_complete_copy = false;
+        for point in &mount_points() {
             let hides_data = match &recorded {
                 // The files on a disk inside of the volume are the current ones, and those below it are leftovers.
                 _ if *point != path && point.starts_with(&path) => {
@@ -41,7 +41,11 @@ impl HostDisk {
                 }
                 // Containers have used the visible directory since it was mounted.
                 _ if is_recorded || !path.starts_with(point) => false,
-                Some(recorded) => self.hides_recorded(point, &path, recorded),
+                Some(recorded) => {
+                    let is_lacking = self.hides_recorded(point, &path, &recorded.directory);
+                    is_complete_copy |= is_lacking == Some(false);
+                    is_lacking == Some(true)
+                }
                 None => *point == path && hides_files(point, &path),
             };
             if hides_data {
@@ -55,51 +59,31 @@ impl HostDisk {
                 ));
             }
         }
-        match recorded {
-            Some(recorded) if !is_recorded => self.check_replacement(location, &recorded, &points),
-            _ => Ok(()),
+        match recorded.and_then(|recorded| Loss::at(self, location, &recorded)) {
+            // The comparison with the hidden files has shown that this one is complete.
+            Some(Loss::OtherDisk) if is_complete_copy => Ok(()),
+            Some(loss) => {
+                let (what, remedy) = loss.describe();
+                Err(format!("`{}` {what}; {remedy}, {GIVE_UP}", path.display()))
+            }
+            None => Ok(()),
         }
     }
 
-    /// Returns whether a mount covers the recorded directory, of which `path` shows no complete copy.
-    fn hides_recorded(&self, point: &Path, path: &Path, recorded: &Directory) -> bool {
+    /// If a mount covers the recorded directory, returns whether `path` shows no complete copy of it.
+    fn hides_recorded(&self, point: &Path, path: &Path, recorded: &Directory) -> Option<bool> {
         // Two disks at one mount point hide the lower one even from `Hidden`.
         if point == Path::new(&recorded.disk) && point.parent().is_some() {
-            return mount_points()
-                .iter()
-                .filter(|other| *other == point)
-                .count()
-                > 1;
+            let disks = mount_points().into_iter().filter(|other| other == point);
+            return (disks.count() > 1).then_some(true);
         }
         let Ok(hidden) = Hidden::open(point, path) else {
             // In rootless mode, the kernel may not show what a mount hides.
-            return point == path;
+            return (point == path).then_some(true);
         };
         let found = self.identify(&Location::Host(hidden.path.display().to_string()));
         matches!(found, Ok(Some(found)) if is_same(recorded, &found))
-            && !is_copied(&hidden.path, path).unwrap_or(false)
-    }
-
-    /// Checks a directory that is not the recorded one, and that hides no data.
-    fn check_replacement(
-        &self,
-        location: &Location,
-        recorded: &Directory,
-        points: &[PathBuf],
-    ) -> Result<(), String> {
-        let (path, disk) = (real_path(&self.path(location)), &recorded.disk);
-        if path.starts_with(disk) && !self.is_mounted(disk) && !points.contains(&disk.into()) {
-            return Err(format!(
-                "the data of the volume is on a disk that is not mounted at `{disk}`; mount it, {GIVE_UP}"
-            ));
-        }
-        if self.is_empty(location) {
-            return Err(format!(
-                "`{}` had files, and has been replaced by an empty directory; put them back, {GIVE_UP}",
-                path.display()
-            ));
-        }
-        Ok(())
+            .then(|| !is_copied(&hidden.path, path).unwrap_or(false))
     }
 
     /// Returns a mount point that keeps the directory of a volume from being replaced.

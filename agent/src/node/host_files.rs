@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use api::node::{HostEntry, HostFileReply, HostFilesReply};
+use api::node::{HostEntry, HostFileReply, HostFilesReply, VolumeWrittenReply};
 use cluster::jobs::Location;
 use host_ops::file::read_regular;
 use images::Digest;
@@ -32,6 +32,12 @@ pub(super) async fn list(volumes: Volumes, path: String) -> Result<HostFilesRepl
     let entries = unless_missing(list).await?;
     let entries = entries.unwrap_or_default();
     Ok(HostFilesReply { entries })
+}
+
+/// See `HostPathWritten` in `api/proto/node.proto`.
+pub(super) async fn survey(volumes: Volumes, path: String) -> Result<VolumeWrittenReply, Status> {
+    let reply = unless_missing(move || Ok(HostDisk(volumes).survey_host(path.as_ref())));
+    Ok(reply.await?.unwrap_or_default())
 }
 
 async fn unless_missing<T: Send + 'static>(

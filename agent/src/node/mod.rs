@@ -391,9 +391,16 @@ impl Node for NodeService {
     }
 
     async fn volume_written(&self, request: Request<VolumePath>) -> Answer<VolumeWrittenReply> {
-        let is_written =
-            tokio::task::block_in_place(|| volumes::is_written(&self.volumes, request.get_ref()))?;
-        Ok(Response::new(VolumeWrittenReply { is_written }))
+        tokio::task::block_in_place(|| volumes::survey(&self.volumes, request.get_ref()))
+            .map(Response::new)
+    }
+
+    async fn host_path_written(
+        &self,
+        request: Request<HostFileRequest>,
+    ) -> Answer<VolumeWrittenReply> {
+        let reply = host_files::survey(self.volumes.clone(), request.into_inner().path).await;
+        reply.map(Response::new)
     }
 
     async fn list_trash(&self, request: Request<TrashRequest>) -> Answer<TrashReply> {

@@ -4,7 +4,7 @@ use std::io::{self, Cursor, Read};
 use std::path::Path;
 
 use api::chunks::ChunkWriter;
-use api::node::{Done, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest};
+use api::node::{Done, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply};
 use cluster::jobs::Location;
 use cluster::{Bundle, VolumeName};
 use images::volume::{Sender, Volume, Volumes, export, has_written_files};
@@ -16,7 +16,6 @@ use tonic::{Code, Status, Streaming};
 
 use super::{Answers, NodeService};
 use crate::chain;
-use crate::core::DataDisk;
 use crate::execute::HostDisk;
 use crate::limits::STREAM_PARTS;
 use crate::replaced_mounts::{MountPoints, source_of};
@@ -184,25 +183,37 @@ pub(super) fn check_unused(
     }
 }
 
-/// Returns whether containers have written to a path of a working directory. An absolute path is in any volume.
-pub(super) fn is_written(
+/// See `VolumeWritten` in `api/proto/node.proto`.
+pub(super) fn survey(
     volumes: &Volumes,
     VolumePath { name, path }: &VolumePath,
-) -> Result<bool, Status> {
-    let volume = volumes.get(name).map_err(failed)?;
-    volume.map_or(Ok(false), |volume| {
-        if let Some(inner) = path.strip_prefix('/') {
-            let top = volume.path.canonicalize().map_err(failed)?;
-            // A link must reveal nothing about the host.
-            let found = top.join(inner).canonicalize().ok();
-            let Some(found) = found.filter(|found| found.starts_with(&top)) else {
-                return Ok(false);
-            };
-            let location = Location::Host(found.to_string_lossy().into_owned());
-            return Ok(!HostDisk(volumes.clone()).is_empty(&location));
-        }
-        has_written_files(&volume.path, &Path::new(Bundle::ROOT).join(path)).map_err(failed)
-    })
+) -> Result<VolumeWrittenReply, Status> {
+    let Some(volume) = volumes.get(name).map_err(failed)? else {
+        return Ok(VolumeWrittenReply::default());
+    };
+    let in_checkout = Path::new(Bundle::ROOT).join(path);
+    let top = volume.path.canonicalize().map_err(failed)?;
+    let found = top.join(path.strip_prefix('/').map_or(&*in_checkout, Path::new));
+    // A link must reveal nothing about the host.
+    let Some(found) = found
+        .canonicalize()
+        .ok()
+        .filter(|found| found.starts_with(&top))
+    else {
+        return Ok(VolumeWrittenReply::default());
+    };
+    // The files from the image keep their times, as imported ones do. Only an anonymous volume is unlikely to have those.
+    let created = top.metadata().and_then(|top| top.created()).ok();
+    let created = created.filter(|_| cluster::VolumeName(name.clone()).is_of_slot());
+    let since = created.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let since_ms = since.and_then(|since| since.as_millis().try_into().ok());
+    let mut reply = HostDisk(volumes.clone()).survey(&found, since_ms.unwrap_or(0));
+    if !path.starts_with('/') {
+        let has_files = reply.is_written;
+        reply.is_written = has_written_files(&volume.path, &in_checkout).map_err(failed)?;
+        reply.is_untouched = !(has_files && reply.is_written);
+    }
+    Ok(reply)
 }
 
 struct PartReader {

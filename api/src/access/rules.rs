@@ -266,7 +266,7 @@ fn of_node(method: &str) -> Option<Rule> {
         "PurgeTrash" => change(Deploy, "trash purge")
             .about(demands::trash)
             .checked(Check::Trash),
-        "ReadHostFile" | "ListHostFiles" => change(Admin, "read host files"),
+        "ReadHostFile" | "ListHostFiles" | "HostPathWritten" => change(Admin, "read host files"),
         "Steer" | "Work" => change(Admin, "order work"),
         _ => return None,
     })

@@ -1081,10 +1081,22 @@ pub struct VolumePath {
     #[prost(string, tag = "2")]
     pub path: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeWrittenReply {
+    /// it has files; in a working directory, others than those of the commit
     #[prost(bool, tag = "1")]
     pub is_written: bool,
+    /// all of them were there before the first container
+    #[prost(bool, tag = "2")]
+    pub is_untouched: bool,
+    /// see cluster::Contents
+    #[prost(uint64, repeated, tag = "3")]
+    pub names: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "4")]
+    pub changed_at_ms: u64,
+    /// equal for two paths that lead to one directory
+    #[prost(string, tag = "5")]
+    pub identity: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrashRequest {
@@ -2361,7 +2373,7 @@ pub mod node_client {
                 .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeReceive"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Returns whether containers have written files at a path of a working directory.
+        /// Describes the files at an absolute path in a volume, or at a relative one in a working directory.
         pub async fn volume_written(
             &mut self,
             request: impl tonic::IntoRequest<super::VolumePath>,
@@ -2384,6 +2396,31 @@ pub mod node_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("orc.node.v1.Node", "VolumeWritten"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Does the same for a path of the host.
+        pub async fn host_path_written(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HostFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeWrittenReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.node.v1.Node/HostPathWritten",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.node.v1.Node", "HostPathWritten"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_trash(
@@ -2977,10 +3014,18 @@ pub mod node_server {
             tonic::Response<Self::VolumeReceiveStream>,
             tonic::Status,
         >;
-        /// Returns whether containers have written files at a path of a working directory.
+        /// Describes the files at an absolute path in a volume, or at a relative one in a working directory.
         async fn volume_written(
             &self,
             request: tonic::Request<super::VolumePath>,
+        ) -> std::result::Result<
+            tonic::Response<super::VolumeWrittenReply>,
+            tonic::Status,
+        >;
+        /// Does the same for a path of the host.
+        async fn host_path_written(
+            &self,
+            request: tonic::Request<super::HostFileRequest>,
         ) -> std::result::Result<
             tonic::Response<super::VolumeWrittenReply>,
             tonic::Status,
@@ -5258,6 +5303,49 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VolumeWrittenSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.node.v1.Node/HostPathWritten" => {
+                    #[allow(non_camel_case_types)]
+                    struct HostPathWrittenSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::HostFileRequest>
+                    for HostPathWrittenSvc<T> {
+                        type Response = super::VolumeWrittenReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HostFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::host_path_written(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HostPathWrittenSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

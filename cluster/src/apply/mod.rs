@@ -97,7 +97,7 @@ impl<'a> Step<'a> {
 
 impl Step<'_> {
     pub(crate) fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
-        self.state.check_writers(&kind)?;
+        self.state.earlier_data_check.unwrap_or(State::check_data)(self.state, &kind)?;
         self.state.check_rollbacks(&kind)?;
         match kind {
             ChangeKind::ApplyStack(request) => self.apply_request(*request),

@@ -94,7 +94,7 @@ impl Step<'_> {
             if let Some(labels) = service.spec.compose_labels() {
                 self.touch_services_of(&labels.service.stack);
             } else if service.removing
-                && (service.spec.database_mount().is_some() || state.is_exclusive(service))
+                && (service.spec.writes_data() || state.is_exclusive(service))
             {
                 // Or for a database or an exclusive task that they run under a new name.
                 self.touch_services_of(&key.stack);

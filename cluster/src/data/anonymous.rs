@@ -40,6 +40,14 @@ pub fn anonymous_name(service: &ServiceKey, slot: u32, generation: u64, target: 
     }
 }
 
+impl VolumeName {
+    /// Returns whether this is a result of [`anonymous_name`].
+    #[must_use]
+    pub fn is_of_slot(&self) -> bool {
+        SlotOwner::parse(self).is_some()
+    }
+}
+
 impl SlotOwner {
     /// Reads the result of [`anonymous_name`].
     pub(crate) fn parse(name: &VolumeName) -> Option<Self> {
@@ -121,29 +129,41 @@ impl State {
         volumes.find_map(|(_, volume)| (!volume.is_per_node(&service.spec)).then_some(volume))
     }
 
-    /// Returns whether an anonymous volume has the files of a well-known database. Its slot then waits for a lost node.
+    /// Returns whether the slot of an anonymous volume waits for that volume's node, instead of starting empty elsewhere.
     #[must_use]
-    pub fn holds_anonymous_database(&self, volume: &Volume) -> bool {
+    pub fn slot_waits_for(&self, volume: &Volume) -> bool {
         let owner = volume.tracking.owner.as_ref();
         let Some((owner, service)) =
             owner.and_then(|owner| Some((owner, self.service(&owner.service)?)))
         else {
             return false;
         };
+        let is_unused = self
+            .volume_marks
+            .get(&volume.spec.name)
+            .is_some_and(|marks| marks.is_unused);
+        let has_only_copy = service.size_without_gaps() == 1
+            || self
+                .tasks_of(&owner.service)
+                .any(|task| task.database().is_some());
+        let may_return = !volume.tracking.is_restored
+            && volume
+                .node
+                .is_some_and(|node| self.nodes.contains_key(&node));
         // The name has only a hash of the path.
-        let declared = service.spec.compose.volumes.iter();
-        let declared = declared.map(|mount| mount.target.clone());
-        let mut targets = declared.chain(service.spec.database_paths());
+        let is_declared = service.spec.compose.volumes.iter().any(|mount| {
+            anonymous_name(&owner.service, owner.slot, owner.generation, &mount.target)
+                == volume.spec.name.0
+        });
         !volume.is_per_node(&service.spec)
-            && targets.any(|target| {
-                let name = anonymous_name(&owner.service, owner.slot, owner.generation, &target);
-                name == volume.spec.name.0 && service.spec.is_database_path(&target)
-            })
+            && !is_unused
+            && has_only_copy
+            && (may_return || is_declared)
     }
 
     /// Returns whether services would wait for a node because of a volume.
     pub(crate) fn waits_for(&self, volume: &Volume, node: NodeId) -> bool {
-        volume.holds_up(node) || volume.node == Some(node) && self.holds_anonymous_database(volume)
+        volume.holds_up(node) || volume.node == Some(node) && self.slot_waits_for(volume)
     }
 
     /// Returns the generation of the anonymous volumes for a new task.

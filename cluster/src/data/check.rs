@@ -1,7 +1,7 @@
 //! The managers' part of the check that a node runs on a container's mounts before each start.
 //!
-//! A node remembers which directory each mount resolved to. If that had data, and is now missing or replaced by an
-//! empty one, the container starts only with a user's consent.
+//! A node remembers which directory each mount resolved to. If that had data, and the mount no longer leads to it, the
+//! container starts only with a user's consent. See `agent/src/core/data_check.rs`.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +42,43 @@ pub struct Directory {
     pub created_ns: Option<u64>,
     /// The mount point of its file system.
     pub disk: String,
+    /// The ID of that file system, if it has one. Some types get another at each boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_id: Option<u64>,
+}
+
+impl Directory {
+    /// Returns whether another directory is on the same file system, as far as that is known.
+    #[must_use]
+    pub fn is_on_disk_of(&self, other: &Self) -> bool {
+        self.disk == other.disk
+            && self
+                .disk_id
+                .zip(other.disk_id)
+                .is_none_or(|(own, other)| own == other)
+    }
+}
+
+/// Enough about the files of a directory to tell a current copy from an old one, and from other files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contents {
+    /// The hashes of the names at its top, or the lowest of them.
+    pub names: Vec<u64>,
+    /// A time since which nothing in it has changed.
+    pub changed_at_ms: u64,
+}
+
+impl Contents {
+    /// Returns whether these files have all names of others, and were written after them.
+    #[must_use]
+    pub fn is_copy_of(&self, original: &Self) -> bool {
+        // With more names, this list may end earlier.
+        let is_cut = |name: &u64| {
+            self.names.len() == crate::limits::COMPARED_NAMES && self.names.last() < Some(name)
+        };
+        self.changed_at_ms >= original.changed_at_ms
+            && (original.names.iter()).all(|name| self.names.contains(name) || is_cut(name))
+    }
 }
 
 impl Place {
@@ -93,30 +130,6 @@ impl ServiceSpec {
             .filter(|(_, kind)| !matches!(kind, PathKind::Host | PathKind::Runtime))
             .filter_map(|(mount, _)| Some((mount.target.as_str(), mount.source.as_deref()?)))
     }
-
-    /// If a container runs a database server, returns its project and a text that is equal for the same server in other
-    /// projects. A backup tool on the same files has another image or command, and so another text.
-    #[must_use]
-    pub fn database_server(&self, key: &ServiceKey) -> Option<(String, String)> {
-        self.database_mount()?;
-        let (project, is_one_off) = match self.compose_labels() {
-            Some(labels) => (labels.service.stack.0, labels.is_one_off),
-            None if key.stack.is_standalone() => return None,
-            None => (key.stack.0.clone(), self.one_off.is_some()),
-        };
-        // The name of a built image begins with its project's name.
-        let image = self.image_name()?;
-        let image = image.strip_prefix(&format!("{project}-")).unwrap_or(image);
-        let mut program = vec![image];
-        if !self.runs_server_of(&Default::default()) {
-            if is_one_off {
-                return None;
-            }
-            let words = self.compose.entrypoint.iter().chain(&self.compose.command);
-            program.extend(words.flatten().map(String::as_str));
-        }
-        Some((project, program.join(" ")))
-    }
 }
 
 impl State {
@@ -141,50 +154,5 @@ impl State {
             || service.wanted_slots().any(|slot| {
                 *service.run_of(slot) == crate::RunState::Started && !started.contains(&slot)
             })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use crate::{FileDigests, ServiceKey, StackSpec};
-
-    fn server(project: &str, mut service: Value) -> Option<String> {
-        service["volumes"] =
-            json!([{"type": "bind", "source": "/srv/db", "target": "/var/lib/mysql"}]);
-        let project = json!({"name": project, "services": {"db": service}});
-        let project = serde_json::from_value(project).unwrap();
-        let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
-        let key = ServiceKey::new(&stack.name, "db");
-        Some(stack.services["db"].database_server(&key)?.1)
-    }
-
-    #[test]
-    fn servers_are_the_same_in_any_version_and_project() {
-        let plain = json!({"image": "mariadb:11"});
-        let tuned = json!({"image": "mariadb:12", "command": ["--skip-name-resolve"]});
-        let tool = json!({"image": "mariadb:11", "command": ["mariadb-backup"]});
-        let allowed =
-            json!({"image": "mariadb:11", "deploy": {"labels": {"orc.many-writers": "true"}}});
-        for (first, second, is_same) in [
-            (&plain, &tuned, true),
-            (
-                &json!({"image": "shop-db"}),
-                &json!({"image": "store-db"}),
-                true,
-            ),
-            (&plain, &tool, false),
-            (&plain, &json!({"image": "restic"}), false),
-            (&plain, &allowed, false),
-        ] {
-            let running = server("shop", first.clone());
-            assert!(running.is_some());
-            assert_eq!(
-                running == server("store", second.clone()),
-                is_same,
-                "{second}"
-            );
-        }
     }
 }

@@ -269,6 +269,6 @@ impl State {
 }
 
 impl NodeId {
-    /// The node of a home whose service runs once on each node.
+    /// The node of a home that is shared, or whose service runs once on each node.
     pub const EACH: Self = Self(0);
 }

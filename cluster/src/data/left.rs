@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::storage::Storage;
+use super::storage::{Storage, replacements};
 use crate::{
-    ApplyStack, DataMove, History, Place, Revision, ServiceKey, ServiceSpec, Volume, limits,
+    ApplyStack, DataMove, History, ImagePaths, Place, Revision, ServiceKey, ServiceSpec, Volume,
+    limits,
 };
 
 /// A place that had the data of a service.
@@ -22,6 +23,18 @@ pub struct LeftPlace {
     pub successor: Option<Place>,
     /// Whether the successor has got a copy of the data. Otherwise the service has started without it.
     pub is_outdated: bool,
+}
+
+/// Data that a service was started without. It is a problem until a user gives it up, or the service returns to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftData {
+    pub service: String,
+    pub place: Place,
+    /// The hash of the last spec that has used it.
+    pub spec: String,
+    /// Set if the service still uses the place, but on another node than this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<crate::NodeId>,
 }
 
 impl History {
@@ -67,19 +80,37 @@ impl History {
         found
     }
 
-    /// Returns the writable data directories that a request moves. `anonymous` lists the anonymous volumes of a service.
+    /// Returns the last specs of the services that a request may change or rename.
+    pub fn last_specs<'a>(
+        &'a self,
+        request: &'a ApplyStack,
+    ) -> impl Iterator<Item = (&'a String, &'a Arc<ServiceSpec>, &'a Arc<ServiceSpec>)> {
+        let running = self.newest().filter(|_| self.removed_at.is_none());
+        let selected = request.spec.services.iter().filter(move |(name, _)| {
+            let exists = running.is_some_and(|running| running.services.contains_key(*name));
+            request.selects(name) && !(request.no_recreate && exists)
+        });
+        selected.flat_map(|(name, spec)| {
+            let earlier = self.predecessors(request, name, spec).into_iter();
+            earlier.map(move |(_, old)| (name, old, spec))
+        })
+    }
+
+    /// Returns the writable data directories that a request moves. `anonymous` lists the anonymous volumes of a service,
+    /// and `images` says where the images of an old and a new spec keep their data.
     #[must_use]
     pub fn data_moves<'a>(
         &self,
         request: &ApplyStack,
         anonymous: &dyn Fn(&ServiceKey) -> Vec<&'a Volume>,
+        images: &dyn Fn(&ServiceSpec, &ServiceSpec) -> [Option<ImagePaths>; 2],
     ) -> Vec<DataMove> {
-        let storage = |name: &str, spec: &Arc<ServiceSpec>| {
+        let storage = |name: &str, spec: &Arc<ServiceSpec>, image| {
             let key = ServiceKey::new(&request.spec.name, name);
             let mut volumes = anonymous(&key);
             // The user has asked for empty ones.
             volumes.retain(|_| !request.renew_volumes);
-            Storage::new(&key, spec, volumes)
+            Storage::new(&key, spec, volumes, image)
         };
         let running = self.newest().filter(|_| self.removed_at.is_none());
         let mut moves = Vec::new();
@@ -89,23 +120,29 @@ impl History {
                 continue;
             }
             for (old_name, old) in self.predecessors(request, name, spec) {
-                if old_name == name && old.has_same_storage(spec) {
+                let [old_image, image] = images(old, spec);
+                if old_name == name && old.has_same_storage(spec) && old_image == image {
                     continue;
                 }
-                let old_storage = storage(old_name, old);
-                let mut found = old_storage.moves_to(&storage(name, spec));
-                // Another service with the same image may be the renamed one.
-                let others = request.spec.services.iter().filter(|(other, new)| {
-                    old_name != name && *other != name && new.image_name() == old.image_name()
-                });
-                for (other, new) in others {
-                    let left = old_storage.moves_to(&storage(other, new));
-                    found.retain(|moved| {
-                        let is_left = left.iter().any(|also| also.from == moved.from);
-                        is_left || new.mount_at(&moved.from.target).is_none()
-                    });
-                }
-                moves.extend(found.into_iter().filter(|moved| moved.is_written));
+                let found = storage(old_name, old, old_image).moves_to(&storage(name, spec, image));
+                // Another service may take over a mount that this one drops, or may be the renamed one.
+                let is_taken_over = |moved: &DataMove| {
+                    let mut others = request
+                        .spec
+                        .services
+                        .iter()
+                        .filter(|(other, _)| *other != name);
+                    others.any(|(other, new)| {
+                        let is_heir = old_name != name && new.has_image_name_of(old);
+                        (is_heir || moved.to.is_none() && !moved.is_database)
+                            && storage(other, new, None).reaches(&moved.from.place)
+                    })
+                };
+                moves.extend(
+                    found
+                        .into_iter()
+                        .filter(|moved| moved.is_written && !is_taken_over(moved)),
+                );
             }
         }
         moves
@@ -127,16 +164,49 @@ impl History {
         copies.take(limits::LEFT_PLACES).last().unwrap_or(place)
     }
 
+    /// Records that a restore has taken a service away from its files at a path of a node.
+    pub(crate) fn record_left_copy(&mut self, service: &str, place: Place, node: crate::NodeId) {
+        self.left_data.retain(|left| left.place != place);
+        self.left_data.push(LeftData {
+            service: service.to_owned(),
+            place,
+            spec: String::new(),
+            node: Some(node),
+        });
+    }
+
+    /// Updates the data that services were started without. `moves` are those of the request.
+    pub(crate) fn record_left_data(&mut self, moves: &[DataMove], request: &ApplyStack) {
+        self.left_data.retain(|left| {
+            let spec = request
+                .spec
+                .services
+                .get(&left.service)
+                .filter(|_| request.selects(&left.service));
+            let returns = |moved: &DataMove| {
+                moved.to.as_ref().is_some_and(|to| {
+                    to.place.contains(&left.place) && !to.place.contains(&moved.from.place)
+                })
+            };
+            spec.is_none_or(|spec| spec.hash != left.spec)
+                && !moves.iter().any(returns)
+                && request.left_data.iter().all(|new| new.place != left.place)
+        });
+        self.left_data.extend(request.left_data.iter().cloned());
+        let surplus = self.left_data.len().saturating_sub(limits::LEFT_PLACES);
+        self.left_data.drain(..surplus);
+    }
+
     /// Records the moves of a request that is about to become the next revision.
     pub(crate) fn record_moves(&mut self, moves: Vec<DataMove>, request: &ApplyStack) {
         let revision = self.newest().map_or(1, |newest| newest.number + 1);
-        for moved in moves {
+        for moved in replacements(moves) {
             let (place, successor) = (moved.from.place, moved.to.map(|to| to.place));
             self.left_places
                 .retain(|left| left.place != place && Some(&left.place) != successor.as_ref());
             if moved.is_remembered {
                 self.left_places.push(LeftPlace {
-                    is_outdated: request.without_data.contains(&place),
+                    is_outdated: (request.without_data.iter()).any(|copied| place.contains(copied)),
                     place,
                     revision,
                     successor,

@@ -7,6 +7,7 @@
 
 mod anonymous;
 mod check;
+pub(crate) mod database;
 mod holder;
 mod home;
 pub(crate) mod identity;
@@ -18,16 +19,17 @@ pub(crate) mod storage;
 mod tests;
 mod trash;
 mod volume;
-mod writers;
+pub(crate) mod writers;
 
 pub use anonymous::{SlotOwner, anonymous_name};
-pub use check::{Consent, DataCheck, Directory};
+pub use check::{Consent, Contents, DataCheck, Directory};
+pub use database::{DataFacts, Database};
 pub use holder::Holder;
 pub use home::{Home, Place, hidden_homes};
 pub use identity::{AssignedVolume, ExpectedVolume};
-pub use left::LeftPlace;
+pub use left::{LeftData, LeftPlace};
 pub use paths::PathKind;
-pub use storage::{DataDirectory, DataMove};
+pub use storage::{DataDirectory, DataMove, ImagePaths};
 pub use trash::{TrashOwner, Undeleted};
 pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};

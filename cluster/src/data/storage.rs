@@ -12,7 +12,15 @@ use crate::{FIRST_SLOT, Place, ServiceKey, ServiceSpec, Templates, Volume, anony
 
 /// The variable that chooses PostgreSQL's data directory.
 pub(crate) const PGDATA: &str = "PGDATA";
-const DEFAULT_PGDATA: &str = "/var/lib/postgresql/data";
+
+/// Where an image keeps its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImagePaths {
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
+    /// Its value of [`PGDATA`].
+    pub postgres: Option<String>,
+}
 
 /// Where the files of a directory in a container are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,9 +40,12 @@ pub struct DataMove {
     pub service: String,
     /// Its name in the request.
     pub new_service: String,
+    /// The directory's old path in the container.
+    pub path: String,
     pub from: DataDirectory,
     /// `None` for a new anonymous volume, or the container's own files.
     pub to: Option<DataDirectory>,
+    /// Whether this is the data directory of a database, and not just a mount.
     pub is_database: bool,
     pub changes_image: bool,
     pub(crate) is_written: bool,
@@ -47,6 +58,20 @@ pub(crate) struct Storage<'a> {
     service: String,
     spec: Arc<ServiceSpec>,
     anonymous: Vec<&'a Volume>,
+    /// `None` if no node was asked, as in a rollback.
+    image: Option<ImagePaths>,
+}
+
+impl DataMove {
+    /// Returns whether other lasting files take the place of a whole mount.
+    #[must_use]
+    pub fn replaces_mount(&self) -> bool {
+        Path::new(&self.path) == Path::new(&self.from.target)
+            && self
+                .to
+                .as_ref()
+                .is_some_and(|to| to.target == self.from.target)
+    }
 }
 
 impl ServiceSpec {
@@ -62,9 +87,21 @@ impl ServiceSpec {
             && self.postgres_directory() == other.postgres_directory()
     }
 
-    pub(crate) fn mount_at(&self, target: &str) -> Option<&Mount> {
-        let mut mounts = self.compose.volumes.iter();
-        mounts.find(|mount| Path::new(&mount.target) == Path::new(target))
+    fn runs_same_program(&self, other: &Self) -> bool {
+        let (own, other) = (&self.compose, &other.compose);
+        (
+            &own.image,
+            &own.entrypoint,
+            &own.command,
+            &own.environment,
+            &own.working_dir,
+        ) == (
+            &other.image,
+            &other.entrypoint,
+            &other.command,
+            &other.environment,
+            &other.working_dir,
+        ) && own.build.is_none()
     }
 
     /// Returns whether a mount has the files of a source.
@@ -77,7 +114,8 @@ impl ServiceSpec {
 
 impl Place {
     /// Returns the place at a relative path below this one.
-    fn join(&self, inner: &str) -> Self {
+    #[must_use]
+    pub fn join(&self, inner: &str) -> Self {
         let below = |top: &str| Path::new(top).join(inner).to_string_lossy().into_owned();
         match self {
             _ if inner.is_empty() => self.clone(),
@@ -95,11 +133,13 @@ impl<'a> Storage<'a> {
         key: &ServiceKey,
         spec: &Arc<ServiceSpec>,
         anonymous: Vec<&'a Volume>,
+        image: Option<ImagePaths>,
     ) -> Self {
         Self {
             service: key.service.clone(),
             spec: Templates::of_slot(key, spec, FIRST_SLOT).spec(),
             anonymous,
+            image,
         }
     }
 
@@ -131,17 +171,23 @@ impl<'a> Storage<'a> {
         }
     }
 
+    fn declares_volume(&self, path: &str) -> bool {
+        let mut volumes = self.image.iter().flat_map(|image| &image.volumes);
+        volumes.any(|volume| Path::new(volume) == Path::new(path))
+    }
+
     /// Returns `None` if the directory is in no lasting storage, or in an anonymous volume that does not exist yet.
-    fn resolve(&self, directory: &str) -> Option<DataDirectory> {
+    pub(crate) fn resolve(&self, directory: &str) -> Option<DataDirectory> {
         for top in Path::new(directory).ancestors() {
             let target = top.to_str()?;
-            let (mount, root) = match self.spec.mount_at(target) {
-                Some(mount) => self.places_of(mount)?,
-                // Only the image declares such a volume. A mount above it does not replace it.
-                None => match self.anonymous_at(target) {
-                    Some(volume) => (volume.clone(), volume),
-                    None => continue,
-                },
+            let (mount, root) = match (self.spec.mount_at(target), self.anonymous_at(target)) {
+                (Some(mount), _) => self.places_of(mount)?,
+                // A mount above the image's volume does not replace it.
+                (None, Some(volume)) if self.image.is_none() || self.declares_volume(target) => {
+                    (volume.clone(), volume)
+                }
+                _ if self.declares_volume(target) => return None,
+                _ => continue,
             };
             let inner = Path::new(directory).strip_prefix(top).ok()?.to_str()?;
             return Some(DataDirectory {
@@ -153,104 +199,130 @@ impl<'a> Storage<'a> {
         None
     }
 
-    /// Returns the directories in which this version and a new one look for the data of a mount.
-    fn directories<'b>(&'b self, new: &'b Self, target: &'b str) -> (&'b str, &'b str) {
-        // Other services often get the variable from a shared file.
-        let is_postgres = || {
-            (target.contains("postgres") || target.contains("pgsql"))
-                && self.spec.database_paths().iter().any(|path| path == target)
+    /// Returns whether the container can see the files of a place, at any path.
+    pub(crate) fn reaches(&self, place: &Place) -> bool {
+        self.spec.compose.volumes.iter().any(|mount| {
+            let path = self.places_of(mount).and_then(|(_, top)| {
+                let inner = Path::new(&place.to_string())
+                    .strip_prefix(top.to_string())
+                    .ok()?
+                    .to_owned();
+                Some(Path::new(&mount.target).join(inner))
+            });
+            let found = path.and_then(|path| self.resolve(path.to_str()?));
+            found.is_some_and(|found| found.place == *place)
+        })
+    }
+
+    /// Returns the directory in which a database looks for its files.
+    fn database_directory(&self) -> Option<String> {
+        let chosen = self.spec.postgres_directory().map(str::to_owned);
+        let Some(image) = &self.image else {
+            let mut usual = self.spec.database_paths().into_iter().rev();
+            let is_mounted = |path: &String| {
+                self.spec.mount_at(path).is_some() || self.anonymous_at(path).is_some()
+            };
+            return chosen
+                .filter(|path| self.resolve(path).is_some())
+                .or_else(|| usual.find(is_mounted));
         };
-        match (
-            self.spec.postgres_directory(),
-            new.spec.postgres_directory(),
-        ) {
-            (Some(old), chosen) if Path::new(old).starts_with(target) => {
-                let default = match new.spec.is_database_path(target) {
-                    true => target,
-                    false => DEFAULT_PGDATA,
-                };
-                (old, chosen.unwrap_or(default))
-            }
-            (None, Some(chosen)) if is_postgres() => (target, chosen),
-            _ => (target, target),
-        }
+        chosen.or_else(|| image.postgres.clone())
     }
 
-    /// Returns the database directory of a new version that mounts it at another of the usual paths.
-    fn added_database(&self, new: &Self) -> Option<DataDirectory> {
-        let mut paths = new.spec.database_paths().into_iter();
-        let added = paths
-            .find(|path| new.spec.mount_at(path).is_some() && self.spec.mount_at(path).is_none())?;
-        new.resolve(&added)
-            .filter(|_| new.spec.postgres_directory().is_none())
-    }
-
-    /// Returns the data directories that lead to other files in a new version of the service.
+    /// Returns the data directories that a new version of the service no longer finds, the database's first.
     pub(crate) fn moves_to(&self, new: &Self) -> Vec<DataMove> {
-        let mounts = (self.spec.compose.volumes.iter()).chain(&new.spec.compose.volumes);
-        let mut targets = BTreeSet::from_iter(mounts.map(|mount| mount.target.clone()));
-        targets.extend(self.spec.database_paths());
-        let without_data = self.spec.targets_without_data();
-        let targets = targets.difference(&without_data);
-        targets
-            .filter_map(|target| self.move_of(new, target))
-            .collect()
+        let mut moves = Vec::new();
+        let database = self.database_directory();
+        if let Some(path) = &database {
+            let new_path = new.database_directory().unwrap_or_else(|| path.clone());
+            moves.extend(self.move_of(new, path, new.resolve(&new_path), true));
+        }
+        let database = database.and_then(|path| self.resolve(&path));
+        let mounts = self
+            .spec
+            .compose
+            .volumes
+            .iter()
+            .chain(&new.spec.compose.volumes);
+        let of_images = self
+            .image
+            .iter()
+            .chain(&new.image)
+            .flat_map(|image| &image.volumes);
+        let paths = BTreeSet::from_iter(mounts.map(|mount| &mount.target).chain(of_images));
+        for path in paths {
+            let Some(moved) = self.move_of(new, path, new.resolve(path), false) else {
+                continue;
+            };
+            // Files can move in the container, unless the image says where it wants them, or nothing tells the program.
+            let has_database =
+                (database.as_ref()).is_some_and(|own| own.target == moved.from.target);
+            let is_untold =
+                self.spec.runs_same_program(&new.spec) && new.spec.mount_at(path).is_none();
+            let is_fixed = !has_database
+                && (is_untold || self.declares_volume(path) && new.declares_volume(path));
+            let is_repeated = database
+                .as_ref()
+                .is_some_and(|own| own.place == moved.from.place);
+            if !is_repeated && (is_fixed || !new.reaches(&moved.from.place)) {
+                moves.push(moved);
+            }
+        }
+        moves
     }
 
-    fn move_of(&self, new: &Self, target: &str) -> Option<DataMove> {
-        let (old_directory, new_directory) = self.directories(new, target);
-        let from = self.resolve(old_directory);
-        let from = from.filter(|from| from.target == target)?;
-        let is_database = self.spec.is_database_path(target);
-        let to = new.resolve(new_directory);
-        let to = to.or_else(|| self.added_database(new).filter(|_| is_database));
-        if to.as_ref().is_some_and(|to| to.place == from.place) {
+    fn move_of(
+        &self,
+        new: &Self,
+        path: &str,
+        to: Option<DataDirectory>,
+        is_database: bool,
+    ) -> Option<DataMove> {
+        let from = self.resolve(path)?;
+        let (old_mount, new_mount) = (
+            self.spec.mount_at(&from.target),
+            new.spec.mount_at(&from.target),
+        );
+        let is_given_up = self.spec.targets_without_data().contains(&from.target)
+            || new.spec.per_node_targets().any(|target| target == path)
+            || !is_database
+                && new
+                    .spec
+                    .mount_at(path)
+                    .is_some_and(|mount| mount.kind == MountKind::Tmpfs);
+        if is_given_up || to.as_ref().is_some_and(|to| to.place == from.place) {
             return None;
         }
-        let (old_mount, new_mount) = (self.spec.mount_at(target), new.spec.mount_at(target));
         let is_of_source = old_mount.is_some_and(|mount| self.spec.is_of_source(mount))
             || new_mount.is_some_and(|mount| new.spec.is_of_source(mount));
-        let keeps_mount =
-            (to.as_ref()).is_some_and(|to| to.target == target && to.mount == from.mount);
+        let keeps_mount = new
+            .resolve(&from.target)
+            .is_some_and(|now| now.target == from.target && now.mount == from.mount);
         // A source chooses these places, and takes files along. See `hidden_homes`.
         if is_of_source && new_mount.is_some() && !keeps_mount {
             return None;
         }
-        let root = self.resolve(target)?.place;
-        let mut elsewhere = new.spec.compose.volumes.iter().filter(|mount| {
-            mount.target != target && new.places_of(mount).is_some_and(|(_, place)| place == root)
-        });
-        let is_written = old_mount.is_none_or(|mount| !mount.read_only);
-        let is_replaced = match (is_database, &to) {
-            (true, Some(to)) if new.spec.mount_at(&to.target).is_some() => true,
-            // Another image may keep the same files in a directory of its own.
-            (true, _) => !elsewhere.any(|mount| {
-                new.spec.is_database_path(&mount.target)
-                    && !Path::new(new_directory).starts_with(&mount.target)
-            }),
-            // Other mounts can move in the container, or be dropped. A renamed service gets new anonymous volumes.
-            (false, _) => {
-                let is_named =
-                    |mount: Option<&Mount>| mount.is_some_and(|mount| mount.source.is_some());
-                let is_mounted = match new_mount {
-                    Some(mount) => !mount.read_only || !is_written,
-                    None => to.as_ref().is_some_and(|to| to.target == target),
-                };
-                is_mounted
-                    && (is_named(old_mount) || is_named(new_mount))
-                    && elsewhere.next().is_none()
-            }
-        };
-        is_replaced.then(|| DataMove {
+        Some(DataMove {
             service: self.service.clone(),
             new_service: new.service.clone(),
+            path: path.to_owned(),
             changes_image: self.spec.compose.image != new.spec.compose.image,
             is_remembered: (is_database || !from.mount.is_on_host())
                 && (keeps_mount || !is_of_source),
+            is_written: old_mount.is_none_or(|mount| !mount.read_only),
             from,
             to,
             is_database,
-            is_written,
         })
     }
+}
+
+/// Selects the moves that a rollback must know: one for each mount whose place other files have taken.
+pub(crate) fn replacements(mut moves: Vec<DataMove>) -> Vec<DataMove> {
+    let mut seen = BTreeSet::new();
+    moves.retain(|moved| {
+        (moved.is_database || moved.replaces_mount())
+            && seen.insert((moved.new_service.clone(), moved.from.mount.clone()))
+    });
+    moves
 }

@@ -1,7 +1,10 @@
 //! Data directories that move, and the rollbacks of such changes.
 
 use crate::apply::fixtures::*;
-use crate::{DataAction, Place, RevisionNote, RevisionOrigin, Rollout, RolloutPolicy, RolloutStep};
+use crate::{
+    DataAction, ImagePaths, Place, RevisionNote, RevisionOrigin, Rollout, RolloutPolicy,
+    RolloutStep, ServiceSpec,
+};
 
 const PG: &str = "/var/lib/postgresql/data";
 
@@ -28,6 +31,23 @@ fn web(image: &str, settings: &str) -> ApplyStack {
     }
     let web = json!({"image": image, "network_mode": "host", "volumes": mounts, "environment": variables});
     request(json!({"name": "shop", "services": {"web": web}, "volumes": volumes}))
+}
+
+/// Describes the images of two releases of PostgreSQL, of MySQL, and of an application.
+fn paths_of(spec: &ServiceSpec) -> Option<ImagePaths> {
+    let (volume, postgres) = match spec.compose.image.as_deref()? {
+        "17" => (Some(PG), Some(PG)),
+        "18" => (
+            Some("/var/lib/postgresql"),
+            Some("/var/lib/postgresql/18/docker"),
+        ),
+        "sql" => (Some("/var/lib/mysql"), None),
+        _ => (None, None),
+    };
+    Some(ImagePaths {
+        volumes: Vec::from_iter(volume.map(str::to_owned)),
+        postgres: postgres.map(str::to_owned),
+    })
 }
 
 fn volume(name: &str) -> VolumeName {
@@ -89,31 +109,69 @@ fn assert_runs(state: &State, image: &str, settings: &str) {
 #[test]
 fn a_directory_moves_if_its_volume_or_its_path_in_the_volume_changes() {
     for (old, new, expect) in [
-        ("old:PG", "new:PG", "old > new"),
-        ("old:PG", "/srv/db:PG", "old > /srv/db"),
-        ("old:PG", "", "old > nothing"),
-        ("old:PG", "old:/var/lib/postgres/data", "old > nothing"),
-        ("old:PG", "old:/var/lib/postgresql", "old > old/data"),
-        ("old:PG", "old:PG PGDATA=PG/inner", "old > old/inner"),
-        ("old:PG", "old:PG PGDATA=/elsewhere", "old > nothing"),
+        ("17 old:PG", "17 new:PG", "old > new"),
+        ("17 old:PG", "17 /srv/db:PG", "old > /srv/db"),
+        ("17 old:PG", "17", "old > nothing"),
         (
-            "old:/pg PGDATA=/pg/1",
-            "old:/pg PGDATA=/pg/2",
+            "17 old:PG",
+            "17 old:/var/lib/postgres/data",
+            "old > nothing",
+        ),
+        ("17 old:PG", "17 old:/var/lib/postgresql", "old > nothing"),
+        (
+            "17 old:PG",
+            "18 old:/var/lib/postgresql",
+            "old > old/18/docker",
+        ),
+        ("17 old:PG", "18 old:PG", "old > nothing"),
+        ("17 old:PG", "18 old:PG PGDATA=PG/", ""),
+        ("17 old:PG", "17 old:PG PGDATA=PG/inner", "old > old/inner"),
+        ("17 old:PG", "17 old:PG PGDATA=/elsewhere", "old > nothing"),
+        (
+            "17 old:/pg PGDATA=/pg/1",
+            "17 old:/pg PGDATA=/pg/2",
             "old/1 > old/2",
         ),
-        ("old:/pg PGDATA=/pg", "old:/pg", "old > nothing"),
-        ("new:/var/lib/postgresql", "old:PG", "new > old"),
-        ("old:/uploads", "new:/uploads", "old > new"),
-        ("old:PG", "old:/pg PGDATA=/pg", ""),
-        ("old:/pg PGDATA=/pg", "old:PG", ""),
-        ("old:/var/lib/mysql", "old:/bitnami/mysql", ""),
-        ("old:/var/lib/mysql", "old:/var/lib/mysql PGDATA=/pg", ""),
-        ("old:PG", "old:PG new:/more", ""),
-        ("old:/uploads", "old:/files", ""),
-        ("old:/uploads", "new:/uploads old:/before", ""),
-        ("old:/uploads", "", ""),
+        (
+            "18 old:/var/lib/postgresql PGDATA=/var/lib/postgresql/own",
+            "18 old:/var/lib/postgresql",
+            "old/own > old/18/docker",
+        ),
+        ("17 old:/pg PGDATA=/pg", "17 old:/pg", "old > nothing"),
+        ("17 old:PG", "17 old:/pg PGDATA=/pg", ""),
+        ("17 old:/pg PGDATA=/pg", "17 old:PG", ""),
+        ("17 old:PG", "17 old:PG new:/more", ""),
+        ("sql old:/var/lib/mysql", "sql old:/typo", "old > nothing"),
+        ("sql old:/var/lib/mysql", "app old:/bitnami/mysql", ""),
+        (
+            "sql old:/var/lib/mysql",
+            "sql old:/var/lib/mysql PGDATA=/pg",
+            "",
+        ),
+        (
+            "app old:/var/lib",
+            "sql old:/var/lib",
+            "old/mysql > nothing",
+        ),
+        ("app old:/uploads", "app new:/uploads", "old > new"),
+        (
+            "app old:/www",
+            "app old:/www new:/www/uploads",
+            "old/uploads > new",
+        ),
+        (
+            "app old:/www new:/www/uploads",
+            "app old:/www",
+            "new > old/uploads",
+        ),
+        ("app old:/uploads", "app", "old > nothing"),
+        ("app old:/uploads", "app old:/files", "old > nothing"),
+        ("app old:/uploads", "app old:/files FILES=/files", ""),
+        ("app old:/uploads", "app new:/uploads old:/before", ""),
     ] {
-        let mut state = deployed("x", old);
+        let [(old_image, old), (image, new)] =
+            [old, new].map(|text| text.split_once(' ').unwrap_or((text, "")));
+        let mut state = deployed(old_image, old);
         // The stack need not run.
         let remove = ChangeKind::RemoveStack {
             stack: key("web").stack,
@@ -122,14 +180,22 @@ fn a_directory_moves_if_its_volume_or_its_path_in_the_volume_changes() {
             stop_options: StopOptions::default(),
         };
         apply(&mut state, remove).unwrap();
-        let moves = state.histories[&key("web").stack].data_moves(&web("x", new), &|_| Vec::new());
+        let moves = state.histories[&key("web").stack].data_moves(
+            &web(image, new),
+            &|_| Vec::new(),
+            &|old, new| [old, new].map(paths_of),
+        );
         let texts = moves.into_iter().map(|moved| {
             let to = moved
                 .to
                 .map_or("nothing".to_owned(), |to| to.place.to_string());
             format!("{} > {to}", moved.from.place)
         });
-        assert_eq!(texts.collect::<String>(), expect, "`{old}` becomes `{new}`");
+        assert_eq!(
+            texts.collect::<String>(),
+            expect,
+            "`{old_image} {old}` becomes `{image} {new}`"
+        );
     }
 }
 

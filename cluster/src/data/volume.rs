@@ -45,6 +45,9 @@ pub struct Tracking {
     pub owner: Option<SlotOwner>,
     /// Whether its data is older than any declaration. The first stack that declares the volume gets it.
     pub is_undeclared: bool,
+    /// Whether its node had it before it joined the cluster, and no stack has declared it since.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_foreign: bool,
     /// Whether a stack has declared this standalone volume. Docker's clients do not prune it then.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub serves_stacks: bool,
@@ -72,6 +75,9 @@ pub(crate) struct VolumeMarks {
     /// slots.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub(crate) is_of_last_slot: bool,
+    /// Whether this is an anonymous volume to which no container has written.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub(crate) is_unused: bool,
     /// The stack that has left this standalone volume behind: data that a restore has replaced, or the working directory
     /// of a removed preview. The roles on that stack apply to it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -71,7 +71,10 @@ impl Outage {
             is_replacement: false,
         };
         Some(Self {
-            is_database: replicas.spec.database_mount().is_some(),
+            is_database: replicas
+                .all
+                .iter()
+                .any(|replica| serves_database(replica.task)),
             ..*outage.unwrap_or(&without_tasks)
         })
     }
@@ -87,6 +90,15 @@ impl Outage {
         self.kind == OutageKind::Host
             || self.kind == OutageKind::Starting
                 && (self.is_database || waits_by_restarting || self.began_after_start_of(replica))
+    }
+}
+
+fn serves_database(task: &crate::Task) -> bool {
+    let mut mounts = task.spec.compose.volumes.iter();
+    match &task.status.data {
+        Some(facts) => facts.database.is_some(),
+        // Its agent has not said yet, or is of the previous release.
+        None => mounts.any(|mount| !mount.read_only && task.spec.is_database_path(&mount.target)),
     }
 }
 

@@ -9,7 +9,6 @@ use crate::{RunState, Service, ServiceKey, ServiceSpec, State, Task, TaskId};
 
 /// The replicas of a service that should run. Those that a user has stopped are not missing.
 pub struct Replicas<'a> {
-    pub(super) spec: &'a ServiceSpec,
     /// The tasks of these replicas, of any version.
     pub all: Vec<Replica<'a>>,
     pub wanted: usize,
@@ -79,7 +78,6 @@ impl<'a> StackHealth<'a> {
         let tasks = service.tasks.values();
         let tasks = tasks.filter(|view| is_started(&view.task.slot) && view.task.is_wanted());
         Replicas {
-            spec: &service.spec,
             all: tasks.map(|view| self.replica(service, view)).collect(),
             wanted: (1..=service.replicas).filter(is_started).count(),
         }
@@ -123,7 +121,6 @@ impl State {
         let tasks = tasks
             .filter(|task| *service.run_of(task.slot) == RunState::Started && task.is_wanted());
         Replicas {
-            spec: &service.spec,
             all: tasks.map(|task| self.replica(task)).collect(),
             wanted: service.started_slots().count(),
         }

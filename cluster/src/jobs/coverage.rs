@@ -26,7 +26,7 @@ impl ServiceSpec {
         }
     }
 
-    fn written_locations(&self) -> impl Iterator<Item = Location> {
+    pub(crate) fn written_locations(&self) -> impl Iterator<Item = Location> {
         let written = self.compose.volumes.iter().filter(|mount| !mount.read_only);
         written.filter_map(|mount| self.location_of(mount))
     }

@@ -91,7 +91,9 @@ impl State {
         saved: &Saved,
     ) -> Option<Location> {
         let spec = &self.service(key)?.spec;
-        let mount = spec.database_mount()?;
+        let mut mounts = spec.compose.volumes.iter();
+        let mount =
+            mounts.find(|mount| !mount.read_only && spec.is_database_path(&mount.target))?;
         let is_new = snapshot
             .mounts
             .iter()

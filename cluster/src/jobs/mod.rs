@@ -7,6 +7,7 @@ mod coverage;
 mod data;
 mod data_revision;
 mod destinations;
+mod dump_paths;
 mod lineage;
 mod notes;
 mod obstacles;

@@ -9,11 +9,14 @@
 //! Invariant: only `upgrade` uses this module.
 
 mod conversions;
+mod databases;
 mod format_1;
 mod health;
+mod renamed_server;
 mod replay;
 mod rights;
 mod versions;
+mod writers;
 
 use serde::Deserialize;
 

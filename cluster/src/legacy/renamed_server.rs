@@ -2,29 +2,22 @@
 
 use compose_spec::MountKind;
 
+use crate::data::writers::Sharing;
 use crate::stack::rules::run::may_run;
 use crate::{ClusterVersion, ServiceKey, ServiceSpec, State, Task};
 
 /// A running container of another service with the same program and the same database files.
-pub(crate) struct RenamedServer<'a> {
-    pub(crate) service: String,
-    pub(crate) task: &'a Task,
-    pub(crate) is_removing: bool,
+pub(super) struct RenamedServer<'a> {
+    pub(super) service: String,
+    pub(super) task: &'a Task,
+    pub(super) is_removing: bool,
     /// Whether the last applied file had its service.
-    pub(crate) is_declared: bool,
+    pub(super) is_declared: bool,
 }
 
 impl State {
-    /// Returns the name of a container that is being removed, and must be gone before a service starts its database.
-    #[must_use]
-    pub fn stopping_server(&self, key: &ServiceKey) -> Option<String> {
-        let mut servers = self.renamed_servers(key, &self.service(key)?.spec);
-        let server = servers.find(|server| server.is_removing && self.is_up(server.task.node))?;
-        Some(server.task.container_name())
-    }
-
     /// Returns a container of another stack that runs the server of a service on the same files.
-    pub(crate) fn server_in_other_stack(
+    pub(super) fn server_in_other_stack(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
@@ -33,8 +26,9 @@ impl State {
             .database_mount()
             .filter(|_| !self.predates(ClusterVersion::V0_5))?;
         // In a cluster, the same name can mean other files on each node.
-        let is_per_node =
-            mount.kind == MountKind::Bind || spec.is_global() || spec.has_database_per_node();
+        let is_per_node = mount.kind == MountKind::Bind
+            || spec.is_global()
+            || spec.sharing(mount) == Some(Sharing::Node);
         if key.stack.is_standalone() || is_per_node && self.nodes.len() > 1 {
             return None;
         }
@@ -54,7 +48,7 @@ impl State {
     }
 
     /// Returns the renamed servers in the project of a service, whichever tool has created them.
-    pub(crate) fn renamed_servers<'a>(
+    pub(super) fn renamed_servers<'a>(
         &'a self,
         key: &'a ServiceKey,
         spec: &'a ServiceSpec,

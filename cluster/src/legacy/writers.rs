@@ -1,4 +1,4 @@
-//! Refuses changes that would start a second server on the files of a database.
+//! Repeats the refusals of second database servers, because old logs have the refused requests.
 
 use std::sync::Arc;
 
@@ -11,32 +11,9 @@ use crate::{
     Service, ServiceKey, ServiceSpec, State, Task, Templates, has_template,
 };
 
-impl ApplyStack {
-    /// Returns the services of the request, each with the highest number of replicas that it may get.
-    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&String, &ServiceSpec, u32)> {
-        let selected = self
-            .spec
-            .services
-            .iter()
-            .filter(|(name, _)| self.selects(name));
-        selected.map(|(name, spec)| {
-            let size = self
-                .scale
-                .get(name)
-                .copied()
-                .unwrap_or_else(|| spec.replicas());
-            (
-                name,
-                &**spec,
-                spec.autoscale().map_or(size, |rule| rule.max),
-            )
-        })
-    }
-}
-
 impl State {
     /// Checks a request. A rollback passes, because it must be able to restore whatever ran before.
-    pub(crate) fn check_writers(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+    pub(super) fn check_writers(&self, kind: &ChangeKind) -> Result<(), Refusal> {
         match kind {
             _ if self.predates(ClusterVersion::V0_3) => Ok(()),
             ChangeKind::ApplyStack(request) if request.note.origin != RevisionOrigin::Rollback => {
@@ -74,13 +51,13 @@ impl State {
     }
 
     /// Returns the database mount of a spec. Earlier releases protected only the mounts that all replicas share.
-    pub(crate) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
+    pub(super) fn protected_mount<'a>(&self, spec: &'a ServiceSpec) -> Option<&'a Mount> {
         spec.database_mount()
             .filter(|mount| !self.predates(ClusterVersion::V0_5) || spec.is_fixed_mount(mount))
     }
 
     /// Returns whether a container with this spec would use the database files of a task.
-    pub(crate) fn shares_database(
+    pub(super) fn shares_database(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
@@ -300,11 +277,7 @@ impl State {
         })
     }
 
-    pub(crate) fn check_one_off(
-        &self,
-        key: &ServiceKey,
-        spec: &ServiceSpec,
-    ) -> Result<(), Refusal> {
+    fn check_one_off(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
         let key = spec
             .one_off
             .as_ref()

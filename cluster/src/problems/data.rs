@@ -61,6 +61,33 @@ impl Survey {
         }
     }
 
+    /// Lists the data that services were started without.
+    pub(super) fn check_left_data(&mut self, state: &State) {
+        for (stack, history) in &state.histories {
+            let left = Vec::from_iter(history.left_data.iter().filter(|left| {
+                !state.is_deleted(&left.place) && left.node.is_none_or(|node| state.is_up(node))
+            }));
+            let Some(first) = left.first() else { continue };
+            let texts = left.iter().map(|left| {
+                let node = left.node.and_then(|node| state.name_of_node(node));
+                let node = node.map(|name| format!(" on {name}")).unwrap_or_default();
+                format!(
+                    "`{}` no longer uses its data in `{}`{node}",
+                    left.service, left.place
+                )
+            });
+            let message = format!("in stack {stack}, {}", Vec::from_iter(texts).join("; "));
+            let subject = Subject::Stack {
+                name: stack.clone(),
+            };
+            let problem = Problem::new(Kind::DataLeft, subject, self.now, message);
+            self.add(problem.hint(format!(
+                "switch back to that data; or if you have copied it or do not need it, run `{}`, which deletes no files",
+                first.place.forget_command()
+            )));
+        }
+    }
+
     /// Lists the warnings about data that recent commits have caused, because nobody sees the output of their deployment.
     pub(super) fn check_commit_warnings(&mut self, state: &State, stack: &StackName) {
         let Some(history) = state

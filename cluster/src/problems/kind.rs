@@ -49,6 +49,7 @@ pub enum Kind {
     BackupMissing,
     BackupShrunk,
     VolumeDiverged,
+    DataLeft,
     RestoreDrill,
     SourceUnreachable,
     SyncFailed,
@@ -99,6 +100,7 @@ impl Kind {
             | Self::RestoreDrill
             | Self::PreviewSkipped
             | Self::VolumeDiverged
+            | Self::DataLeft
             | Self::SyncSuspended
             | Self::CommitWarning
             | Self::ReceiverFailing
@@ -141,6 +143,7 @@ impl Kind {
             Self::SourceUnreachable => ("source_unreachable", "source_reachable", 30, "Source {} can be fetched again"),
             Self::PreviewSkipped => ("preview_skipped", "previews_complete", 0, "No branch is waiting for a preview of {}"),
             Self::VolumeDiverged => ("volume_diverged", "volume_resolved", 60, "Each volume of {} has one copy again"),
+            Self::DataLeft => ("data_left", "data_resolved", 60, "No service of {} runs without its data"),
             Self::SyncSuspended => ("sync_suspended", "sync_resumed", 0, "{} follows its source again"),
             Self::CommitWarning => ("commit_warning", "commit_warning_ended", 0, "{} has no new warnings"),
             // The message would only add to the receiver's queue.

@@ -64,6 +64,7 @@ impl Survey {
         self.check_late_rollbacks(state);
         self.check_receivers(state, observed);
         self.check_volume_copies(state);
+        self.check_left_data(state);
         self.check_followed_stacks(state);
         for (key, job) in &state.jobs {
             self.check_job(key, job);

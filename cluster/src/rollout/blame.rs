@@ -201,8 +201,8 @@ impl State {
         let named = named.filter_map(|name| self.volumes.get(name));
         let anonymous = self.slot_volumes(key, service, crate::FIRST_SLOT);
         let anonymous = anonymous.into_iter().map(|(_, volume)| volume);
-        let awaited = anonymous
-            .filter(|volume| spec.backup().is_some() || self.holds_anonymous_database(volume));
+        let awaited =
+            anonymous.filter(|volume| spec.backup().is_some() || self.slot_waits_for(volume));
         let volumes = named.chain(awaited);
         let of_volumes =
             volumes.filter_map(|volume| volume.node.filter(|_| volume.spec.has_one_home()));

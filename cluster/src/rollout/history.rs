@@ -33,6 +33,9 @@ pub struct History {
     /// The places that its services have left, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) left_places: Vec<crate::LeftPlace>,
+    /// The data that its services were started without, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) left_data: Vec<crate::LeftData>,
 }
 
 /// A revision of a stack.

@@ -66,6 +66,9 @@ pub struct ApplyStack {
     /// mounted instead, and a rollback does not return to such a place.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub without_data: BTreeSet<crate::Place>,
+    /// The data that the caller knows to be left behind by this request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_data: Vec<crate::LeftData>,
 }
 
 impl ApplyStack {
@@ -105,6 +108,7 @@ impl ApplyStack {
             rollout: None,
             inputs: String::new(),
             without_data: BTreeSet::new(),
+            left_data: Vec::new(),
         }
     }
 

@@ -158,6 +158,9 @@ pub struct TaskStatus {
     /// The anonymous volumes of the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<crate::VolumeName>,
+    /// Set once a container with mounts exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<crate::DataFacts>,
     /// What users must know, although the task makes progress.
     #[serde(rename = "warning", default, skip_serializing_if = "crate::is_default")]
     pub warnings: Warnings,

@@ -132,8 +132,13 @@ impl View<'_> {
             })
         };
         let spec = &service.spec;
-        let is_single =
-            spec.compose.container_name.is_some() || spec.check_writers(name, 2).is_err();
+        let has_one_server = |view: &cluster::view::TaskView| {
+            view.task
+                .database()
+                .is_some_and(|own| spec.replicas_share(&own.mount))
+        };
+        let is_single = spec.compose.container_name.is_some()
+            || !spec.allows_many_writers() && service.tasks.values().any(has_one_server);
         let can_scale = !spec.is_global() && (!is_single || service.size() != 1);
         html! {
             @if !service.removing {

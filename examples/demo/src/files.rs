@@ -72,6 +72,10 @@ pub(super) fn stat(args: &[String]) -> Outcome {
 /// Writes a text or standard input to a file.
 pub(super) fn write(args: &[String]) -> Outcome {
     let path = required(args, 0, "the path")?;
+    if let Some(parent) = std::path::Path::new(path).parent() {
+        // The write reports a failure.
+        let _ = fs::create_dir_all(parent);
+    }
     let written = match args.get(1) {
         Some(text) => fs::write(path, text),
         None => fs::File::create(path)

@@ -246,6 +246,9 @@ fn clean_up_failed_start(inner: &Inner, entry: &Entry, launched: Option<Launched
     inner.volume_mounts.release(&id);
     match launched {
         Some(Launched::Failed(failure)) => match failure.code {
+            _ if failure.is_in_use => Error::InUse {
+                reason: failure.reason,
+            },
             Some(code) => {
                 if let Ok(Some(exit)) = container_dirs::read_json(&directories.exit()) {
                     entry.state.send_replace(FoundState::Exited(exit));

@@ -291,7 +291,7 @@ impl Program {
         };
         Err(Failure {
             code,
-            reason: format!("{}: {last}", self.path.display()),
+            ..Failure::new(format!("{}: {last}", self.path.display()))
         })
     }
 }

@@ -109,7 +109,7 @@ impl Requirements {
             per_node: placement
                 .and_then(|placement| placement.max_replicas_per_node)
                 .filter(|max| *max > 0 && !is_single_machine(round.state)),
-            has_database_per_node: service.spec.has_database_per_node(),
+            has_database_per_node: round.state.has_database_per_node(key, &service.spec),
         };
         requirements.needs.add(round.state, key, service);
         if !service.spec.is_global() {

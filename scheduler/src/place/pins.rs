@@ -174,7 +174,7 @@ pub(super) fn of_data(round: &Round<'_>, group: &[(ServiceKey, &Service)]) -> Ve
 }
 
 /// Returns the node that has the volumes of a slot: those that templates name, or else the anonymous ones. For those, the slot
-/// waits for a lost node only if it has backups or a database.
+/// waits for a lost node only if it has backups, or the only copy of written data.
 pub(crate) fn slot_pin(
     round: &Round<'_>,
     key: &ServiceKey,
@@ -197,8 +197,8 @@ pub(crate) fn slot_pin(
         .filter(|_| !service.spec.is_global())?;
     let mut must_wait = volume.tracking.moving.is_some() || service.spec.backup().is_some();
     let mut volumes = state.slot_volumes(key, service, slot).into_iter();
-    if let Some((_, database)) = volumes.find(|(_, other)| state.holds_anonymous_database(other)) {
-        volume = database;
+    if let Some((_, written)) = volumes.find(|(_, other)| state.slot_waits_for(other)) {
+        volume = written;
         must_wait = true;
     }
     let node = volume

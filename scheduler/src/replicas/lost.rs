@@ -161,8 +161,11 @@ impl ServicePass<'_> {
 
     /// Adds a wait if no other node may replace the task now. Returns whether it did.
     fn stays_on_lost_node(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let is_manual = round.state.fails_over_manually(task);
         let detail = if self.service.spec.is_global() {
             ""
+        } else if is_manual {
+            ", but its database server may resume; to start it elsewhere, power that machine off and remove it with `orc node rm`"
         } else if round.has_lease(task) {
             "; waiting for the lease of the old container to end"
         } else if !task.exclusive && round.state.is_exclusive(self.service) {
@@ -173,7 +176,7 @@ impl ServicePass<'_> {
         };
         let text = format!("its node `{}` is down{detail}", round.name_of(task.node));
         let reason = WaitReason {
-            needs_node: self.service.spec.is_global() || !round.has_lease(task),
+            needs_node: self.service.spec.is_global() || is_manual || !round.has_lease(task),
             ..WaitReason::transient(text)
         };
         self.add_task_wait(round, task, reason);

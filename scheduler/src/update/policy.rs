@@ -98,7 +98,7 @@ pub(crate) fn start_first_blocker(
         return Some("the new one takes over its address on the LAN");
     }
     if state.hands_over_database(key, spec) {
-        return Some("a second container would corrupt its database");
+        return Some("the new one takes over its data");
     }
     if spec
         .compose

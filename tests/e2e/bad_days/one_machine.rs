@@ -5,59 +5,6 @@ use crate::data::{demo, stack};
 use crate::support::{Machine, eventually};
 
 #[test]
-fn a_database_gets_no_second_container_unless_a_label_allows_it() {
-    let machine = Machine::new("second-writer");
-    let with = |more: &str| {
-        let db = format!("volumes: ['data:/var/lib/postgresql/data'], {more}");
-        machine.compose(&stack(&[
-            ("db", &db),
-            ("web", "volumes: ['more:/uploads']"),
-        ]))
-    };
-    with("").run("up -d").ok();
-    let running = machine.run("ps -aq").ok().to_owned();
-    for (more, command, hint) in [
-        ("", "scale db=2", "orc.many-writers"),
-        ("", "-p shop scale db=2", "orc.many-writers"),
-        ("", "up -d --scale db=2", "orc.many-writers"),
-        ("scale: 2", "up -d", "orc.many-writers"),
-        (
-            "deploy: {x-autoscale: {min: 1, max: 2, metric: cpu, target: 50%}}",
-            "up -d",
-            "orc.many-writers",
-        ),
-        ("", "run -d db", "`orc stop db` first"),
-    ] {
-        with(more)
-            .run(command)
-            .exits(1)
-            .says("volume `shop_data`")
-            .says(hint);
-        assert_eq!(machine.run("ps -aq").ok(), running, "{more} {command}");
-    }
-    for command in ["run --rm db demo exit 0", "stop db", "run -d db"] {
-        machine.run(command).ok();
-    }
-    for command in ["run -d db", "start db", "restart", "up -d"] {
-        machine.run(command).exits(1).says("of `orc run` first");
-    }
-    machine.run("down --remove-orphans").ok();
-    machine.run("up -d").ok();
-    with("labels: [v=2], deploy: {update_config: {order: start-first}}")
-        .run("up -d")
-        .exits(0)
-        .says("stop");
-    machine
-        .run("scale web=2")
-        .exits(0)
-        .says("all replicas of `web` write to volume `shop_more`");
-    with("deploy: {labels: {orc.many-writers: 'true'}}")
-        .run("up -d --scale db=2")
-        .ok();
-    machine.leaves_nothing();
-}
-
-#[test]
 fn a_service_waits_for_its_vanished_directory_until_up_follows_it() {
     let mut machine = Machine::new("renamed-project");
     machine.file(

@@ -111,7 +111,7 @@ fn a_volume_on_its_own_disk_is_exported_only_while_that_disk_is_visible() {
     host(&machine, "mount -t tmpfs second $V; echo x >$V/stray").ok();
     refuses_to_export(&machine, HIDES);
     host(&machine, "umount $V; umount $V; echo x >$V/stray").ok();
-    refuses_to_export(&machine, "is not mounted");
+    refuses_to_export(&machine, "no disk is mounted");
     host(&machine, "mount --bind disk $V").ok();
     exports_the_photo(&machine);
 }

@@ -4,63 +4,11 @@ use super::{demo, files, stack};
 use crate::jobs::{add_directory, problem_kinds};
 use crate::support::Machine;
 
-const DATABASE: &str = "volumes: ['./data:/var/lib/mysql']";
-const IN_USE: &str = "another stack runs a database server in the directory";
 const REPLACED: &str = "still uses the files that were at";
 
 /// Returns the backup rule of a service, which no schedule triggers.
 fn backup(options: &str) -> String {
     format!("x-backup: {{to: vault, schedule: '0 0 29 2 *'{options}}}")
-}
-
-#[test]
-fn a_renamed_project_gets_no_second_database_server() {
-    let machine = Machine::new("renamed-database");
-    machine.file("shop/compose.yaml", &stack(&[("db", DATABASE)]));
-    machine.run("-f shop/compose.yaml up -d").ok();
-    demo(&machine, "db", "write /var/lib/mysql/row kept").ok();
-    machine.kill_engine();
-    machine.shell("mv shop store").ok();
-    let store = |line: &str| machine.run(&format!("-p store -f store/compose.yaml {line}"));
-    let refused = store("up -d");
-    refused.exits(1).says(IN_USE).says("starts automatically");
-    store("run --rm db demo exit 0").ok();
-    machine.run("-p shop down").ok();
-    store("up -d").ok();
-    assert_eq!(store("exec -T db demo cat /var/lib/mysql/row").ok(), "kept");
-    store("down").ok();
-}
-
-#[test]
-#[ignore = "slow"]
-fn other_engines_and_links_get_no_second_server_but_tools_can_share_the_files() {
-    let machine = Machine::new("linked-database");
-    machine
-        .compose(&stack(&[("db", DATABASE), ("twin", DATABASE)]))
-        .run("up -d")
-        .ok();
-    machine.shell("mkdir other; ln -s ../data other/data").ok();
-    let other = |line: &str| machine.run(&format!("-p other -f other/compose.yaml {line}"));
-    for (more, is_refused) in [
-        ("", true),
-        ("command: [demo, serve]", false),
-        ("deploy: {labels: {orc.many-writers: 'true'}}", false),
-    ] {
-        let file = stack(&[("db", &format!("{DATABASE}, {more}"))]);
-        machine.file("other/compose.yaml", &file);
-        let started = other("up -d");
-        started.exits(is_refused.into());
-        assert_eq!(started.stderr.contains(IN_USE), is_refused, "{more}");
-        other("down").ok();
-    }
-    let orc = machine.orc_path();
-    let second = |line: &str| machine.shell(&format!("ORC_DATA_DIR=$PWD/engine {orc} {line}"));
-    let refused = second("up -d db");
-    second("down").ok();
-    second("engine shutdown").ok();
-    refused.exits(1).says(IN_USE);
-    // A database may lock its directory itself.
-    machine.shell("flock -n data true").ok();
 }
 
 #[test]

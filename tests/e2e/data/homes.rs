@@ -79,12 +79,13 @@ fn a_drain_moves_only_the_services_without_data() {
 
 #[test]
 #[ignore = "slow"]
-fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
+fn only_a_service_that_has_written_nothing_leaves_a_lost_node() {
     let mut cluster = Cluster::new("home-lost", 1);
     let n1 = cluster.on(1);
     n1.run("node cordon n1").ok();
     n1.compose(&stack(&[
         ("cache", "volumes: [/d]"),
+        ("client", "volumes: [/d]"),
         ("db", "volumes: ['data:/d']"),
     ]))
     .run("up -d")
@@ -94,12 +95,18 @@ fn only_a_service_with_anonymous_volumes_leaves_a_lost_node() {
         demo(n1, service, "write /d/marker x").ok();
     }
     let old = n1.run("volume ls -q -f name=cache").ok().to_owned();
+    eventually("the forecast knows of the write", || {
+        n1.run("cluster status")
+            .stdout
+            .contains("`shop/cache` waits for its volume")
+    });
     cluster.power_off(2);
     let n1 = cluster.on(1);
-    assert_eq!(files(n1, "cache", "/d"), "");
+    assert_eq!(files(n1, "client", "/d"), "");
     n1.run("why cache")
-        .says("started without its data, because node n2 was unavailable")
-        .says(&old);
+        .says(&format!("`orc volume forget {old}`"));
+    n1.run(&format!("volume forget {old}")).ok();
+    assert_eq!(files(n1, "cache", "/d"), "");
     n1.run("why db")
         .says("to start empty: `orc volume forget shop_data`");
     n1.run("volume forget shop_data").ok();

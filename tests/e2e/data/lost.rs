@@ -1,6 +1,6 @@
 //! Services wait for data that has gone missing, and ordinary changes of their directories do not hold them up.
 
-use super::{demo, files, mount_srv, node_of, power_on, stack};
+use super::{demo, files, mount_srv, new_disk, node_of, power_on, stack};
 use crate::jobs::problem_kinds;
 use crate::support::{Cluster, GitServer, Machine, eventually, eventually_some};
 
@@ -70,6 +70,47 @@ fn each_kind_of_mount_waits_for_its_disk() {
 
 #[test]
 #[ignore = "slow"]
+fn other_files_at_the_path_of_the_data_count_only_if_they_are_a_current_copy() {
+    let mut machine = Machine::new("other-files");
+    let disks = ["old", "larger"].map(new_disk).join(";");
+    machine
+        .shell(&format!(
+            "{disks}; mkdir db new; mount -o loop old.img db; echo stale >db/row; umount db"
+        ))
+        .ok();
+    machine
+        .compose(&stack(&[("db", "volumes: ['./db:/data']")]))
+        .run("up -d")
+        .ok();
+    let boot_with = |machine: &mut Machine, script: &str| {
+        machine.run("engine shutdown").ok();
+        machine.reboot();
+        machine.shell(script).ok();
+    };
+    let row = |machine: &Machine| {
+        files(machine, "db", "/data");
+        demo(machine, "db", "cat /data/row").ok().to_owned()
+    };
+    demo(&machine, "db", "write /data/row first").ok();
+    boot_with(&mut machine, "mount -o loop old.img db");
+    advice(&machine, "why db", "no current copy");
+    machine.shell("umount db").ok();
+    assert_eq!(row(&machine), "first");
+
+    boot_with(
+        &mut machine,
+        "mount -o loop larger.img new; cp -a db/. new; umount new; mount -o loop larger.img db",
+    );
+    assert_eq!(row(&machine), "first");
+    demo(&machine, "db", "write /data/row second").ok();
+    boot_with(&mut machine, "true");
+    advice(&machine, "why db", "no disk is mounted");
+    machine.shell("mount -o loop larger.img db").ok();
+    assert_eq!(row(&machine), "second");
+}
+
+#[test]
+#[ignore = "slow"]
 fn ordinary_habits_need_no_confirmation() {
     let mut machine = Machine::new("data-habits");
     machine
@@ -87,6 +128,7 @@ fn ordinary_habits_need_no_confirmation() {
         ("ps", "rm -r data", "up -d --force-recreate", "", true),
         ("down", "rm data/row", "up -d", "", false),
         ("engine shutdown", "rm data/row", "ls", "", false),
+        ("engine shutdown", "rm -r data", "ls", "", false),
         (
             "engine shutdown",
             "cp -a data copy; rm -r data; mv copy data",
@@ -114,7 +156,7 @@ fn ordinary_habits_need_no_confirmation() {
     demo(&machine, "db", "write /data/row kept").ok();
     machine.run("up -d").ok();
     machine.reboot();
-    machine.shell("rm -r data; mkdir data").ok();
+    machine.shell("mv data aside; mkdir data").ok();
     advice(&machine, "why db", "replaced by an empty directory");
     machine.run("up -d").exits(0).says("without that data");
     machine.leaves_nothing();
@@ -154,7 +196,12 @@ fn a_commit_does_not_move_a_service_to_empty_storage() {
     push(running, &two);
     machine.run("git sync").exits(1).says("which is empty");
     machine.shell("cp -a one two").ok();
-    machine.run("git sync").ok();
+    machine
+        .run("git sync")
+        .exits(1)
+        .says("may lack its latest writes");
+    machine.run("-p shop stop --override").ok();
+    machine.run("git resume infra").ok();
     assert_eq!(files(&machine, running, "/var/lib/mysql"), "row");
 }
 

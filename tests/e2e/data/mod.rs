@@ -9,8 +9,10 @@ mod moves;
 mod places;
 mod random;
 mod replaced;
+mod servers;
 mod settings;
 mod trash;
+mod walk;
 
 use crate::support::{Cluster, Machine, Outcome, eventually_some};
 
@@ -43,6 +45,11 @@ fn node_of(machine: &Machine, service: &str) -> String {
         .run(&format!("-p shop ps {service} --format {{{{.Node}}}}"))
         .ok()
         .to_owned()
+}
+
+/// Returns a script that creates a file system in `NAME.img`. Unlike a tmpfs, it survives a reboot.
+fn new_disk(name: &str) -> String {
+    format!("truncate -s 16M {name}.img; mkfs.ext4 -q {name}.img")
 }
 
 /// Gives a machine its own `/srv`, which is its work directory.

@@ -7,7 +7,7 @@ use crate::support::{Cluster, GitServer, Machine, Outcome, eventually};
 const DB: &str = "/var/lib/mysql";
 
 /// Returns the commands in the part of a message that begins with these words.
-fn commands_after(outcome: &Outcome, words: &str) -> Vec<String> {
+pub(super) fn commands_after(outcome: &Outcome, words: &str) -> Vec<String> {
     let text = outcome.stdout.clone() + &outcome.stderr;
     let (_, advice) = text.split_once(words).expect("advice");
     let advice = advice.split([';', '\n']).next().unwrap_or_default();
@@ -15,7 +15,7 @@ fn commands_after(outcome: &Outcome, words: &str) -> Vec<String> {
     quoted.map(str::to_owned).collect()
 }
 
-fn shell(machine: &Machine, command: &str) -> Outcome {
+pub(super) fn shell(machine: &Machine, command: &str) -> Outcome {
     machine.shell(&format!(
         "orc() {{ '{}' \"$@\"; }}; {command}",
         machine.orc_path()
@@ -97,7 +97,7 @@ fn a_stale_copy_holds_a_commit_back_and_no_hint_overwrites_data() {
     n1.run(&format!("git add {}", server.url)).ok();
     write(n1, "db", "a");
     push("more", "image: 'mariadb:12'");
-    n1.run("git sync").exits(1).says("load a dump");
+    n1.run("git sync").exits(1).says("which is empty");
     push("more", "");
     let empty = n1.run("git sync");
     empty.exits(1).says("--node n2").never_says("load a dump");
@@ -120,6 +120,7 @@ fn a_stale_copy_holds_a_commit_back_and_no_hint_overwrites_data() {
     shell(n1, &commands_after(&stale, "to start without that data")[0]).ok();
     n1.run("git sync").ok();
     assert_eq!(files(n1, "db", DB), "a b");
+    write(n1, "db", "d");
     push("more", "");
     let revert = n1.run("git sync");
     shell(n1, &commands_after(&revert, "to return to the data")[0]).ok();
@@ -222,6 +223,73 @@ fn a_service_takes_its_data_into_another_stack_and_environments_share_none_silen
     renamed
         .exits(1)
         .says("keep the name `sql` as its key in `orc.yaml`");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rollback_brings_no_service_back_that_has_moved_to_another_stack() {
+    let machine = Machine::new("places-return");
+    let mount = format!("volumes: ['data:{DB}']");
+    machine
+        .compose(&stack(&[("db", &mount), ("web", "")]))
+        .run("up -d --wait")
+        .ok();
+    write(&machine, "db", "a");
+    machine
+        .compose(&stack(&[("web", "")]))
+        .run("up -d --wait --remove-orphans")
+        .ok();
+    machine.run("rollback").ok();
+    assert_eq!(files(&machine, "db", DB), "a");
+    machine.run("up -d --wait --remove-orphans").ok();
+    machine.run("volume forget shop_data").ok();
+    machine
+        .run("rollback")
+        .exits(1)
+        .says("whose data was given up");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_commit_starts_on_no_data_that_a_machine_has_brought_or_a_typo_has_chosen() {
+    let cluster = Cluster::machines("places-joined", 2);
+    let n2 = cluster.on(2);
+    n2.compose(&stack(&[("db", "volumes: ['data:/d']")]))
+        .run("up -d")
+        .ok();
+    demo(n2, "db", "write /d/test x").ok();
+    n2.run("down").ok();
+    cluster.create_with_managers(1, 1);
+    let n1 = cluster.on(1);
+    eventually("n2 has reported its volume", || {
+        n1.run("volume ls -q").ok() == "shop_data"
+    });
+    let server = GitServer::local(n1);
+    let push = |share: &str| {
+        let web = format!(
+            "volumes: ['{}/{share}:/d'], deploy: {{labels: {{orc.shared: /d}}, placement: {{constraints: [node.hostname == n1]}}}}",
+            n1.work().display()
+        );
+        server.push(
+            &stack(&[("db", "volumes: ['data:/d']"), ("web", &web)]),
+            "Change",
+        );
+    };
+    n1.shell("mkdir share shore").ok();
+    push("share");
+    n1.run(&format!("git add {}", server.url))
+        .exits(1)
+        .says("before it joined");
+    n1.run("volume rm shop_data").ok();
+    n1.run("git sync").ok();
+    assert_eq!(files(n1, "db", "/d"), "");
+
+    demo(n1, "web", "write /d/upload x").ok();
+    push("shore");
+    let held = n1.run("git sync");
+    held.exits(1).says("which is empty");
+    shell(n1, &commands_after(&held, "to start without that data")[0]).ok();
+    n1.run("git sync").ok();
 }
 
 #[test]

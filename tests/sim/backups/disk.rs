@@ -63,6 +63,7 @@ impl DataDisk for Machine {
             inode: files.inode,
             created_ns: None,
             disk: DISK.to_owned(),
+            disk_id: None,
         }))
     }
 
@@ -70,6 +71,19 @@ impl DataDisk for Machine {
         self.volumes
             .get(name_of(location))
             .is_some_and(|files| files.rows.is_empty() && files.schema == 0)
+    }
+
+    fn contents(&self, _: &Location) -> cluster::Contents {
+        cluster::Contents::default()
+    }
+
+    /// Nobody copies or deletes a directory here.
+    fn has_copy(&self, _: &Location, _: &cluster::Contents) -> bool {
+        false
+    }
+
+    fn is_deleted(&self, _: &Location, _: &Directory) -> bool {
+        false
     }
 
     fn is_ram_disk(&self, _: &Location) -> bool {

@@ -40,6 +40,8 @@ pub(crate) struct Docker {
     store: Runtime,
     engine_id: String,
     paused: Arc<Mutex<BTreeSet<String>>>,
+    /// The locks of running database servers. They end with the engine, and the next one takes them again.
+    locks: Arc<Mutex<BTreeMap<String, Vec<std::os::fd::OwnedFd>>>>,
     /// Changes when a container was started or removed.
     lives: watch::Sender<()>,
     /// Docker's ids of the images that it got. Locked during a copy, so that replicas do not all copy their image.
@@ -58,12 +60,13 @@ pub(crate) fn connect(socket: &Path) -> Result<bollard::Docker> {
 
 impl Docker {
     pub(crate) fn new(socket: &Path, store: Runtime, engine_id: &str) -> Result<Self> {
-        let (paused, lives, copied) = Default::default();
+        let (paused, locks, lives, copied) = Default::default();
         Ok(Self {
             api: connect(socket)?,
             store,
             engine_id: engine_id.to_owned(),
             paused,
+            locks,
             lives,
             copied,
         })
@@ -150,7 +153,46 @@ impl Docker {
         };
     }
 
+    /// Takes the lock of a container's database, if it has one.
+    fn lock(&self, config: &ContainerConfig) -> Result<()> {
+        let Some(lock) = &config.directory_lock else {
+            return Ok(());
+        };
+        let mount = config
+            .mounts
+            .iter()
+            .find(|mount| mount.target == lock.target);
+        let path = match mount.map(|mount| &mount.source) {
+            Some(runtime::MountSource::Bind { path, .. }) => path.clone(),
+            Some(runtime::MountSource::Volume { path, subpath, .. }) => {
+                path.join(subpath.as_deref().unwrap_or_default())
+            }
+            _ => return Ok(()),
+        };
+        let held = tokio::task::block_in_place(|| lock.acquire(&path, &self.engine_id));
+        let held = held.ok_or_else(|| Error::InUse {
+            reason: lock.refusal.clone(),
+        })?;
+        self.locks().insert(config.id.clone(), held);
+        Ok(())
+    }
+
+    fn locks(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Vec<std::os::fd::OwnedFd>>> {
+        self.locks
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
     async fn exit(self, id: String) -> Result<Exit> {
+        if let Ok(Some(config)) = self.config(&id).await {
+            let _ = self.lock(&config);
+        }
+        let exit = self.await_exit(id.clone()).await;
+        self.locks().remove(&id);
+        exit
+    }
+
+    async fn await_exit(&self, id: String) -> Result<Exit> {
         loop {
             // Each result, also an error, is a reason to look.
             let _ = self.api.wait_container(&self.name(&id), None).next().await;
@@ -256,11 +298,15 @@ impl Backend for Docker {
                 held => held?,
             };
         }
+        self.lock(&config)?;
         let started = self
             .api
             .start_container(&self.name(id), None)
             .await
             .map_err(failed(id));
+        if started.is_err() {
+            self.locks().remove(id);
+        }
         self.lives.send_replace(());
         let state = self.inspect(id).await?;
         match (started, found_state(&state)) {

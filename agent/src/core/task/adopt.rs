@@ -7,12 +7,19 @@ use super::health::Monitor;
 use super::record::{Origin, Record};
 use super::{Container, Files, FinishedRun, Goal, LocalTask, NetnsState};
 use crate::core::sharing::JoinState;
+use crate::core::translate::database;
 
 impl LocalTask {
     /// Takes over a container that was found on the node.
     pub(crate) fn adopt(&mut self, found: Found, record: Option<Record>, now: Timestamp) {
         let origin = Origin::from_labels(&found.config.labels).ok();
-        let origin = origin.map(|origin| origin.with_mounts(&found.config.mounts));
+        let origin = origin.map(|origin| Origin {
+            database: origin
+                .database
+                .clone()
+                .or_else(|| database::of_container(&found.config)),
+            ..origin.with_mounts(&found.config.mounts)
+        });
         if !matches!(found.state, FoundState::Created) {
             self.preparation.files = Files::Current;
             self.has_used_netns = true;
@@ -77,8 +84,11 @@ impl LocalTask {
                 .map(|task| (task.desired.clone(), task.gate.clone(), task.generation))
         };
         if goal(&self.task) != goal(&task) {
-            self.data.is_checked = false;
+            (self.data.is_checked, self.data.is_refused) = (false, false);
             self.lane.retry = None;
+        }
+        if let Some(task) = &task {
+            self.remember_refusal(task);
         }
         self.is_exclusive |= task.as_ref().is_some_and(|task| task.exclusive);
         if let Some(spec) = task.as_ref().map(|task| &task.spec) {

@@ -19,6 +19,9 @@ pub(crate) struct DataUse {
     pub(super) is_checked: bool,
     /// The mounts that are recorded as in use, or `None` if the container's start is not recorded.
     in_use: Option<Vec<DataMount>>,
+    pub(super) writes: super::database::Writes,
+    /// Whether another server had its database's files when it was to start.
+    pub(super) is_refused: bool,
     /// The directories that the managers keep, until they are reported.
     pub(crate) shared: Vec<(String, Directory)>,
 }
@@ -86,11 +89,16 @@ impl LocalTask {
 
     fn data_mounts(&self, task: &Task, assigned: &Assignments) -> Vec<DataMount> {
         let spec = &task.spec;
+        let database = self
+            .origin
+            .as_ref()
+            .and_then(|origin| origin.database.as_ref());
         let data_mount = |target: &String, (place, location)| DataMount {
             target: target.clone(),
             place,
             location,
-            is_database: spec.is_database_path(target),
+            is_database: database
+                .is_some_and(|database| Path::new(&database.mount) == Path::new(target)),
             is_shared: false,
             key: None,
         };
@@ -112,7 +120,21 @@ impl LocalTask {
                 let location = Location::Volume(name.clone(), String::new());
                 data_mount(target, (Place::Volume(name), location))
             });
-        declared.chain(anonymous).collect()
+        let mut mounts = Vec::from_iter(declared.chain(anonymous));
+        // An export or a move checks the whole volume, even if containers mount only parts of it.
+        let whole = Vec::from_iter(mounts.iter().filter_map(|mount| {
+            match (&mount.place, &mount.location) {
+                (Place::Volume(name), Location::Volume(_, inner)) if !inner.is_empty() => {
+                    Some(DataMount {
+                        location: Location::Volume(name.clone(), String::new()),
+                        ..mount.clone()
+                    })
+                }
+                _ => None,
+            }
+        }));
+        mounts.extend(whole);
+        mounts
     }
 }
 

@@ -8,6 +8,7 @@ mod advance;
 mod checks;
 mod container;
 mod data;
+mod database;
 pub(super) mod exit;
 pub(super) mod health;
 mod lan;

@@ -177,6 +177,7 @@ impl LocalTask {
                     decision: None,
                 });
             }
+            (Step::Start, FailureKind::InUse) => self.refuse(failure.message),
             (Step::PreStart, FailureKind::Command(_)) => self.pre_start_failed(&failure.message),
             (Step::PreStart, FailureKind::Gone) => self.lose_container(),
             // The container was removed by someone else, so it is recreated.

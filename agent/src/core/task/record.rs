@@ -94,6 +94,9 @@ pub struct Origin {
     /// `None` if its log is removed with it, or if orc 0.2 has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<LogAuthor>,
+    /// The database that it serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<cluster::Database>,
 }
 
 /// The container that has written a log.

@@ -53,6 +53,7 @@ impl LocalTask {
             },
             is_pulling: self.is_pulling(),
             volumes: self.kept_volumes(),
+            data: self.data_facts(task),
             warnings: self.warnings(task),
             exposed: self
                 .origin

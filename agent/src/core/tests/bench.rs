@@ -216,6 +216,7 @@ impl Bench {
             matches!(
                 action,
                 Action::Watch(_)
+                    | Action::AwaitWrite(..)
                     | Action::RunCheck(..)
                     | Action::Probe(..)
                     | Action::Hook(..)

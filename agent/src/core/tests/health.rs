@@ -189,7 +189,7 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
     assert!(sick(on_request, true).has_seen("do signal"));
     for more in [
         json!({}),
-        json!({"restart": "always", "volumes": database}),
+        json!({"restart": "always", "volumes": database, "command": ["mysqld"]}),
         json!({"restart": "always", "x-on-unhealthy": "none"}),
     ] {
         assert!(!sick(more.clone(), true).has_seen("do signal"), "{more}");

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod bench;
+mod database;
 mod dying;
 mod health;
 mod hooks;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::bench::{Bench, plain};
 use crate::core::translate::{self, Devices, Parts, Volumes};
 
-fn image_config(value: &Value) -> ImageConfig {
+pub(super) fn image_config(value: &Value) -> ImageConfig {
     let list = |name: &str| -> Vec<String> {
         value
             .get(name)
@@ -32,11 +32,11 @@ fn image_config(value: &Value) -> ImageConfig {
     }
 }
 
-fn task(compose: Value) -> Task {
+pub(super) fn task(compose: Value) -> Task {
     Bench::new().task("web", 1, compose).clone()
 }
 
-fn translate(task: &Task, image: &ImageConfig) -> Result<ContainerConfig, String> {
+pub(super) fn translate(task: &Task, image: &ImageConfig) -> Result<ContainerConfig, String> {
     let origin = translate::origin(task, "sha256:1", image)?;
     let named = [("shop_data".to_owned(), PathBuf::from("/volumes/shop_data"))];
     let own = origin

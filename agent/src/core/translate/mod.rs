@@ -1,6 +1,6 @@
 //! Translates a task and its image to the configuration of a container, by Docker's rules.
 
-mod database;
+pub(super) mod database;
 mod devices;
 pub(crate) mod files;
 mod limits;
@@ -136,14 +136,9 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         }
     };
     // A database that fails its checks is usually overloaded, and a kill would add a recovery to its work.
-    let targets = compose.volumes.iter().map(|mount| &mount.target);
-    let mut targets = targets.chain(&config.volumes);
+    let database = database::of_task(task, config);
     let on_unhealthy = match task.spec.on_unhealthy()? {
-        OnUnhealthy::RestartIfWasHealthy
-            if targets.any(|path| task.spec.is_database_path(path)) =>
-        {
-            OnUnhealthy::Nothing
-        }
+        OnUnhealthy::RestartIfWasHealthy if database.is_some() => OnUnhealthy::Nothing,
         declared => declared,
     };
     Ok(Origin {
@@ -166,6 +161,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         networks: networks(task),
         exposed: config.exposed_ports.clone(),
         author: LogAuthor::of(task),
+        database,
     })
 }
 
@@ -281,7 +277,7 @@ pub(super) fn container(
             stop_signal: origin.stop_signal,
             grace_ms: origin.grace_ms,
         }),
-        directory_lock: database::lock(task),
+        directory_lock: database::lock(task, image),
         device_names,
         gpus,
         device_rules: compose.device_cgroup_rules.clone(),

@@ -75,8 +75,7 @@ pub(crate) fn warn_of_writers(
     (old, new): (u32, u32),
     output: &dyn Report,
 ) {
-    let is_new =
-        old <= 1 && new > 1 && spec.replicas() <= 1 && spec.shared_database_mount().is_none();
+    let is_new = old <= 1 && new > 1 && spec.replicas() <= 1;
     if let Some(text) = spec.warning_of_writers(name).filter(|_| is_new) {
         output.warning(&text);
     }

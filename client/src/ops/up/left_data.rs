@@ -3,13 +3,12 @@
 //!
 //! Nodes compare a mount with its own past, so they cannot notice that it names another volume or path now.
 
-use api::node::{HostFileRequest, VolumePath};
-use cluster::view::Resources;
 use cluster::{
-    ApplyStack, DataDirectory, DataMove, History, LeftPlace, NodeId, Place, RevisionOrigin,
-    ServiceKey, Volume,
+    ApplyStack, Contents, DataDirectory, DataMove, History, LeftData, LeftPlace, Place,
+    RevisionOrigin, ServiceKey, Task,
 };
 
+use super::data_survey::Nodes;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
 use crate::report::Report;
@@ -17,10 +16,22 @@ use crate::report::Report;
 const UPGRADE_GUIDE: &str =
     "docs/guides/restoring-backups.md#upgrade-postgresql-to-a-new-major-version";
 
+/// What the checks of a request have found so far.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Whether a risk refuses the request.
+    is_unattended: bool,
+    /// The places whose data the user has copied, so that no rollback returns to them.
+    copied: Vec<Place>,
+    left: Vec<LeftData>,
+}
+
 /// A move that parts a service from its data.
 struct Risk {
     moved: DataMove,
     content: Content,
+    /// The hash of the service's old spec.
+    spec: String,
     /// Says how the service keeps its data.
     remedy: String,
 }
@@ -30,63 +41,116 @@ enum Content {
     Empty,
     /// The files from the time before the service left it.
     Earlier(LeftPlace),
-    /// Files that cannot be a current copy, because the database still runs on the old place.
+    /// Files that are no copy from after the last write.
     Stale,
 }
 
 impl super::Up {
-    /// Refuses a commit that parts a service from its data.
+    /// Refuses a commit that parts a service from its data. [`super::Up::apply`] then does so too.
     pub async fn check_left_data(&mut self, put: &ApplyStack) -> Outcome {
-        let Some(risk) = self.find_risks(put).await?.into_iter().next() else {
-            return Ok(());
-        };
-        let (remedy, forget) = (&risk.remedy, risk.moved.from.mount.forget_command());
-        let forget = format!("run `{forget}`, which deletes no files");
-        let hint = match &risk.content {
-            // Only the user knows which of the two places has the good data.
-            Content::Earlier(left) => format!(
-                "to return to the data in `{}`, {forget}; to keep the current data, {remedy}",
-                left.place
-            ),
-            _ => format!("{remedy}; to start without that data, {forget}"),
-        };
-        Err(Failure::new(risk.describe("would start")).hint(hint))
+        self.data.is_unattended = true;
+        if self.client.site.is_node() {
+            super::several_nodes::refuse_foreign_volumes(
+                &mut self.client,
+                self.before.as_ref(),
+                put,
+            )
+            .await?;
+        }
+        refuse(self.find_risks(put, None).await?)
     }
 
     /// Only warns, because people and scripts switch volumes on purpose. A node that does not answer is no evidence.
     pub(super) async fn warn_of_left_data(&mut self, put: &ApplyStack, output: &dyn Report) {
-        for risk in self.find_risks(put).await.unwrap_or_default() {
+        if !matches!(put.note.origin, RevisionOrigin::Source { .. }) {
+            let risks = self.find_risks(put, None).await;
+            self.warn(risks.unwrap_or_default(), output);
+        }
+    }
+
+    /// Checks again with the images that will really run, and adds all findings to the request.
+    pub(super) async fn complete_data_check(
+        &mut self,
+        put: &mut ApplyStack,
+        output: &dyn Report,
+    ) -> Outcome {
+        if self.data.is_unattended {
+            refuse(self.find_risks(put, Some(output)).await?)?;
+        } else if !matches!(put.note.origin, RevisionOrigin::Source { .. }) {
+            let risks = self.find_risks(put, Some(output)).await;
+            self.warn(risks.unwrap_or_default(), output);
+        }
+        put.without_data.extend(self.data.copied.drain(..));
+        put.left_data.append(&mut self.data.left);
+        Ok(())
+    }
+
+    fn warn(&mut self, risks: Vec<Risk>, output: &dyn Report) {
+        for risk in risks {
             let (service, from) = (&risk.moved.new_service, &risk.moved.from.place);
+            if self
+                .data
+                .left
+                .iter()
+                .any(|known| risk.moved.from.mount.contains(&known.place))
+            {
+                continue;
+            }
             output.warning(&match &risk.content {
                 // This undoes a start without the data, so it is probably no mistake.
                 Content::Earlier(left) if !left.is_outdated => format!(
                     "`{service}` returns to `{}`, without what it has written to `{from}` since r{}",
                     left.place, left.revision
                 ),
-                _ => format!(
-                    "{}; if that is a mistake, {}",
-                    risk.describe("starts"),
-                    risk.remedy
-                ),
+                _ => format!("{}; if that is a mistake, {}", risk.describe("starts"), risk.remedy),
+            });
+            self.data.left.push(LeftData {
+                service: service.clone(),
+                place: from.clone(),
+                spec: risk.spec,
+                node: None,
             });
         }
     }
 
-    /// Returns whether a service has a container that may still write.
-    fn is_running(&self, service: &str) -> bool {
+    fn tasks_of(&self, service: &str) -> impl Iterator<Item = &Task> {
         let view = (self.before.as_ref()).and_then(|view| view.services.get(service));
-        let mut tasks = view.into_iter().flat_map(|view| view.tasks.values());
-        tasks.any(|view| view.task.is_alive() && !view.is_node_down)
+        let tasks = view.into_iter().flat_map(|view| view.tasks.values());
+        tasks
+            .filter(|view| !view.is_node_down)
+            .map(|view| &view.task)
     }
 
-    /// Also notes the places whose data the user has copied, so that no rollback returns to them.
-    async fn find_risks(&mut self, put: &ApplyStack) -> Outcome<Vec<Risk>> {
+    fn serves_database(&self, service: &str) -> bool {
+        self.tasks_of(service).any(|task| task.database().is_some())
+    }
+
+    /// With `pulls`, the images of the request are final, and a missing one is pulled.
+    async fn find_risks(
+        &mut self,
+        put: &ApplyStack,
+        pulls: Option<&dyn Report>,
+    ) -> Outcome<Vec<Risk>> {
         let is_unchanged = put.spec.services.iter().all(|(name, spec)| {
             let old = self
                 .before
                 .as_ref()
                 .and_then(|view| view.services.get(name));
-            !put.selects(name) || old.is_some_and(|old| old.spec.has_same_storage(spec))
+            let has_data = |old: &&cluster::view::ServiceView| {
+                old.tasks.is_empty()
+                    || old
+                        .tasks
+                        .values()
+                        .any(|view| view.task.status.data.is_some())
+            };
+            let keeps_image = |old: &cluster::view::ServiceView| {
+                old.spec.compose.image == spec.compose.image
+                    && (pulls.is_none() || old.spec.image_id == spec.image_id)
+            };
+            !put.selects(name)
+                || old.is_some_and(|old| {
+                    old.spec.has_same_storage(spec) && (keeps_image(old) || !has_data(&old))
+                })
         });
         if is_unchanged {
             return Ok(Vec::new());
@@ -95,56 +159,132 @@ impl super::Up {
             return Ok(Vec::new());
         };
         let resources = self.client.resources().await?;
-        let anonymous = |key: &ServiceKey| {
-            let volumes = resources.volumes.iter().map(|view| &view.volume);
-            Vec::from_iter(volumes.filter(|volume| {
-                (volume.tracking.owner.as_ref()).is_some_and(|owner| owner.service == *key)
-            }))
-        };
         let nodes = Nodes {
             client: &self.client,
             resources: &resources,
             put,
         };
-        let mut risks: Vec<Risk> = Vec::new();
-        for moved in history.data_moves(put, &anonymous) {
-            // A place has no node once a user has given it up.
-            let node = nodes.node_of(&moved.from.mount);
-            let filled = match &moved.to {
-                Some(to) => match nodes.is_filled(to, node).await {
-                    Err(_) if node.is_none() => None,
-                    is_filled => is_filled?.then_some(to),
-                },
-                None => None,
+        let images = nodes.images(&history, pulls).await;
+        let anonymous = |key: &ServiceKey| nodes.anonymous_volumes(key);
+        let (mut risks, mut copied) = (Vec::<Risk>::new(), Vec::new());
+        for moved in history.data_moves(put, &anonymous, &|old, new| images.of(old, new)) {
+            let mut specs = history
+                .last_specs(put)
+                .filter(|(name, ..)| **name == moved.new_service);
+            let Some((_, old, new)) = specs.next() else {
+                continue;
             };
-            let from = &moved.from.place;
-            let content = match filled.map(|to| (to, history.left_place(&to.place))) {
-                None => Content::Empty,
-                Some((_, Some(left))) => Content::Earlier(left.clone()),
-                // The files in a parent directory may be just the old ones, and nobody has seen a device's files.
-                Some((to, None)) if to.place.contains(from) || nodes.has_device(&to.mount) => {
-                    continue;
-                }
-                Some((to, None)) => {
-                    self.copied_places.push(from.clone());
-                    let is_live = moved.is_database && self.is_running(&moved.service);
-                    if !is_live || nodes.may_share_files(from, &to.place) {
-                        continue;
-                    }
-                    Content::Stale
-                }
-            };
-            let is_new = risks.iter().all(|risk| risk.moved.from.place != *from);
-            if node.is_some() && is_new && nodes.has_files(node, from).await? {
+            // The engine adapts a rollback to the moves that the file shows.
+            let is_adapted =
+                put.note.origin == RevisionOrigin::Rollback && !old.has_same_storage(new);
+            if is_adapted
+                || risks
+                    .iter()
+                    .any(|risk| risk.moved.from.mount == moved.from.mount)
+            {
+                continue;
+            }
+            if let Some(content) = self.judge(&nodes, &history, &moved, &mut copied).await? {
+                let is_database = moved.is_database || self.serves_database(&moved.service);
+                let remedy = nodes.remedy(&moved, &content, is_database);
                 risks.push(Risk {
-                    remedy: nodes.remedy(&moved, &content),
+                    remedy,
+                    spec: old.hash.clone(),
                     moved,
                     content,
                 });
             }
         }
+        self.data.copied.extend(copied);
         Ok(risks)
     }
+
+    /// Returns what the service gets instead of its data, or `None` if it loses nothing.
+    async fn judge(
+        &self,
+        nodes: &Nodes<'_>,
+        history: &History,
+        moved: &DataMove,
+        copied: &mut Vec<Place>,
+    ) -> Outcome<Option<Content>> {
+        let from = &moved.from.place;
+        // A place has no node once a user has given it up.
+        let node = nodes.node_of(&moved.from.mount);
+        let new = match &moved.to {
+            Some(to) => match nodes.survey_new(to, node).await {
+                Err(_) if node.is_none() => None,
+                new => Some(new?).filter(|new| new.is_written),
+            },
+            None => None,
+        };
+        let earlier = moved
+            .to
+            .as_ref()
+            .and_then(|to| history.left_place(&to.place));
+        // The files in a parent directory may be just the old ones.
+        let is_filled =
+            new.is_some() && moved.to.as_ref().is_some_and(|to| !to.place.contains(from));
+        copied.extend((is_filled && earlier.is_none()).then(|| from.clone()));
+        if node.is_none() {
+            return Ok(None);
+        }
+        let old = nodes.survey(node, from).await?;
+        // Single files are mostly configuration. So is code that only a developer's override mounts.
+        let is_file = old.names.is_empty() && !old.identity.is_empty();
+        let is_dropped_path = from.is_on_host()
+            && moved.to.is_none()
+            && !moved.is_database
+            && !self.data.is_unattended;
+        let is_harmless = is_file && !moved.replaces_mount()
+            || is_dropped_path && !self.serves_database(&moved.service);
+        let is_precious =
+            !old.is_untouched || new.is_none() && moved.replaces_mount() && from.is_on_host();
+        if !old.is_written || !is_precious || is_harmless {
+            return Ok(None);
+        }
+        let Some(new) = new else {
+            return Ok(Some(Content::Empty));
+        };
+        // A container that has written there since its start may do so again before it stops.
+        let starts = self.tasks_of(&moved.service).filter(|task| task.is_alive());
+        let mut starts = starts.filter_map(|task| task.container()?.started_at);
+        let is_live = starts.any(|at| {
+            old.changed_at_ms
+                .saturating_add(crate::limits::START_MARGIN_MS)
+                >= at.0
+        });
+        // A missing disk has no identity, and a node of the previous release reports none.
+        let is_known = !old.identity.is_empty() && !new.identity.is_empty();
+        let is_same = old.identity == new.identity;
+        let [old, new] = [old, new].map(|found| Contents {
+            names: found.names,
+            changed_at_ms: found.changed_at_ms,
+        });
+        if is_known && (is_same || !is_live && new.is_copy_of(&old)) {
+            copied.push(from.clone());
+            return Ok(None);
+        }
+        Ok(Some(
+            earlier.cloned().map_or(Content::Stale, Content::Earlier),
+        ))
+    }
+}
+
+fn refuse(risks: Vec<Risk>) -> Outcome {
+    let Some(risk) = risks.into_iter().next() else {
+        return Ok(());
+    };
+    let (remedy, forget) = (&risk.remedy, risk.moved.from.mount.forget_command());
+    let forget = format!("run `{forget}`, which deletes no files");
+    let hint = match &risk.content {
+        // Only the user knows which of the two places has the good data.
+        Content::Earlier(left) => format!(
+            "to return to the data in `{}`, {forget}; to keep the current data, {remedy}",
+            left.place
+        ),
+        _ => format!("{remedy}; to start without that data, {forget}"),
+    };
+    Err(Failure::new(risk.describe("would start")).hint(hint))
 }
 
 impl Risk {
@@ -171,7 +311,7 @@ impl Risk {
 
 impl Nodes<'_> {
     /// Says how a service keeps its data. It stops first, because a copy would otherwise miss its last writes.
-    fn remedy(&self, moved: &DataMove, content: &Content) -> String {
+    fn remedy(&self, moved: &DataMove, content: &Content, is_database: bool) -> String {
         let Some(to) = &moved.to else {
             let volume = self.volume(&moved.from.mount);
             let is_anonymous = volume.is_some_and(|volume| volume.tracking.owner.is_some());
@@ -192,7 +332,7 @@ impl Nodes<'_> {
             }
             _ => ("stop", format!("orc -p {stack} start")),
         };
-        let dump = match moved.is_database && moved.changes_image {
+        let dump = match is_database && moved.changes_image {
             true => format!("load a dump if this is another major version (see {UPGRADE_GUIDE}), "),
             false => String::new(),
         };
@@ -232,112 +372,8 @@ impl Nodes<'_> {
         } else {
             "a copy of the files".to_owned()
         });
-        // Only after an import does orc know that the earlier files were replaced.
-        if matches!(content, Content::Earlier(_)) && !self.is_plain_volume(new) {
-            steps.push(format!("`{}`", from.mount.forget_command()));
-        }
         steps.join(", ")
     }
-}
-
-/// Asks the nodes which places have files.
-struct Nodes<'a> {
-    client: &'a Client,
-    resources: &'a Resources,
-    put: &'a ApplyStack,
-}
-
-impl Nodes<'_> {
-    fn volume(&self, place: &Place) -> Option<&Volume> {
-        let (Place::Volume(name) | Place::Checkout(name, _)) = place else {
-            return None;
-        };
-        let mut volumes = self.resources.volumes.iter().map(|view| &view.volume);
-        volumes.find(|volume| volume.spec.name == *name && !volume.removing)
-    }
-
-    fn has_device(&self, place: &Place) -> bool {
-        let known = self.volume(place).map(|volume| &volume.spec);
-        self.put.spec.volumes.values().chain(known).any(|spec| {
-            Place::Volume(spec.name.clone()).contains(place) && !spec.compose.driver_opts.is_empty()
-        })
-    }
-
-    fn is_plain_volume(&self, place: &Place) -> bool {
-        matches!(place, Place::Volume(_)) && !self.has_device(place)
-    }
-
-    /// Returns whether two places can be the same directory, for example through a link.
-    fn may_share_files(&self, old: &Place, new: &Place) -> bool {
-        old.contains(new) || self.has_device(old) || old.is_on_host() && new.is_on_host()
-    }
-
-    fn node_of(&self, mount: &Place) -> Option<NodeId> {
-        if let Place::Volume(_) = mount {
-            return self.volume(mount)?.node;
-        }
-        let mut homes = self.resources.homes.get(&self.put.spec.name)?.iter();
-        homes
-            .find(|home| home.place == *mount && home.node != NodeId::EACH)
-            .map(|home| home.node)
-    }
-
-    /// `old_node` has the data now, and the service stays there unless it gets a volume of another node.
-    async fn is_filled(&self, new: &DataDirectory, old_node: Option<NodeId>) -> Outcome<bool> {
-        // Its files appear only when it is mounted.
-        if self.has_device(&new.mount) {
-            return Ok(true);
-        }
-        let node = match &new.mount {
-            Place::Volume(_) => match self
-                .volume(&new.mount)
-                .and_then(|volume| volume.nodes().next())
-            {
-                None => return Ok(false),
-                node => node,
-            },
-            mount => self.node_of(mount).or(old_node),
-        };
-        self.has_files(node, &new.place).await
-    }
-
-    /// Without a node, this asks the engine that the client is connected to.
-    async fn has_files(&self, node: Option<NodeId>, place: &Place) -> Outcome<bool> {
-        let client = node.map_or_else(|| self.client.clone(), |node| self.client.on(node));
-        let is_checkout =
-            (self.volume(place)).is_some_and(|volume| volume.spec.is_working_directory());
-        let ask = ask_for_files(client, place, is_checkout);
-        let answer = tokio::time::timeout(crate::limits::FILES_QUERY, ask).await;
-        answer.ok().flatten().ok_or_else(|| {
-            Failure::new(format!(
-                "cannot check `{place}` for data: its node does not respond"
-            ))
-            .hint("run `orc git sync` when it is back, or see `orc why`")
-        })
-    }
-}
-
-async fn ask_for_files(mut client: Client, place: &Place, is_checkout: bool) -> Option<bool> {
-    let (name, path) = match place {
-        Place::Host(path) => {
-            // The slash follows a link.
-            let path = format!("{path}/");
-            let request = client.request(HostFileRequest { path });
-            return match client.node.list_host_files(request).await {
-                // It is a file, or has too many to list.
-                Err(status) if status.code() == tonic::Code::FailedPrecondition => Some(true),
-                reply => {
-                    Some((reply.ok()?.get_ref().entries.iter()).any(|entry| !entry.is_directory))
-                }
-            };
-        }
-        Place::Checkout(name, path) if is_checkout => (name.0.clone(), path.clone()),
-        Place::Checkout(name, path) => (name.0.clone(), format!("/{path}")),
-        Place::Volume(_) | Place::Copy(_) => (place.to_string(), "/".to_owned()),
-    };
-    let request = client.request(VolumePath { name, path });
-    let reply = client.node.volume_written(request).await;
-    Some(reply.ok()?.get_ref().is_written)
 }
 
 impl Client {

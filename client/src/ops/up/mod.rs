@@ -6,6 +6,7 @@
 mod backups;
 mod beside_docker;
 mod cautions;
+mod data_survey;
 mod deployed_images;
 mod events;
 mod guarded;
@@ -68,8 +69,7 @@ pub struct Up {
     /// The revision before a request whose rollout the engine supervises.
     revision: Option<u64>,
     routes: Option<routes::Checked>,
-    /// The places that the request leaves, and whose data the user has copied.
-    copied_places: Vec<cluster::Place>,
+    data: left_data::Findings,
     built: BuiltImages,
 }
 
@@ -155,11 +155,9 @@ impl Up {
             revision: None,
             routes,
             built: BuiltImages::new(),
-            copied_places: Vec::new(),
+            data: left_data::Findings::default(),
         };
-        if request.put.note.origin == cluster::RevisionOrigin::Up {
-            up.warn_of_left_data(&request.put, output).await;
-        }
+        up.warn_of_left_data(&request.put, output).await;
         Ok(up)
     }
 
@@ -214,7 +212,7 @@ impl Up {
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
         let mut put = put.clone();
-        put.without_data.extend(self.copied_places.drain(..));
+        self.complete_data_check(&mut put, output).await?;
         let prepared = self.prepare_take_over(&mut put, output).await?;
         let reply = self.send(&mut put, false).await;
         // After any other error, the engine may have applied the request.

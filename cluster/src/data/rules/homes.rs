@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::apply::{Step, conflict_with_hint};
 use crate::task::rules::decision::service_mut;
 use crate::{
-    ApplyStack, Event, Gate, Home, NodeId, Place, Refusal, RevisionOrigin, Service, ServiceKey,
-    ServiceSpec, StackName, TaskId, hidden_homes, limits,
+    ApplyStack, Event, Gate, Home, NodeId, PathKind, Place, Refusal, RevisionOrigin, Service,
+    ServiceKey, ServiceSpec, StackName, TaskId, hidden_homes, limits,
 };
 
 impl Step<'_> {
@@ -50,13 +50,16 @@ impl Step<'_> {
             let old = homes
                 .iter()
                 .position(|home| home.service == *service && home.target == mount.target);
+            let is_shared = spec.path_kind(mount) == PathKind::Shared;
             let new = spec
-                .places()
-                .find(|(found, _)| found.target == mount.target)
-                .map(|(_, place)| Home {
+                .place_of(mount)
+                .filter(|_| {
+                    is_shared && !mount.read_only || spec.path_kind(mount) == PathKind::Data
+                })
+                .map(|place| Home {
                     service: service.clone(),
                     target: mount.target.clone(),
-                    node: if spec.is_global() || matches!(place, Place::Copy(_)) {
+                    node: if spec.is_global() || is_shared || matches!(place, Place::Copy(_)) {
                         NodeId::EACH
                     } else {
                         task.node
@@ -135,10 +138,12 @@ impl Step<'_> {
     }
 
     pub(crate) fn forget_place(&mut self, place: &Place) -> Result<(), Refusal> {
-        if self.give_up_lost_data(place) {
+        let left = self.forget_left_data(place);
+        // No service waits for such a place, and its volume may still be in use.
+        if self.give_up_lost_data(place) || left.contains(place) {
             return Ok(());
         }
-        let mut is_known = false;
+        let mut is_known = !left.is_empty();
         if let Place::Volume(name) = place {
             self.refuse_held(name)?;
             if self.give_up_missing_volume(name) {

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use crate::apply::{Step, conflict_with_hint};
-use crate::data::storage::{PGDATA, Storage};
+use crate::data::storage::{PGDATA, Storage, replacements};
 use crate::rollout::history::Content;
 use crate::stack::rules::up::former_key;
 use crate::{
-    ApplyStack, ClusterVersion, DataMove, History, LeftPlace, Place, Refusal, RevisionOrigin,
-    ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
+    ApplyStack, ClusterVersion, DataMove, History, LeftData, LeftPlace, Place, Refusal,
+    RevisionOrigin, ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
 };
 
 /// What a rollback does about the directories that have moved since its revision.
@@ -20,6 +20,8 @@ struct Adaptation {
     notes: Vec<String>,
     /// One of those that stay where they are.
     kept: Option<DataMove>,
+    /// The data in the others.
+    left: Vec<LeftData>,
 }
 
 impl State {
@@ -33,9 +35,53 @@ impl State {
         let (history, whole) = (self.histories.get(stack), Place::Volume(volume.clone()));
         let mut left = history.into_iter().flat_map(|history| &history.left_places);
         left.any(|left| !left.is_outdated && whole.contains(&left.place))
+            || (history.iter().flat_map(|history| &history.left_data))
+                .any(|left| whole.contains(&left.place))
     }
 
-    fn is_deleted(&self, place: &Place) -> bool {
+    /// Refuses a rollback that brings a service back on data that a user has given up, as after its move to another stack.
+    pub(super) fn check_returning_services(&self, kind: &crate::ChangeKind) -> Result<(), Refusal> {
+        let crate::ChangeKind::ApplyStack(request) = kind else {
+            return Ok(());
+        };
+        let stack = self.stacks.get(&request.spec.name);
+        let Some(stack) = stack.filter(|stack| {
+            !stack.services.is_empty() && request.note.origin == RevisionOrigin::Rollback
+        }) else {
+            return Ok(());
+        };
+        let is_given_up = |name: &&VolumeName| {
+            let volume = self
+                .volumes
+                .get(*name)
+                .filter(|volume| volume.spec.has_one_home());
+            volume.is_some_and(|volume| volume.node.is_none() && !volume.further_nodes.is_empty())
+                && self.users_of_volume(name).is_empty()
+        };
+        let added = request
+            .spec
+            .services
+            .iter()
+            .filter(|(name, _)| request.selects(name) && !stack.services.contains_key(*name));
+        for (name, spec) in added {
+            if let Some(volume) = spec
+                .volumes
+                .values()
+                .filter(|name| spec.writes_to_volume(name))
+                .find(is_given_up)
+            {
+                return Err(conflict_with_hint(
+                    format!(
+                        "the rollback would start `{name}` on `{volume}`, whose data was given up with `orc volume forget`"
+                    ),
+                    "if that copy is the right one, add the service to the Compose file again",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_deleted(&self, place: &Place) -> bool {
         let (Place::Volume(name) | Place::Checkout(name, _)) = place else {
             return false;
         };
@@ -66,8 +112,12 @@ impl State {
 
     /// Returns whether a rollback would lead to an outdated copy, or to a volume that was deleted.
     fn must_stay(&self, history: &History, moved: &DataMove) -> bool {
+        let is_copied_here = |old: &Place| {
+            let newest = history.newest_copy(old);
+            newest != old && moved.from.place.contains(newest)
+        };
         match &moved.to {
-            Some(to) if *history.newest_copy(&to.place) == moved.from.place => true,
+            Some(to) if is_copied_here(&to.place) => true,
             _ if !moved.is_remembered || !self.may_have_data(&moved.from.mount) => false,
             Some(to) => self.is_deleted(&to.mount),
             None => (history.left_places.iter())
@@ -105,10 +155,10 @@ impl State {
         if old_key == key && current.has_same_storage(restored) {
             return;
         }
-        let storage = |key, spec| Storage::new(key, spec, self.existing_anonymous(key));
+        let storage = |key, spec| Storage::new(key, spec, self.existing_anonymous(key), None);
         let original = restored.clone();
         let moves = storage(old_key, current).moves_to(&storage(key, &original));
-        for moved in moves {
+        for moved in replacements(moves) {
             let (name, place) = (&key.service, &moved.from.place);
             if self.is_restored(key, &moved) || self.has_never_started(history, old_key, place) {
                 continue;
@@ -132,6 +182,12 @@ impl State {
                 outcome.notes.push(note);
                 outcome.kept = Some(moved);
             } else if moved.is_written && moved.is_remembered {
+                outcome.left.push(LeftData {
+                    service: name.clone(),
+                    place: place.clone(),
+                    spec: current.hash.clone(),
+                    node: None,
+                });
                 let to = moved.to.map(|to| format!("`{}`", to.place));
                 outcome.notes.push(format!(
                     "`{name}` returns to {}, without what it has written to `{place}`",
@@ -266,6 +322,7 @@ impl Step<'_> {
             }
         }
         request.spec.services = services;
+        request.left_data.extend(outcome.left);
         let message = &mut request.note.message;
         for note in outcome.notes {
             message.extend([if message.is_empty() { "" } else { "; " }, &note]);
@@ -309,7 +366,7 @@ impl Step<'_> {
                 .adapt_restored(history, (key, failed), (key, restored), &mut outcome);
         }
         let mut request = ApplyStack::empty(&key.stack);
-        request.partial = true;
+        (request.partial, request.left_data) = (true, outcome.left);
         (request.spec.services).insert(key.service.clone(), restored.clone());
         self.record_left_places(&request);
         outcome.notes
@@ -320,13 +377,18 @@ impl Step<'_> {
         let Some(history) = self.history_with_places(&request.spec.name) else {
             return;
         };
-        let moves = history.data_moves(request, &|key| self.state.existing_anonymous(key));
+        let moves = history.data_moves(
+            request,
+            &|key| self.state.existing_anonymous(key),
+            &|_, _| [None, None],
+        );
+        let has_changes =
+            !(moves.is_empty() && request.left_data.is_empty() && history.left_data.is_empty());
         for moved in &moves {
             self.remember_node(&moved.from.mount);
         }
-        if !moves.is_empty()
-            && let Some(history) = self.state.histories.get_mut(&request.spec.name)
-        {
+        if has_changes && let Some(history) = self.state.histories.get_mut(&request.spec.name) {
+            history.record_left_data(&moves, request);
             history.record_moves(moves, request);
         }
     }
@@ -361,6 +423,28 @@ impl Step<'_> {
                 left.is_outdated |= left.leads_to(place);
             }
         }
+    }
+
+    /// Stops listing the data that services have left at a place or below it, and returns its places.
+    pub(crate) fn forget_left_data(&mut self, place: &Place) -> Vec<Place> {
+        let is_meant = |left: &LeftData| place.contains(&left.place);
+        let (mut stacks, mut places) = (Vec::new(), Vec::new());
+        for (stack, history) in
+            (self.state.histories).select_mut(|history| history.left_data.iter().any(is_meant))
+        {
+            places.extend(
+                history
+                    .left_data
+                    .extract_if(.., |left| is_meant(left))
+                    .map(|left| left.place),
+            );
+            stacks.push(stack.clone());
+        }
+        for stack in &stacks {
+            self.touch_stack(stack);
+            self.events.insert(crate::Event::Files);
+        }
+        places
     }
 
     /// Lets services return to the places that they have left for one whose data the user has given up.

@@ -3,9 +3,16 @@
 mod check;
 mod homes;
 mod left_places;
-mod renamed_server;
+mod servers;
 mod trash;
 mod volume;
 mod volume_ids;
 mod volume_move;
-mod writers;
+
+impl crate::State {
+    /// Refuses a change that would corrupt data, or bring back an outdated copy.
+    pub(crate) fn check_data(&self, kind: &crate::ChangeKind) -> Result<(), crate::Refusal> {
+        self.check_servers(kind)?;
+        self.check_returning_services(kind)
+    }
+}

@@ -15,6 +15,8 @@ impl Step<'_> {
 
     /// Makes a node report the id of a volume again, because a command has put other data into it.
     pub(crate) fn expect_new_data(&mut self, name: &VolumeName, node: NodeId) {
+        self.state
+            .mark_volume(name, |marks| marks.is_unused = false);
         self.set_volume_id(name, node, Some(ANY_ID));
     }
 

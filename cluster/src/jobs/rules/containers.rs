@@ -16,7 +16,6 @@ impl Step<'_> {
         let service = self.find_active_service(&key.service)?;
         let (spec, home) = (spec_of_run(key, &service.spec, command), service.home);
         let name = key.container(number);
-        self.state.check_one_off(&name, &spec)?;
         self.create_one_off(name.clone(), spec, false)?;
         if let Some(created) = self
             .state

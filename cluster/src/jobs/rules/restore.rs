@@ -330,6 +330,13 @@ impl Step<'_> {
                 volume.tracking.is_restored = false;
             });
         }
+        for place in places {
+            if let (Location::Host(path), Some(old)) = (place, old.filter(|old| *old != node))
+                && let Some(history) = self.state.histories.get_mut(&key.stack)
+            {
+                history.record_left_copy(&key.service, crate::Place::Host(path.clone()), old);
+            }
+        }
         // A renamed service has left a home for the same path, which would tie the new one to the old node.
         let homes = self.state.homes.get_mut(&key.stack).into_iter().flatten();
         let is_restored = |home: &&mut Home| {

@@ -61,7 +61,7 @@ impl Step<'_> {
             }
         };
         let volumes = self.state.volumes.iter();
-        let here = volumes.filter(|(_, volume)| self.state.waits_for(volume, node));
+        let here = volumes.filter(|(_, volume)| volume.holds_up(node));
         let list: Vec<_> = here
             .map(|(name, _)| format!("volume `{name}`{}", users(name)))
             .collect();
@@ -92,10 +92,7 @@ impl Step<'_> {
         let waits = leaving || !lose_volumes;
         let volumes = self.state.volumes.iter().filter(|_| !waits);
         let volumes: Vec<_> = volumes
-            .filter(|(_, volume)| {
-                // An anonymous volume may turn out to hold a database when its stack is started again.
-                volume.holds_up(id) || volume.node == Some(id)
-            })
+            .filter(|(_, volume)| volume.holds_up(id) || volume.node == Some(id))
             .map(|(name, _)| name.clone())
             .collect();
         for name in volumes {

@@ -166,7 +166,17 @@ impl Step<'_> {
             self.remove_volume_data(node, volume);
         }
         for found in ended.found.iter().take(limits::REPORTED_VOLUMES) {
+            let is_new = !self.state.volumes.contains_key(&found.name);
             self.add_found(node, found);
+            let joined_at = self.state.nodes[&node].member.joined_at;
+            if is_new
+                && self.state.nodes.len() > 1
+                && self.at.ms_since(joined_at) < limits::FIRST_REPORT_MS
+            {
+                self.change_volume(&found.name, |volume| {
+                    volume.tracking.is_foreign = volume.tracking.is_undeclared
+                });
+            }
         }
         Ok(())
     }
@@ -260,6 +270,10 @@ impl TaskStatus {
             .iter_mut()
             .flat_map(|used| &mut used.refused);
         refused.chain(&mut self.exposed).for_each(cut);
+        if let Some(database) = self.data.as_mut().and_then(|facts| facts.database.as_mut()) {
+            cut(&mut database.mount);
+            cut(&mut database.inner);
+        }
         // The limit applies to all warnings together.
         let mut warnings = Option::<String>::from(std::mem::take(&mut self.warnings));
         warnings.iter_mut().for_each(cut);

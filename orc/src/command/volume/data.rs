@@ -77,8 +77,8 @@ Examples:
     /// Let services start without the data of a volume or bind mount
     ///
     /// orc normally refuses to start a service on empty storage while its data is missing or
-    /// somewhere else, such as on a lost node. This command makes orc forget where the data is. No
-    /// files are deleted.
+    /// somewhere else, such as on a lost node. This command makes orc forget where the data is, and
+    /// ends the warning about data that a service has left behind. No files are deleted.
     Forget {
         /// Volume name, or a path from `orc volume ls --paths`
         place: String,

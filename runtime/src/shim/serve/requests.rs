@@ -58,7 +58,7 @@ impl Running {
             connection,
             &match done {
                 Ok(()) => Reply::Done,
-                Err(Failure { code, reason }) => Reply::Failed { reason, code },
+                Err(Failure { code, reason, .. }) => Reply::Failed { reason, code },
             },
         );
     }

@@ -187,28 +187,6 @@ fn compose_cannot_start_a_second_server_or_take_a_name() {
 }
 
 #[test]
-fn two_stopped_servers_cannot_start_together() {
-    let mut bench = Bench::with_nodes(1);
-    let names = ["hello-db-1", "hello-db-2"];
-    let services = Vec::from(names.map(|name| ServiceKey::new(&StackName::standalone(), name)));
-    for (name, key) in names.into_iter().zip(&services) {
-        run(&mut bench, name, Some("False"), project("data", json!({}))).unwrap();
-        let stop = ChangeKind::SetRun {
-            services: vec![key.clone()],
-            action: RunAction::Stop(StopOptions::default()),
-        };
-        bench.apply(stop).unwrap();
-        bench.converge();
-    }
-    let action = RunAction::Start;
-    let found = refusal(bench.apply(ChangeKind::SetRun { services, action }));
-    assert!(
-        found.contains("a second container would corrupt"),
-        "{found}"
-    );
-}
-
-#[test]
 fn compose_can_replace_a_container_that_has_a_fixed_name() {
     let mut bench = Bench::with_nodes(1);
     let named = || project("data", json!({"container_name": "database"}));
@@ -232,7 +210,7 @@ fn compose_can_replace_a_container_that_has_a_fixed_name() {
 #[test]
 fn a_renamed_database_starts_only_after_its_former_container_is_gone() {
     let renamed = |remove_orphans| {
-        let mut request = project("data", json!({"command": ["-c", "fsync=on"]}));
+        let mut request = project("data", json!({}));
         let spec = request.spec.services.remove("db").unwrap();
         request.spec.services.insert("pg".to_owned(), spec);
         request.declared_services = ["pg".to_owned()].into();

@@ -80,7 +80,8 @@ fn an_update_starts_first_only_without_a_database_to_take_over() {
         ("/srv/{{.Task.Slot}}", DATABASE, false),
         ("/srv/{{.Node.ID}}", DATABASE, false),
         ("data-{{.Task.ID}}", DATABASE, true),
-        (PER_REPLICA, "/cache", true),
+        (PER_REPLICA, "/cache", false),
+        ("data", "/cache", true),
     ] {
         let mut bench = running(project(source, target, 1));
         let old = bench.task("db", 1).id;
@@ -109,7 +110,16 @@ fn an_update_stops_first_if_the_image_declares_a_volume_for_its_database() {
         let release = |image: &str| one(json!({"image": image, "deploy": deploy}));
         let mut bench = running(release("postgres:17.1"));
         let volume = VolumeName(anonymous_name(&key("web"), 1, 0, target));
-        bench.report("web", 1, |status| status.volumes = [volume.clone()].into());
+        bench.report("web", 1, |status| {
+            status.volumes = [volume.clone()].into();
+            status.data.get_or_insert_default().database =
+                (target == DATABASE).then(|| cluster::Database {
+                    mount: target.to_owned(),
+                    inner: "data".to_owned(),
+                    locks_itself: false,
+                    is_assumed: false,
+                });
+        });
         bench.up(release("postgres:17.2")).unwrap();
         let decisions = bench.decide().0;
         let expected = if starts_first {

@@ -75,6 +75,7 @@ impl Step<'_> {
                 stack: owner.clone(),
                 tracking: Tracking {
                     is_undeclared: false,
+                    is_foreign: false,
                     ..old.map(|old| old.tracking.clone()).unwrap_or_default()
                 },
                 node: old.and_then(|old| old.node),
@@ -220,9 +221,17 @@ impl Step<'_> {
             Vec::from_iter(task.status.volumes.iter().filter(is_own).cloned()),
         );
         let is_in_use = task.is_wanted() && task.has_run();
+        // An agent of the previous release does not say.
+        let has_written =
+            (task.status.data.as_ref()).map_or(task.has_run(), |facts| facts.has_written);
         for name in names {
+            let is_new = !self.state.volumes.contains_key(&name);
             let found = FoundVolume { name, last_move: 0 };
             self.add_found(node, &found);
+            if (is_new || has_written) && self.state.volumes.contains_key(&found.name) {
+                self.state
+                    .mark_volume(&found.name, |marks| marks.is_unused = !has_written);
+            }
             // orc 0.1 has left copies with the same name on the earlier nodes of a slot.
             let is_second = |volume: &Volume| {
                 volume.tracking.last_move == 0 && volume.further_nodes.contains(&node)

@@ -33,6 +33,7 @@ pub(crate) fn confine(import: &mut Import, node: NodeId) {
     for volume in import.volumes.values_mut() {
         let is_left = !volume.stack.is_standalone() && !import.stacks.contains_key(&volume.stack);
         volume.tracking.is_undeclared |= is_left;
+        volume.tracking.is_foreign = is_left;
     }
     for task in import.tasks.values_mut() {
         task.spec.mark_as_brought(node);

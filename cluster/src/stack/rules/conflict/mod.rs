@@ -53,11 +53,7 @@ impl ApplyStack {
     pub fn check(&self, on_cluster: bool) -> Vec<Refusal> {
         let mut certain = self.clone();
         lan::drop_uncertain_ports(&mut certain.spec);
-        let mut refusals = check_alone(&certain, Claims::new(on_cluster)).1;
-        let sizes = self.sizes();
-        refusals
-            .extend(sizes.filter_map(|(name, spec, size)| spec.check_writers(name, size).err()));
-        refusals
+        check_alone(&certain, Claims::new(on_cluster)).1
     }
 }
 

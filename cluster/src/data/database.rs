@@ -1,0 +1,140 @@
+//! The database servers that containers run. Only the agent knows a container's real command, so it reports them.
+
+use std::path::Path;
+
+use compose_spec::{Mount, MountKind};
+use serde::{Deserialize, Serialize};
+
+use super::writers::Sharing;
+use crate::membership::heartbeat::EXCLUSIVE_LABEL;
+use crate::{PathKind, ServiceKey, ServiceSpec, State, Task};
+
+/// The label that allows several servers on the files of a database.
+pub(crate) const MANY_WRITERS_LABEL: &str = "orc.many-writers";
+
+/// What an agent has learned about the data of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataFacts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<Database>,
+    /// Whether it has written to an anonymous volume.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub has_written: bool,
+    /// Whether its problem is another server on its files. Only a new request starts it then.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_refused: bool,
+}
+
+/// A database server whose files are in a writable mount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Database {
+    /// The path of that mount in the container.
+    pub mount: String,
+    /// The path of the data directory below it, which may be empty.
+    pub inner: String,
+    /// Whether the server would notice a second one in another container.
+    pub locks_itself: bool,
+    /// Whether only its image and its mounts suggest a server. It may be a tool for the files of one.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_assumed: bool,
+}
+
+impl ServiceSpec {
+    /// Returns whether the user allows several servers on the same files.
+    #[must_use]
+    pub fn allows_many_writers(&self) -> bool {
+        // Docker Compose does not pass `deploy.labels` on to containers.
+        let of_deploy = self.compose.deploy.iter().map(|deploy| &deploy.labels);
+        let mut labels = of_deploy.chain([&self.compose.labels]);
+        labels.any(|labels| {
+            labels
+                .get(MANY_WRITERS_LABEL)
+                .is_some_and(|value| value == "true")
+        })
+    }
+
+    pub(crate) fn mount_at(&self, target: &str) -> Option<&Mount> {
+        let mut mounts = self.compose.volumes.iter();
+        mounts.find(|mount| Path::new(&mount.target) == Path::new(target))
+    }
+
+    /// Returns whether all replicas have the same files in a mount, on whichever node they run.
+    #[must_use]
+    pub fn replicas_share(&self, target: &str) -> bool {
+        self.mount_at(target).and_then(|mount| self.sharing(mount)) == Some(Sharing::Service)
+    }
+}
+
+impl Task {
+    /// Returns the database that the container serves.
+    #[must_use]
+    pub fn database(&self) -> Option<&Database> {
+        self.status.data.as_ref()?.database.as_ref()
+    }
+
+    /// Returns that database if it must have only one server.
+    pub(crate) fn single_server(&self) -> Option<&Database> {
+        self.database().filter(|_| !self.spec.allows_many_writers())
+    }
+}
+
+impl State {
+    /// Returns who shares the mount of each database that a service is known to serve. `None` is an anonymous volume.
+    fn database_sharing<'a>(
+        &'a self,
+        key: &ServiceKey,
+        spec: &'a ServiceSpec,
+    ) -> impl Iterator<Item = Option<Sharing>> {
+        let databases = self.tasks_of(key).filter_map(Task::database);
+        databases
+            .filter(|_| !spec.allows_many_writers())
+            .map(|database| spec.sharing(spec.mount_at(&database.mount)?))
+    }
+
+    /// Returns whether the replicas on one node would share a database.
+    #[must_use]
+    pub fn has_database_per_node(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        self.database_sharing(key, spec)
+            .any(|sharing| sharing == Some(Sharing::Node))
+    }
+
+    /// Returns whether the successor of a replica gets files that only one container can use at a time.
+    #[must_use]
+    pub fn hands_over_database(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        let is_inherited = |target: &str| {
+            let named = spec.mount_at(target).filter(|mount| mount.source.is_some());
+            named.is_none_or(|mount| spec.sharing(mount).is_some())
+        };
+        let may_serve = |task: &Task| match &task.status.data {
+            Some(facts) => facts
+                .database
+                .as_ref()
+                .is_some_and(|own| is_inherited(&own.mount)),
+            // An agent of the previous release does not say.
+            None => task.is_alive() && (!task.status.volumes.is_empty() || task.spec.writes_data()),
+        };
+        !spec.allows_many_writers()
+            && (spec.has_data_per_replica() || self.tasks_of(key).any(may_serve))
+    }
+
+    /// Returns whether a task stays on a node that is down, because it serves a database on shared storage. A lease cannot
+    /// stop a machine that is only paused.
+    #[must_use]
+    pub fn fails_over_manually(&self, task: &Task) -> bool {
+        let spec = self
+            .service(&task.service)
+            .map_or(&task.spec, |service| &service.spec);
+        let mut labels = spec.compose.deploy.iter().map(|deploy| &deploy.labels);
+        let is_shared = |mount: &Mount| match mount.kind {
+            MountKind::Volume => (mount.source.as_ref())
+                .and_then(|key| self.volumes.get(task.spec.volumes.get(key)?))
+                .is_some_and(|volume| volume.spec.is_remote()),
+            _ => task.spec.path_kind(mount) == PathKind::Shared,
+        };
+        let mount = task
+            .single_server()
+            .and_then(|database| task.spec.mount_at(&database.mount));
+        mount.is_some_and(is_shared) && !labels.any(|labels| labels.contains_key(EXCLUSIVE_LABEL))
+    }
+}

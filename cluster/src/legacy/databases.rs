@@ -1,0 +1,110 @@
+//! Recognizes databases by their paths, as the refusals in old logs did.
+
+use compose_spec::Mount;
+
+use crate::data::database::MANY_WRITERS_LABEL as LABEL;
+use crate::{Refusal, ServiceSpec, State, Volume, anonymous_name, has_template};
+
+/// The programs of these databases.
+const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mongod redis-server valkey-server sqlservr";
+
+impl ServiceSpec {
+    fn had_many_writers(&self) -> bool {
+        let labels = match self.standalone() {
+            // Docker Compose does not pass `deploy.labels` on to containers.
+            Some(_) => Some(&self.compose.labels),
+            None => self.compose.deploy.as_ref().map(|deploy| &deploy.labels),
+        };
+        labels.is_some_and(|labels| labels.get(LABEL).is_some_and(|value| value == "true"))
+    }
+
+    /// Returns whether all replicas share a mount, and its source has no template.
+    pub(super) fn is_fixed_mount(&self, mount: &Mount) -> bool {
+        self.is_shared(mount) && !self.written_source(mount).is_some_and(has_template)
+    }
+
+    /// Returns the mount with the files of a well-known database, unless the user allows several writers there. If there
+    /// are several, it is the one that most containers share.
+    pub(super) fn database_mount(&self) -> Option<&Mount> {
+        if self.had_many_writers() {
+            return None;
+        }
+        let mounts = self.compose.volumes.iter();
+        mounts
+            .filter(|mount| self.is_database_path(&mount.target) && self.sharing(mount).is_some())
+            .min_by_key(|mount| (self.sharing(mount), !self.is_fixed_mount(mount)))
+    }
+
+    /// Returns the database mount if all replicas share it.
+    pub(super) fn shared_database_mount(&self) -> Option<&Mount> {
+        self.database_mount().filter(|mount| self.is_shared(mount))
+    }
+
+    /// Checks that a number of replicas can share the service's files.
+    ///
+    /// # Errors
+    /// They are those of a database, which a second server would corrupt.
+    pub(super) fn check_writers(&self, service: &str, containers: u32) -> Result<(), Refusal> {
+        if containers <= 1 || self.shared_database_mount().is_none() {
+            return Ok(());
+        }
+        let hint = format!(
+            "run one container; if the application supports more, add `{LABEL}: \"true\"` to `deploy.labels`"
+        );
+        self.refuse_second_server(service, &hint)
+    }
+
+    /// Refuses another server on the files of the service's database, if it has one.
+    pub(super) fn refuse_second_server(&self, service: &str, hint: &str) -> Result<(), Refusal> {
+        let Some(mount) = self.database_mount() else {
+            return Ok(());
+        };
+        Err(Refusal::Conflict {
+            message: format!(
+                "service `{service}` keeps a database in {}, which a second container would corrupt",
+                self.describe_source(mount)
+            ),
+            hint: Some(hint.to_owned()),
+        })
+    }
+
+    /// Returns whether a one-off with this spec would start the server of its service, and not a tool such as `psql`.
+    pub(super) fn runs_server_of(&self, other: &compose_spec::Service) -> bool {
+        let own = &self.compose;
+        let is_server = |word: &String| {
+            // The images pass flags on to their server.
+            word.starts_with('-')
+                || word
+                    .rsplit('/')
+                    .next()
+                    .is_some_and(|name| SERVERS.split(' ').any(|known| known == name))
+        };
+        let has_same_entrypoint = own.entrypoint == other.entrypoint;
+        let words = own.entrypoint.iter().flatten();
+        let mut words = words
+            .filter(|_| !has_same_entrypoint)
+            .chain(own.command.iter().flatten());
+        has_same_entrypoint && own.command == other.command || words.next().is_some_and(is_server)
+    }
+}
+
+impl State {
+    /// Returns whether an anonymous volume has the files of a well-known database.
+    pub(super) fn holds_anonymous_database(&self, volume: &Volume) -> bool {
+        let owner = volume.tracking.owner.as_ref();
+        let Some((owner, service)) =
+            owner.and_then(|owner| Some((owner, self.service(&owner.service)?)))
+        else {
+            return false;
+        };
+        // The name has only a hash of the path.
+        let declared = service.spec.compose.volumes.iter();
+        let declared = declared.map(|mount| mount.target.clone());
+        let mut targets = declared.chain(service.spec.database_paths());
+        !volume.is_per_node(&service.spec)
+            && targets.any(|target| {
+                let name = anonymous_name(&owner.service, owner.slot, owner.generation, &target);
+                name == volume.spec.name.0 && service.spec.is_database_path(&target)
+            })
+    }
+}

@@ -1,0 +1,260 @@
+//! A database directory has one server, whichever service, stack or engine asks. Tools can share its files.
+
+use super::{demo, files, mount_srv, node_of, power_on};
+use crate::support::{Cluster, Machine, eventually};
+
+pub(super) const HOME: &str = "/var/lib/postgresql";
+const IN_USE: &str = "which a second container would corrupt";
+
+/// An image that says where its data is as the official ones of PostgreSQL do.
+pub(super) struct Image {
+    pub(super) name: &'static str,
+    pub(super) volume: &'static str,
+    pub(super) directory: &'static str,
+}
+
+pub(super) const IMAGES: [Image; 3] = [
+    Image {
+        name: "sql:17",
+        volume: "/var/lib/postgresql/data",
+        directory: "/var/lib/postgresql/data",
+    },
+    Image {
+        name: "other-name:17",
+        volume: "/var/lib/postgresql/data",
+        directory: "/var/lib/postgresql/data",
+    },
+    Image {
+        name: "sql:18",
+        volume: HOME,
+        directory: "/var/lib/postgresql/18/docker",
+    },
+];
+
+pub(super) fn build_images(machine: &Machine) {
+    for Image {
+        name,
+        volume,
+        directory,
+    } in IMAGES
+    {
+        let lines = format!(
+            "FROM orc/demo\nLABEL name={name}\nENV PGDATA={directory}\nVOLUME {volume}\nCMD [\"demo\", \"sleep\"]"
+        );
+        machine.file("image/Dockerfile", &lines);
+        machine.run(&format!("image build -q -t {name} image")).ok();
+    }
+}
+
+/// Returns the stack `shop`, whose services have these further attributes.
+fn stack(services: &[(&str, &str)]) -> String {
+    super::stack(services).replace("image: orc/demo, command: [demo, sleep]", "image: 'sql:18'")
+}
+
+fn runs(machine: &Machine, stack: &str, service: &str) -> bool {
+    machine
+        .run(&format!("-p {stack} exec -T {service} demo exit 0"))
+        .code
+        == 0
+}
+
+#[test]
+fn a_refused_server_does_not_take_the_files_over_later() {
+    let mut machine = Machine::new("renamed-database");
+    build_images(&machine);
+    machine.file(
+        "shop/compose.yaml",
+        &stack(&[("db", &format!("volumes: ['./data:{HOME}']"))]),
+    );
+    machine.run("-f shop/compose.yaml up -d").ok();
+    demo(&machine, "db", &format!("write {HOME}/row kept")).ok();
+    machine.kill_engine();
+    machine.shell("mv shop store").ok();
+    let store = |machine: &Machine, line: &str| {
+        machine.run(&format!("-p store -f store/compose.yaml {line}"))
+    };
+    store(&machine, "up -d").exits(1).says(IN_USE);
+    store(&machine, "run --rm db demo exit 0").ok();
+    machine.run("-p shop down").ok();
+    machine.reboot();
+    eventually("the refusal is shown", || {
+        store(&machine, "why db").stdout.contains(IN_USE)
+    });
+    assert!(!runs(&machine, "store", "db"));
+    store(&machine, "up -d").ok();
+    assert_eq!(files_of(&machine, "store"), "row");
+    store(&machine, "down").ok();
+}
+
+#[test]
+fn a_database_gets_no_second_container_unless_a_label_allows_it() {
+    let machine = Machine::new("second-writer");
+    build_images(&machine);
+    let with = |more: &str| {
+        let db = format!("volumes: ['data:{HOME}'], {more}");
+        machine.compose(&stack(&[
+            ("db", &db),
+            (
+                "web",
+                "image: orc/demo, command: [demo, sleep], volumes: ['more:/uploads']",
+            ),
+        ]))
+    };
+    with("").run("up -d").ok();
+    let running = machine.run("ps -aq").ok().to_owned();
+    for (more, command, hint) in [
+        ("", "scale db=2", "orc.many-writers"),
+        ("", "-p shop scale db=2", "orc.many-writers"),
+        ("", "up -d --scale db=2", "orc.many-writers"),
+        ("scale: 2", "up -d", "orc.many-writers"),
+        (
+            "deploy: {x-autoscale: {min: 1, max: 2, metric: cpu, target: 50%}}",
+            "up -d",
+            "orc.many-writers",
+        ),
+        ("", "run -d db", "stop db` first"),
+    ] {
+        with(more)
+            .run(command)
+            .exits(1)
+            .says("volume `shop_data`")
+            .says(hint);
+        assert_eq!(machine.run("ps -aq").ok(), running, "{more} {command}");
+    }
+    for command in ["run --rm db demo exit 0", "stop db", "run -d db"] {
+        machine.run(command).ok();
+    }
+    for command in ["run -d db", "start db", "restart", "up -d"] {
+        machine
+            .run(command)
+            .exits(1)
+            .says("stop or remove container");
+    }
+    machine.run("down --remove-orphans").ok();
+    machine.run("up -d").ok();
+    with("labels: [v=2], deploy: {update_config: {order: start-first}}")
+        .run("up -d")
+        .exits(0)
+        .says("stop");
+    machine
+        .run("scale web=2")
+        .exits(0)
+        .says("all replicas of `web` write to volume `shop_more`");
+    with("deploy: {labels: {orc.many-writers: 'true'}}")
+        .run("up -d --scale db=2")
+        .ok();
+    machine.leaves_nothing();
+}
+
+fn files_of(machine: &Machine, stack: &str) -> String {
+    machine
+        .run(&format!("-p {stack} exec -T db demo ls {HOME}"))
+        .ok()
+        .to_owned()
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_a_server_on_the_same_directory_is_refused() {
+    let machine = Machine::new("linked-database");
+    build_images(&machine);
+    machine
+        .shell("mkdir -p data/18/docker other; ln -s ../data other/data")
+        .ok();
+    let usual = format!("volumes: ['./dumps:{HOME}/backups', './data:{HOME}']");
+    let twins = machine
+        .compose(&stack(&[("db", &usual), ("twin", &usual)]))
+        .run("up -d");
+    twins.exits(1).says(IN_USE);
+    assert_ne!(runs(&machine, "shop", "db"), runs(&machine, "shop", "twin"));
+    machine.run("down").ok();
+    machine.compose(&stack(&[("db", &usual)])).run("up -d").ok();
+    machine.run("scale db=2").exits(1).says(IN_USE);
+    machine.run("run --rm db").exits(1).says(IN_USE);
+
+    let other = |line: &str| machine.run(&format!("-p other -f other/compose.yaml {line}"));
+    for (service, is_refused) in [
+        (usual.clone(), true),
+        (
+            format!("image: 'sql:17', volumes: ['./data/18/docker:{HOME}/data']"),
+            true,
+        ),
+        (
+            format!("volumes: ['../dumps:{HOME}/backups', './own:{HOME}']"),
+            false,
+        ),
+        (
+            format!("{usual}, environment: [PGDATA={HOME}/second]"),
+            false,
+        ),
+        (format!("{usual}, command: [demo, serve]"), false),
+        (
+            format!("{usual}, deploy: {{labels: {{orc.many-writers: 'true'}}}}"),
+            false,
+        ),
+    ] {
+        machine.file("other/compose.yaml", &stack(&[("db", &service)]));
+        let started = other("up -d");
+        started.exits(is_refused.into());
+        assert_eq!(started.stderr.contains(IN_USE), is_refused, "{service}");
+        other("down").ok();
+    }
+    let orc = machine.orc_path();
+    let second = |line: &str| machine.shell(&format!("ORC_DATA_DIR=$PWD/engine {orc} {line}"));
+    second("image build -q -t sql:18 image").ok();
+    let refused = second("up -d db");
+    second("down").ok();
+    second("engine shutdown").ok();
+    refused.exits(1).says(IN_USE);
+    // A database may lock its directory itself.
+    machine.shell("flock -n data/18/docker true").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_database_on_shared_storage_fails_over_only_if_its_file_asks() {
+    let mut cluster = Cluster::new("shared-database", 1);
+    let share = |cluster: &Cluster, node: usize| {
+        let top = cluster.on(1).work();
+        cluster
+            .on(node)
+            .shell(&format!(
+                "mkdir -p share; mount --bind {}/share /srv/share",
+                top.display()
+            ))
+            .ok();
+    };
+    for node in [1, 2] {
+        mount_srv(&cluster, node);
+        share(&cluster, node);
+    }
+    let n1 = cluster.on(1);
+    build_images(n1);
+    let service = |name: &str, label: &str| {
+        n1.shell(&format!("mkdir share/{name}")).ok();
+        format!(
+            "volumes: ['/srv/share/{name}:{HOME}'], deploy: {{labels: {{orc.shared: {HOME}{label}}}}}"
+        )
+    };
+    let (db, eager) = (
+        service("db", ""),
+        service("eager", ", orc.exclusive: 'true'"),
+    );
+    n1.run("node cordon n1").ok();
+    n1.compose(&stack(&[("db", &db), ("eager", &eager)]))
+        .run("up -d --wait")
+        .ok();
+    n1.run("node activate n1").ok();
+    demo(n1, "db", &format!("write {HOME}/row kept")).ok();
+    n1.run("cluster status")
+        .says("`shop/db` waits for that node");
+
+    cluster.power_off(2);
+    let n1 = cluster.on(1);
+    eventually("the lease ends", || runs(n1, "shop", "eager"));
+    n1.run("why db").says("its database server may resume");
+    n1.run("node rm n2").ok();
+    assert_eq!(files(n1, "db", HOME), "row");
+    assert_eq!(node_of(n1, "db"), "n1");
+    power_on(&cluster, 2);
+}
