@@ -119,14 +119,20 @@ impl Stop {
             .unwrap_or(default_signal);
         let grace = options.grace_ms.unwrap_or(default_grace);
         let hook = origin.and_then(|origin| origin.pre_stop.get(self.hooks_done));
+        let is_kill_request = signal == SIGKILL && options.signal.is_some();
         match self.signalled {
-            None if signal == SIGKILL => Next::Kill,
-            None if self.routed_ms > 0 && options.grace_ms != Some(0) => {
+            None if is_kill_request => Next::Kill,
+            None if self.routed_ms > 0 && options.grace_ms != Some(0) && signal != SIGKILL => {
                 let limit = std::mem::take(&mut self.routed_ms);
                 Next::Drain(limit.min(options.grace_ms.unwrap_or(limit)))
             }
-            None => match hook.filter(|_| grace > 0) {
+            None => match hook {
+                // As in Docker Compose, the grace period is for the container, so a hook also runs without one.
+                Some(hook) if grace == 0 => {
+                    Next::Hook(hook.clone(), default_grace.max(STOP_GRACE_MS))
+                }
                 Some(hook) => Next::Hook(hook.clone(), grace),
+                None if signal == SIGKILL => Next::Kill,
                 None => Next::Signal(signal),
             },
             Some(signalled) => {

@@ -79,6 +79,32 @@ fn pre_stop_hooks_run_before_the_stop_signal() {
 }
 
 #[test]
+fn pre_stop_hooks_also_run_without_a_grace_period() {
+    for (signal, grace_ms, next) in [
+        ("TERM", Some(0), "do signal 1 15"),
+        ("KILL", None, "do kill 1"),
+    ] {
+        let mut bench = Bench::new();
+        bench.task(
+            "web",
+            1,
+            json!({"pre_stop": [{"command": ["bye"]}], "stop_signal": signal}),
+        );
+        bench.up();
+        bench.change(1, |task| {
+            task.desired = DesiredState::Stop(StopOptions {
+                signal: None,
+                grace_ms,
+            })
+        });
+        bench.work();
+        assert!(!bench.has_seen(next));
+        ended(&mut bench, "hook 1 bye", 0);
+        assert!(bench.has_seen(next));
+    }
+}
+
+#[test]
 fn pre_stop_hooks_do_not_run_if_a_container_is_killed_or_exits() {
     let mut bench = Bench::new();
     bench.task("web", 1, json!({"pre_stop": [{"command": ["bye"]}]}));
