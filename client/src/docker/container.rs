@@ -34,36 +34,50 @@ pub fn row_ports<'a>(row: &'a Row<'_>) -> impl Iterator<Item = &'a PublishedPort
     ports.filter(|port| port.slot.is_none_or(|slot| slot == row.task.task.slot))
 }
 
-/// Returns the labels of the containers' images, by image id.
-pub async fn labels_of_images(
+/// What a listing shows of an image.
+#[derive(Clone, Debug, Default)]
+pub struct ImageDefaults {
+    /// As `NAME=VALUE`.
+    pub labels: Vec<String>,
+    pub entrypoint: Vec<String>,
+    pub command: Vec<String>,
+}
+
+/// Describes the containers' images, by image id.
+pub async fn images_of(
     client: &mut Client,
     rows: &[Row<'_>],
-) -> Outcome<BTreeMap<String, Vec<String>>> {
-    let mut labels = BTreeMap::new();
+) -> Outcome<BTreeMap<String, ImageDefaults>> {
+    let mut images = BTreeMap::new();
     let containers = rows.iter().filter_map(|row| row.task.task.container());
     for id in containers
         .map(|container| &container.image)
         .filter(|id| !id.is_empty())
     {
-        if !labels.contains_key(id) {
-            // An image that was removed by force has no labels.
-            let image = client
-                .images(Some(id.clone()))
-                .await?
-                .pop()
-                .unwrap_or_default();
-            labels.insert(id.clone(), image.labels);
+        if !images.contains_key(id) {
+            // An image may have been removed by force.
+            let image = client.image_details(id).await?.unwrap_or_default();
+            let config: Value = serde_json::from_slice(&image.config_json).unwrap_or_default();
+            let words = |name: &str| {
+                serde_json::from_value(config["config"][name].clone()).unwrap_or_default()
+            };
+            let defaults = ImageDefaults {
+                labels: image.labels,
+                entrypoint: words("Entrypoint"),
+                command: words("Cmd"),
+            };
+            images.insert(id.clone(), defaults);
         }
     }
-    Ok(labels)
+    Ok(images)
 }
 
 /// The data that all rows share.
 pub struct About<'a> {
     pub stack: Option<&'a StackView>,
     pub now: Timestamp,
-    /// The labels of images as `NAME=VALUE`, by image id.
-    pub image_labels: &'a BTreeMap<String, Vec<String>>,
+    /// By image id.
+    pub images: &'a BTreeMap<String, ImageDefaults>,
     /// Whether to keep long texts (`--no-trunc`).
     pub whole: bool,
 }
@@ -127,9 +141,24 @@ impl About<'_> {
     }
 
     /// Returns the command in quotes; empty if the file does not set it, because the image is not read here.
+    fn image(&self, row: &Row<'_>) -> Option<&ImageDefaults> {
+        self.images.get(&row.task.task.container()?.image)
+    }
+
     fn command(&self, row: &Row<'_>) -> String {
         let compose = &row.task.task.spec.compose;
-        let words = compose.entrypoint.iter().chain(&compose.command).flatten();
+        let image = self.image(row);
+        let entrypoint = compose
+            .entrypoint
+            .as_ref()
+            .or(image.map(|image| &image.entrypoint));
+        // Another entrypoint does not get the image's command.
+        let inherited = image.filter(|_| compose.entrypoint.as_ref().is_none_or(Vec::is_empty));
+        let command = compose
+            .command
+            .as_ref()
+            .or(inherited.map(|image| &image.command));
+        let words = entrypoint.into_iter().chain(command).flatten();
         let text = words.map(String::as_str).collect::<Vec<_>>().join(" ");
         format!("\"{}\"", self.cut(text, COMMAND_WIDTH))
     }
@@ -164,12 +193,10 @@ impl About<'_> {
     pub fn labels(&self, row: &Row<'_>) -> Vec<(String, String)> {
         let task = &row.task.task;
         let compose = &task.spec.compose;
-        let from_image = task
-            .container()
-            .and_then(|container| self.image_labels.get(&container.image));
-        let from_image = from_image
+        let from_image = self
+            .image(row)
             .into_iter()
-            .flatten()
+            .flat_map(|image| &image.labels)
             .filter_map(|label| label.split_once('='));
         let mut merged: BTreeMap<&str, &str> = from_image.collect();
         merged.extend(

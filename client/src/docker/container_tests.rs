@@ -12,7 +12,7 @@ fn the_status_is_that_of_docker() {
     let about = About {
         stack: None,
         now,
-        image_labels: &BTreeMap::new(),
+        images: &BTreeMap::new(),
         whole: false,
     };
     let check =
@@ -99,18 +99,22 @@ fn a_container_has_the_fields_of_docker_compose() {
         task: &view,
         words: describe(&view, Timestamp(0)),
     };
-    let from_image = vec!["a=image".to_owned(), "vendor=x=y".to_owned()];
+    let from_image = ImageDefaults {
+        labels: vec!["a=image".to_owned(), "vendor=x=y".to_owned()],
+        entrypoint: vec!["init".to_owned()],
+        command: vec!["unused".to_owned()],
+    };
     let id = view.task.container().unwrap().image.clone();
-    let image_labels = &BTreeMap::from([(id, from_image)]);
+    let images = &BTreeMap::from([(id, from_image)]);
     let object = About {
         stack: None,
         now: Timestamp(4_000),
-        image_labels,
+        images,
         whole: false,
     }
     .object(&row);
     let check = |field: &str, expect: Value| assert_eq!(object[field], expect, "{field}");
-    check("Command", json!("\"postgres -c max_con…\""));
+    check("Command", json!("\"init postgres -c ma…\""));
     check("Mounts", json!("shop_data,/srv/very/long…"));
     check("LocalVolumes", json!("2"));
     check(

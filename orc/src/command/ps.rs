@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::output::form::{Form, OptionalForm};
 use crate::output::table::Table;
 use crate::project::{self, Stack};
-use client::docker::container::{About, Row, labels_of_images, row_ports};
+use client::docker::container::{About, Row, images_of, row_ports};
 use client::failure::{Failure, Outcome};
 use client::now_ms;
 use client::pick::{self, Selection};
@@ -123,14 +123,14 @@ pub(crate) async fn list(
         rows.iter().for_each(|row| output.line(&id(row)));
         return Ok(());
     }
-    let image_labels = match &format {
-        Form::Table => BTreeMap::new(),
-        _ => labels_of_images(&mut client, &rows).await?,
+    let images = match &format {
+        Form::Table if variant.is_none() => BTreeMap::new(),
+        _ => images_of(&mut client, &rows).await?,
     };
     let about = About {
         stack: view.as_ref(),
         now,
-        image_labels: &image_labels,
+        images: &images,
         whole: args.no_trunc,
     };
     let object = |row| {
