@@ -20,6 +20,17 @@ pub(crate) fn render_within(failure: &Failure, color: bool, width: Option<usize>
     }
 }
 
+/// Returns the text that follows `warning: `, with its lines broken between words.
+pub(super) fn wrap_warning(text: &str, width: Option<usize>) -> String {
+    let text = escape(&super::hints::adapt(text)).to_string();
+    match width {
+        Some(width) => {
+            wrap_lines(&text, width.saturating_sub("warning: ".len()).max(20)).join("\n    ")
+        }
+        None => text,
+    }
+}
+
 fn problem_text(problem: &Problem, color: bool, width: Option<usize>) -> String {
     // The first line starts after `used` characters; the others are indented.
     let fold = |text: &str, used: usize| {
@@ -79,5 +90,15 @@ mod tests {
             .causes(["\u{1b}c".to_owned()])
             .hint("\u{1b}c");
         assert!(!render(&foreign, false).contains('\u{1b}'));
+    }
+
+    #[test]
+    fn a_warning_breaks_between_words_only_on_a_terminal() {
+        let text = "all replicas of this service write to one volume";
+        assert_eq!(wrap_warning(text, None), text);
+        assert_eq!(
+            wrap_warning(text, Some(36)),
+            "all replicas of this\n    service write to one volume"
+        );
     }
 }

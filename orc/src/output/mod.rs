@@ -181,7 +181,10 @@ impl Output {
             return;
         }
         let title = paint("warning", AnsiColor::Yellow, self.color_err);
-        raw::stderr(&format!("{title}: {}\n", escape(&hints::adapt(text))));
+        raw::stderr(&format!(
+            "{title}: {}\n",
+            error::wrap_warning(text, stderr_width())
+        ));
     }
 
     /// Prints a problem of the machine or cluster, with its severity.
@@ -195,8 +198,8 @@ impl Output {
             AnsiColor::Yellow
         };
         let title = paint(&problem.severity.to_string(), color, self.color_err);
-        let text = hints::adapt(&problem.to_string());
-        raw::stderr(&format!("{title}: {}\n", escape(&text)));
+        let text = error::wrap_warning(&problem.to_string(), stderr_width());
+        raw::stderr(&format!("{title}: {text}\n"));
     }
 
     /// Prints the reason why the command failed.
@@ -205,14 +208,11 @@ impl Output {
         if self.is_reported(Level::Error, plain.trim_start_matches("error: ")) {
             return;
         }
-        let stderr = std::io::stderr();
-        let size = stderr
-            .is_terminal()
-            .then(|| rustix::termios::tcgetwinsize(stderr).ok())
-            .flatten();
-        let width = size.map(|size| usize::from(size.ws_col));
-        let width = width.filter(|columns| *columns > 0);
-        raw::stderr(&error::render_within(failure, self.color_err, width));
+        raw::stderr(&error::render_within(
+            failure,
+            self.color_err,
+            stderr_width(),
+        ));
     }
 
     /// Prints the reasons why parts of the result are missing. Fails if there are any.
@@ -294,6 +294,12 @@ impl Output {
             None => renderer,
         }
     }
+}
+
+/// Returns the width of the terminal, if standard error is one.
+fn stderr_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(std::io::stderr()).ok()?;
+    Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
 }
 
 impl Report for Output {
