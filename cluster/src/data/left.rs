@@ -32,6 +32,9 @@ pub struct LeftData {
     pub place: Place,
     /// The hash of the last spec that has used it.
     pub spec: String,
+    /// Where the service went. An import or a restore there settles the matter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<Place>,
     /// Set if the service still uses the place, but on another node than this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<crate::NodeId>,
@@ -171,6 +174,7 @@ impl History {
             service: service.to_owned(),
             place,
             spec: String::new(),
+            successor: None,
             node: Some(node),
         });
     }

@@ -13,6 +13,7 @@ mod home;
 pub(crate) mod identity;
 mod left;
 mod paths;
+mod programs;
 mod rules;
 pub(crate) mod storage;
 #[cfg(test)]
@@ -29,7 +30,8 @@ pub use home::{Home, Place, hidden_homes};
 pub use identity::{AssignedVolume, ExpectedVolume};
 pub use left::{LeftData, LeftPlace};
 pub use paths::PathKind;
-pub use storage::{DataDirectory, DataMove, ImagePaths};
+pub use programs::{FoundServer, Process, runs_default_command};
+pub use storage::{DataDirectory, DataMove, ImagePaths, replacements};
 pub use trash::{TrashOwner, Undeleted};
 pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};

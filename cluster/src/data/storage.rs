@@ -8,18 +8,37 @@ use std::sync::Arc;
 use compose_spec::{Mount, MountKind};
 
 use crate::jobs::Location;
-use crate::{FIRST_SLOT, Place, ServiceKey, ServiceSpec, Templates, Volume, anonymous_name};
+use crate::{
+    FIRST_SLOT, Place, Process, ServiceKey, ServiceSpec, Templates, Volume, anonymous_name,
+};
 
 /// The variable that chooses PostgreSQL's data directory.
 pub(crate) const PGDATA: &str = "PGDATA";
 
-/// Where an image keeps its data.
+/// The settings of an image that say where it keeps its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImagePaths {
     /// The paths of its `VOLUME` instructions.
     pub volumes: Vec<String>,
-    /// Its value of [`PGDATA`].
-    pub postgres: Option<String>,
+    pub entrypoint: Vec<String>,
+    pub command: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub working_dir: Option<String>,
+}
+
+impl ImagePaths {
+    /// Returns the directories in which the container of a service may keep a database, the most likely one first.
+    #[must_use]
+    pub fn database_directories(&self, spec: &ServiceSpec) -> Vec<String> {
+        let process = Process::of(&spec.compose, self);
+        let server = process
+            .known_server()
+            .or_else(|| process.assumed_server(self));
+        let directories = server.into_iter().flat_map(|server| server.directories);
+        directories
+            .filter_map(|path| path.into_os_string().into_string().ok())
+            .collect()
+    }
 }
 
 /// Where the files of a directory in a container are.
@@ -85,6 +104,7 @@ impl ServiceSpec {
         self.compose.volumes == other.compose.volumes
             && self.volumes == other.volumes
             && self.postgres_directory() == other.postgres_directory()
+            && self.compose.command == other.compose.command
     }
 
     fn runs_same_program(&self, other: &Self) -> bool {
@@ -226,7 +246,9 @@ impl<'a> Storage<'a> {
                 .filter(|path| self.resolve(path).is_some())
                 .or_else(|| usual.find(is_mounted));
         };
-        chosen.or_else(|| image.postgres.clone())
+        let found = image.database_directories(&self.spec);
+        let mounted = found.iter().find(|path| self.resolve(path).is_some());
+        mounted.or(found.first()).cloned().or(chosen)
     }
 
     /// Returns the data directories that a new version of the service no longer finds, the database's first.
@@ -299,7 +321,8 @@ impl<'a> Storage<'a> {
             .resolve(&from.target)
             .is_some_and(|now| now.target == from.target && now.mount == from.mount);
         // A source chooses these places, and takes files along. See `hidden_homes`.
-        if is_of_source && new_mount.is_some() && !keeps_mount {
+        let has_home = old_mount.is_some_and(|mount| self.spec.place_of(mount).is_some());
+        if is_of_source && has_home && new_mount.is_some() && !keeps_mount {
             return None;
         }
         Some(DataMove {
@@ -318,7 +341,8 @@ impl<'a> Storage<'a> {
 }
 
 /// Selects the moves that a rollback must know: one for each mount whose place other files have taken.
-pub(crate) fn replacements(mut moves: Vec<DataMove>) -> Vec<DataMove> {
+#[must_use]
+pub fn replacements(mut moves: Vec<DataMove>) -> Vec<DataMove> {
     let mut seen = BTreeSet::new();
     moves.retain(|moved| {
         (moved.is_database || moved.replaces_mount())

@@ -46,7 +46,8 @@ fn paths_of(spec: &ServiceSpec) -> Option<ImagePaths> {
     };
     Some(ImagePaths {
         volumes: Vec::from_iter(volume.map(str::to_owned)),
-        postgres: postgres.map(str::to_owned),
+        env: Vec::from_iter(postgres.map(|path| ("PGDATA".to_owned(), path.to_owned()))),
+        ..ImagePaths::default()
     })
 }
 

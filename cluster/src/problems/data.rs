@@ -67,7 +67,10 @@ impl Survey {
             let left = Vec::from_iter(history.left_data.iter().filter(|left| {
                 !state.is_deleted(&left.place) && left.node.is_none_or(|node| state.is_up(node))
             }));
-            let Some(first) = left.first() else { continue };
+            if left.is_empty() {
+                continue;
+            }
+            let commands = left.iter().map(|left| left.place.forget_command());
             let texts = left.iter().map(|left| {
                 let node = left.node.and_then(|node| state.name_of_node(node));
                 let node = node.map(|name| format!(" on {name}")).unwrap_or_default();
@@ -83,7 +86,7 @@ impl Survey {
             let problem = Problem::new(Kind::DataLeft, subject, self.now, message);
             self.add(problem.hint(format!(
                 "switch back to that data; or if you have copied it or do not need it, run `{}`, which deletes no files",
-                first.place.forget_command()
+                Vec::from_iter(commands).join("` and `")
             )));
         }
     }

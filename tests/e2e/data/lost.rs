@@ -180,6 +180,13 @@ fn a_commit_does_not_move_a_service_to_empty_storage() {
     demo(&machine, "db", "write /var/lib/mysql/row kept").ok();
     push("db", "data:/typo");
     machine.run("git sync").exits(1).says("would start on");
+    push("db", "./sql:");
+    machine.run("git sync").exits(1).says("which is empty");
+    // A start ends the consent.
+    push("db", "data:");
+    for command in ["git sync", "volume forget shop_data", "-p shop restart"] {
+        machine.run(command).ok();
+    }
     let mut running = "db";
     for (service, source) in [("db", "more:"), ("db", ""), ("store", ""), ("store", &one)] {
         demo(&machine, running, "write /var/lib/mysql/row kept").ok();

@@ -146,6 +146,30 @@ fn a_database_gets_no_second_container_unless_a_label_allows_it() {
     machine.leaves_nothing();
 }
 
+#[test]
+fn a_rollback_to_an_image_with_another_directory_names_the_data_that_it_leaves() {
+    let machine = Machine::new("rollback-major");
+    build_images(&machine);
+    let old = format!("image: 'sql:17', volumes: ['data:{HOME}/data']");
+    machine.compose(&stack(&[("db", &old)])).run("up -d").ok();
+    demo(&machine, "db", &format!("write {HOME}/data/row old")).ok();
+    let new = machine
+        .compose(&stack(&[("db", &format!("volumes: ['data:{HOME}']"))]))
+        .run("up -d");
+    new.exits(0).says("load a dump").never_says("move the data");
+    demo(&machine, "db", &format!("write {HOME}/18/docker/row new")).ok();
+    machine
+        .run("rollback r1")
+        .exits(0)
+        .says("has its data in `shop_data/18/docker`");
+    machine
+        .run("status")
+        .says("no longer uses its data in `shop_data/18/docker`");
+    machine.run("volume forget shop_data/18/docker").ok();
+    machine.run("status").never_says("no longer uses");
+    machine.leaves_nothing();
+}
+
 fn files_of(machine: &Machine, stack: &str) -> String {
     machine
         .run(&format!("-p {stack} exec -T db demo ls {HOME}"))

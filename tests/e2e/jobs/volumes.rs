@@ -154,6 +154,9 @@ fn a_database_in_an_anonymous_volume_waits_for_its_node() {
     manager.compose(file).run("up -d --wait").ok();
     manager.run("node activate n1").ok();
     let volume = manager.run("volume ls --format {{.Name}}").ok().to_owned();
+    manager
+        .run("exec -T db demo write /var/lib/postgresql/data/row x")
+        .ok();
     cluster.cut(2);
     let forget = format!("volume forget {volume}");
     eventually("it waits", || manager.run("why").stdout.contains(&forget));

@@ -106,6 +106,15 @@ fn a_server_is_known_by_its_command_and_its_directory_by_its_settings() {
             json!({"entrypoint": ["gosu"], "command": ["postgres", "psql"]}),
             "",
         ),
+        ("postgres", HOME, script("pg_ctl -w start; sleep 5"), usual),
+        (
+            "postgres",
+            HOME,
+            command(&["timeout", "3", "docker-entrypoint.sh", "postgres"]),
+            usual,
+        ),
+        ("postgres", "/x", command(&["pg_ctl", "status"]), ""),
+        ("redis", "/data", command(&["--dir", "/tmp"]), ""),
         (
             "postgres",
             HOME,

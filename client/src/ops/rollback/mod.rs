@@ -99,7 +99,7 @@ impl Rollback {
         let (stack, number) = (self.put.spec.name.0.clone(), self.target.number);
         let mut changed = changed_services(&self.history, &self.target, &self.waiting);
         changed.retain(|name| self.put.selects(name));
-        let request = StackRequest::restoring(self.put);
+        let mut request = StackRequest::restoring(self.put);
         request.check_ports(client, output).await?;
         if let Some(data) = self.data {
             confirm(&format!(
@@ -113,6 +113,8 @@ impl Rollback {
             // The old watch has gone unread for as long as the restores took.
             self.watch = StackWatch::open(client, &stack).await?;
         } else {
+            (client.warn_of_data_left_by_images(self.watch.view(), &mut request.put, output))
+                .await?;
             let reply = client.apply(&request.put, false).await?;
             self.watch.wait_for_version(reply.version).await?;
         }

@@ -135,7 +135,12 @@ impl Nodes<'_> {
             (self.volume(place)).is_some_and(|volume| volume.spec.is_working_directory());
         let ask = ask_for_files(self.on(node), asked, is_checkout);
         let answer = tokio::time::timeout(crate::limits::FILES_QUERY, ask).await;
-        answer.ok().flatten().ok_or_else(|| {
+        // The files of a commit are no data, and neither is an empty directory for some.
+        let without_tracked = |found: VolumeWrittenReply| VolumeWrittenReply {
+            is_written: found.is_written && !(is_checkout && found.is_untouched),
+            ..found
+        };
+        answer.ok().flatten().map(without_tracked).ok_or_else(|| {
             Failure::new(format!(
                 "cannot check `{place}` for data: its node does not respond, or runs an earlier release"
             ))
@@ -170,9 +175,9 @@ impl Nodes<'_> {
             }
             let may_pull = new.compose.build.is_none()
                 && !matches!(new.compose.effective_pull_policy(), Ok(PullPolicy::Never));
-            let has_paths = found
-                .get(reference(old))
-                .is_some_and(|paths| !cluster::is_default(paths));
+            let has_paths = found.get(reference(old)).is_some_and(|paths| {
+                !paths.volumes.is_empty() || !paths.database_directories(old).is_empty()
+            });
             if let Some(output) = pulls.filter(|_| {
                 node.is_some() && may_pull && has_paths && !found.contains_key(reference(new))
             }) {
@@ -194,13 +199,22 @@ impl Nodes<'_> {
                 let image: serde_json::Value = serde_json::from_slice(&image.config_json).ok()?;
                 let config = &image["config"];
                 let volumes = config["Volumes"].as_object().into_iter().flatten();
-                let mut variables = config["Env"].as_array().into_iter().flatten();
-                let postgres = variables.find_map(|entry| entry.as_str()?.strip_prefix("PGDATA="));
+                let words = |name: &str| {
+                    serde_json::from_value::<Vec<String>>(config[name].clone()).unwrap_or_default()
+                };
+                let pair = |entry: &String| {
+                    entry
+                        .split_once('=')
+                        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                };
                 return Some(ImagePaths {
                     volumes: volumes
                         .map(|(path, _)| format!("/{}", path.trim_matches('/')))
                         .collect(),
-                    postgres: postgres.map(str::to_owned),
+                    entrypoint: words("Entrypoint"),
+                    command: words("Cmd"),
+                    env: words("Env").iter().filter_map(pair).collect(),
+                    working_dir: config["WorkingDir"].as_str().map(str::to_owned),
                 });
             }
         }

@@ -8,6 +8,8 @@ use cluster::{
     RevisionOrigin, ServiceKey, Task,
 };
 
+use cluster::view::{ServiceView, StackView};
+
 use super::data_survey::Nodes;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
@@ -45,7 +47,23 @@ enum Content {
     Stale,
 }
 
+/// One check of a request.
+pub(super) struct Check<'a> {
+    client: Client,
+    /// The stack before the request.
+    before: Option<&'a StackView>,
+    data: &'a mut Findings,
+}
+
 impl super::Up {
+    pub(super) fn data_check(&mut self) -> Check<'_> {
+        Check {
+            client: self.client.clone(),
+            before: self.before.as_ref(),
+            data: &mut self.data,
+        }
+    }
+
     /// Refuses a commit that parts a service from its data. [`super::Up::apply`] then does so too.
     pub async fn check_left_data(&mut self, put: &ApplyStack) -> Outcome {
         self.data.is_unattended = true;
@@ -57,9 +75,11 @@ impl super::Up {
             )
             .await?;
         }
-        refuse(self.find_risks(put, None).await?)
+        refuse(self.data_check().find_risks(put, None).await?)
     }
+}
 
+impl Check<'_> {
     /// Only warns, because people and scripts switch volumes on purpose. A node that does not answer is no evidence.
     pub(super) async fn warn_of_left_data(&mut self, put: &ApplyStack, output: &dyn Report) {
         if !matches!(put.note.origin, RevisionOrigin::Source { .. }) {
@@ -107,6 +127,7 @@ impl super::Up {
             self.data.left.push(LeftData {
                 service: service.clone(),
                 place: from.clone(),
+                successor: risk.moved.to.map(|to| to.place),
                 spec: risk.spec,
                 node: None,
             });
@@ -114,7 +135,7 @@ impl super::Up {
     }
 
     fn tasks_of(&self, service: &str) -> impl Iterator<Item = &Task> {
-        let view = (self.before.as_ref()).and_then(|view| view.services.get(service));
+        let view = self.before.and_then(|view| view.services.get(service));
         let tasks = view.into_iter().flat_map(|view| view.tasks.values());
         tasks
             .filter(|view| !view.is_node_down)
@@ -132,24 +153,22 @@ impl super::Up {
         pulls: Option<&dyn Report>,
     ) -> Outcome<Vec<Risk>> {
         let is_unchanged = put.spec.services.iter().all(|(name, spec)| {
-            let old = self
-                .before
-                .as_ref()
-                .and_then(|view| view.services.get(name));
-            let has_data = |old: &&cluster::view::ServiceView| {
+            let old = self.before.and_then(|view| view.services.get(name));
+            let has_data = |old: &&ServiceView| {
                 old.tasks.is_empty()
                     || old
                         .tasks
                         .values()
                         .any(|view| view.task.status.data.is_some())
             };
-            let keeps_image = |old: &cluster::view::ServiceView| {
+            let keeps_image = |old: &ServiceView| {
                 old.spec.compose.image == spec.compose.image
                     && (pulls.is_none() || old.spec.image_id == spec.image_id)
             };
             !put.selects(name)
                 || old.is_some_and(|old| {
-                    old.spec.has_same_storage(spec) && (keeps_image(old) || !has_data(&old))
+                    old.spec.has_same_storage(spec) && keeps_image(old)
+                        || !has_data(&old) && old.spec.compose.volumes.is_empty()
                 })
         });
         if is_unchanged {
@@ -166,17 +185,23 @@ impl super::Up {
         };
         let images = nodes.images(&history, pulls).await;
         let anonymous = |key: &ServiceKey| nodes.anonymous_volumes(key);
+        // The engine adapts a rollback to the moves that it sees without the images.
+        let mut adapted = Vec::new();
+        if put.note.origin == RevisionOrigin::Rollback {
+            adapted =
+                cluster::replacements(history.data_moves(put, &anonymous, &|_, _| [None, None]));
+        }
         let (mut risks, mut copied) = (Vec::<Risk>::new(), Vec::new());
         for moved in history.data_moves(put, &anonymous, &|old, new| images.of(old, new)) {
             let mut specs = history
                 .last_specs(put)
                 .filter(|(name, ..)| **name == moved.new_service);
-            let Some((_, old, new)) = specs.next() else {
+            let Some((_, old, _)) = specs.next() else {
                 continue;
             };
-            // The engine adapts a rollback to the moves that the file shows.
-            let is_adapted =
-                put.note.origin == RevisionOrigin::Rollback && !old.has_same_storage(new);
+            let is_adapted = adapted
+                .iter()
+                .any(|known| known.new_service == moved.new_service);
             if is_adapted
                 || risks
                     .iter()
@@ -208,6 +233,14 @@ impl super::Up {
         copied: &mut Vec<Place>,
     ) -> Outcome<Option<Content>> {
         let from = &moved.from.place;
+        let mut files = history
+            .config_files
+            .iter()
+            .map(|file| Place::Host(file.clone()));
+        // A mount of the project itself has its source code.
+        if !moved.is_database && files.any(|file| moved.from.mount.contains(&file)) {
+            return Ok(None);
+        }
         // A place has no node once a user has given it up.
         let node = nodes.node_of(&moved.from.mount);
         let new = match &moved.to {
@@ -312,6 +345,10 @@ impl Risk {
 impl Nodes<'_> {
     /// Says how a service keeps its data. It stops first, because a copy would otherwise miss its last writes.
     fn remedy(&self, moved: &DataMove, content: &Content, is_database: bool) -> String {
+        let dump = match is_database && moved.changes_image {
+            true => format!("load a dump if this is another major version (see {UPGRADE_GUIDE}), "),
+            false => String::new(),
+        };
         let Some(to) = &moved.to else {
             let volume = self.volume(&moved.from.mount);
             let is_anonymous = volume.is_some_and(|volume| volume.tracking.owner.is_some());
@@ -319,7 +356,7 @@ impl Nodes<'_> {
                 true => "and give the service a named volume before you rename it",
                 false => "or mount that data at the path that the service uses",
             };
-            return format!("undo the change, {advice}");
+            return format!("undo the change, {dump}{advice}");
         };
         let stack = &self.put.spec.name;
         let (stop, start) = match &self.put.note.origin {
@@ -332,10 +369,10 @@ impl Nodes<'_> {
             }
             _ => ("stop", format!("orc -p {stack} start")),
         };
-        let dump = match is_database && moved.changes_image {
-            true => format!("load a dump if this is another major version (see {UPGRADE_GUIDE}), "),
-            false => String::new(),
-        };
+        // Another major version has another directory, and cannot read the files.
+        if !dump.is_empty() && !moved.replaces_mount() {
+            return format!("undo the change, or {}", dump.trim_end_matches(", "));
+        }
         let copy = self.copy_steps(&moved.from, &to.place, content);
         format!(
             "undo the change, {dump}or move the data with `orc -p {stack} {stop}`, {copy} and `{start}`"
@@ -365,18 +402,33 @@ impl Nodes<'_> {
         let mut steps = Vec::new();
         steps.extend((!is_empty).then(|| format!("a backup of `{new}`")));
         steps.push(if self.is_plain_volume(old) {
-            format!("the files from `orc volume export {old} -o {old}.tar`")
+            format!("the files from `orc volume export {old} -o {old}.tar` unpacked into `{new}`")
         } else if self.is_plain_volume(new) {
             let flag = if is_empty { "" } else { " --replace" };
             format!("`orc volume import {new} FILE{flag}` with a tar archive of the files")
         } else {
-            "a copy of the files".to_owned()
+            format!("a copy of the files from `{old}` in `{new}`")
         });
         steps.join(", ")
     }
 }
 
 impl Client {
+    /// Warns about the data that a rollback leaves because of its images, and adds that to the request.
+    pub(crate) async fn warn_of_data_left_by_images(
+        &self,
+        before: Option<&StackView>,
+        put: &mut ApplyStack,
+        output: &dyn Report,
+    ) -> Outcome {
+        let mut check = Check {
+            client: self.clone(),
+            before,
+            data: &mut Findings::default(),
+        };
+        check.complete_data_check(put, output).await
+    }
+
     /// Reports what the engine has added to the message of a rollback: the services whose data has moved since the
     /// restored revision. `before` is the history before that request.
     pub async fn warn_of_moved_data(

@@ -157,7 +157,9 @@ impl Up {
             built: BuiltImages::new(),
             data: left_data::Findings::default(),
         };
-        up.warn_of_left_data(&request.put, output).await;
+        up.data_check()
+            .warn_of_left_data(&request.put, output)
+            .await;
         Ok(up)
     }
 
@@ -212,7 +214,9 @@ impl Up {
             self.revision = Some(history.newest().map_or(0, |newest| newest.number));
         }
         let mut put = put.clone();
-        self.complete_data_check(&mut put, output).await?;
+        self.data_check()
+            .complete_data_check(&mut put, output)
+            .await?;
         let prepared = self.prepare_take_over(&mut put, output).await?;
         let reply = self.send(&mut put, false).await;
         // After any other error, the engine may have applied the request.

@@ -186,6 +186,7 @@ impl State {
                     service: name.clone(),
                     place: place.clone(),
                     spec: current.hash.clone(),
+                    successor: None,
                     node: None,
                 });
                 let to = moved.to.map(|to| format!("`{}`", to.place));
@@ -409,8 +410,29 @@ impl Step<'_> {
         }
     }
 
+    /// Ends the effect of `orc volume forget` on the volumes of a container that has just started.
+    pub(crate) fn remember_nodes_of(&mut self, id: crate::TaskId) {
+        let task = self.state.tasks.get(&id).filter(|task| task.is_serving());
+        let volumes = task.into_iter().flat_map(|task| {
+            self.state
+                .volumes_of(task)
+                .filter(|volume| volume.node.is_none() && volume.is_on(task.node))
+        });
+        for name in Vec::from_iter(volumes.map(|volume| volume.spec.name.clone())) {
+            self.remember_node(&Place::Volume(name));
+        }
+    }
+
     /// Records that an import or a restore has put data into a place. The places that led to it are outdated now.
     pub(crate) fn record_filled(&mut self, place: &Place) {
+        let is_settled = |left: &LeftData| {
+            (left.successor.as_ref()).is_some_and(|successor| place.contains(successor))
+        };
+        for (_, history) in
+            (self.state.histories).select_mut(|history| history.left_data.iter().any(is_settled))
+        {
+            history.left_data.retain(|left| !is_settled(left));
+        }
         let is_affected = |left: &LeftPlace| place.contains(&left.place) || left.leads_to(place);
         let histories = &mut self.state.histories;
         for (_, history) in

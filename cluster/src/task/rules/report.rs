@@ -211,6 +211,10 @@ impl Step<'_> {
         self.touch_task(id, &service, node);
         self.pin_image(&service);
         self.add_anonymous(id);
+        let started_at = |status: &TaskStatus| status.container.as_ref()?.started_at;
+        if started_at(&old) != started_at(&self.state.tasks[&id].status) {
+            self.remember_nodes_of(id);
+        }
         if self.state.tasks[&id].status.phase == crate::Phase::Removed {
             self.state.touched.capacity_freed = true;
             self.restart_dependents_once(&service);

@@ -1,0 +1,280 @@
+//! Recognizes database servers by the command that a container really runs, and finds their data directories.
+
+use std::path::{Path, PathBuf};
+
+use crate::{Database, ImagePaths};
+
+/// A kind of server.
+struct Server {
+    /// The last parts of its programs' paths. Servers with the same first one exclude each other.
+    programs: &'static [&'static str],
+    /// The flag and the variable that choose its directory, in that order.
+    flag: &'static str,
+    variable: &'static str,
+    /// The directories without them, with spaces in between. They may be relative to the working directory.
+    default: &'static str,
+    /// Whether it locks its files in a way that other containers see.
+    locks_itself: bool,
+}
+
+const fn server(
+    programs: &'static [&'static str],
+    default: &'static str,
+    locks_itself: bool,
+) -> Server {
+    Server {
+        programs,
+        flag: "",
+        variable: "",
+        default,
+        locks_itself,
+    }
+}
+
+/// PostgreSQL looks for a process ID and for shared memory, of which each container has its own.
+const POSTGRES: Server = Server {
+    flag: "-D",
+    variable: "PGDATA",
+    ..server(
+        &["postgres", "postmaster", "pg_ctl", "run-postgresql"],
+        "/var/lib/pgsql/data",
+        false,
+    )
+};
+
+const SERVERS: [Server; 18] = [
+    POSTGRES,
+    Server {
+        flag: "--dir",
+        ..server(
+            &["redis-server", "valkey-server", "keydb-server", "dragonfly"],
+            ".",
+            false,
+        )
+    },
+    server(&["cassandra"], "/var/lib/cassandra/data", false),
+    server(&["couchdb"], "/opt/couchdb/data", false),
+    server(&["influxd"], "/var/lib/influxdb /var/lib/influxdb2", false),
+    server(&["postgresql/run.sh"], "/bitnami/postgresql/data", false),
+    server(&["redis/run.sh"], "/bitnami/redis/data", false),
+    server(&["valkey/run.sh"], "/bitnami/valkey/data", false),
+    Server {
+        flag: "--datadir",
+        ..server(
+            &["mysqld", "mariadbd", "mysqld_safe"],
+            "/var/lib/mysql",
+            true,
+        )
+    },
+    Server {
+        flag: "--dbpath",
+        ..server(&["mongod"], "/data/db", true)
+    },
+    server(&["sqlservr"], "/var/opt/mssql/data", false),
+    Server {
+        flag: "--data-dir",
+        variable: "ETCD_DATA_DIR",
+        ..server(&["etcd"], ".", true)
+    },
+    server(&["eswrapper", "opensearch"], "data", true),
+    server(&["neo4j"], "/data", true),
+    server(&["cockroach", "cockroach.sh"], "cockroach-data", true),
+    server(&["mongodb/run.sh"], "/bitnami/mongodb/data", true),
+    server(&["mysql/run.sh"], "/bitnami/mysql/data", true),
+    server(&["mariadb/run.sh"], "/bitnami/mariadb/data", true),
+];
+
+/// Servers that an image starts with a script, by a variable that the image sets.
+const WRAPPED: [(&str, Server); 2] = [
+    ("PGDATA", POSTGRES),
+    ("REDIS_ARGS", server(&[], "/data", false)),
+];
+
+/// Programs and shell keywords that run the command after their flags.
+const LAUNCHERS: [&str; 11] = [
+    "then",
+    "else",
+    "do",
+    "sh",
+    "bash",
+    "ash",
+    "exec",
+    "env",
+    "nice",
+    "tini",
+    "dumb-init",
+];
+/// Programs that run the command after one argument, such as a user's name.
+const WITH_ARGUMENT: [&str; 3] = ["gosu", "su-exec", "timeout"];
+/// With these flags, a server prints something and exits.
+const QUESTIONS: [&str; 7] = [
+    "--version",
+    "-V",
+    "--help",
+    "-?",
+    "-C",
+    "--describe-config",
+    "-v",
+];
+
+/// What a container runs.
+pub struct Process {
+    /// Command lines that may start a server. The first is the whole one.
+    lines: Vec<Vec<String>>,
+    /// Of two values, the first counts.
+    env: Vec<(String, String)>,
+    working_dir: Option<String>,
+}
+
+/// The server that a process starts.
+pub struct FoundServer {
+    /// Servers with the same one exclude each other.
+    pub program: String,
+    /// Where its files may be, the most likely directory first.
+    pub(crate) directories: Vec<PathBuf>,
+    locks_itself: bool,
+}
+
+/// Returns whether a service runs its image's own command, at most with further flags.
+#[must_use]
+pub fn runs_default_command(service: &compose_spec::Service) -> bool {
+    let first = service.command.iter().flatten().next();
+    service.entrypoint.is_none() && first.is_none_or(|word| word.starts_with('-'))
+}
+
+impl Process {
+    /// Describes the container of a service.
+    #[must_use]
+    pub fn of(service: &compose_spec::Service, image: &ImagePaths) -> Self {
+        let entrypoint = service.entrypoint.as_ref().unwrap_or(&image.entrypoint);
+        let own = service.command.as_deref().unwrap_or_default();
+        // An image's entrypoint runs its command, and passes flags on to the image's own.
+        let command = match runs_default_command(service)
+            || service.command.is_none() && entrypoint.is_empty()
+        {
+            true => [&image.command, own].concat(),
+            false => own.to_vec(),
+        };
+        let is_script = service.entrypoint.is_none()
+            || entrypoint.last().is_some_and(|word| word.ends_with(".sh"));
+        let env = service
+            .environment
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        Self {
+            lines: [[&entrypoint[..], &command].concat()]
+                .into_iter()
+                .chain(is_script.then_some(command))
+                .collect(),
+            env: env.chain(image.env.iter().cloned()).collect(),
+            working_dir: service
+                .working_dir
+                .clone()
+                .or_else(|| image.working_dir.clone()),
+        }
+    }
+
+    /// Returns the server that an image is made for, if it says so with a variable. The process may be a script that starts
+    /// it, or a tool for its files. So it excludes only the same command.
+    #[must_use]
+    pub fn assumed_server(&self, image: &ImagePaths) -> Option<FoundServer> {
+        let is_set = |variable: &str| image.env.iter().any(|(name, _)| name == variable);
+        let (_, server) = WRAPPED.iter().find(|(variable, _)| is_set(variable))?;
+        let line = self.lines.first()?;
+        let asks = line
+            .iter()
+            .any(|word| ["--version", "--help"].contains(&word.as_str()));
+        (!asks).then(|| self.found(server, &line.join(" "), &[]))
+    }
+
+    /// Returns the server that one of its commands starts.
+    #[must_use]
+    pub fn known_server(&self) -> Option<FoundServer> {
+        let script = Vec::from_iter(self.lines.iter().map(|line| line.join(" "))).join(";");
+        script
+            .replace("\\\n", " ")
+            .split([';', '&', '|', '\n'])
+            .find_map(|command| {
+                let words = Vec::from_iter(
+                    command
+                        .split_whitespace()
+                        .map(|word| word.trim_matches(['"', '\''])),
+                );
+                let (program, arguments) = without_launchers(&words).split_first()?;
+                let is_meant = |server: &&Server| {
+                    server
+                        .programs
+                        .iter()
+                        .any(|name| Path::new(program).ends_with(name))
+                };
+                let server = SERVERS.iter().find(is_meant)?;
+                let asks = arguments
+                    .first()
+                    .is_some_and(|word| QUESTIONS.contains(word));
+                let is_tool = program.ends_with("pg_ctl")
+                    && !arguments.iter().any(|word| word.ends_with("start"));
+                (!asks && !is_tool).then(|| self.found(server, server.programs[0], arguments))
+            })
+    }
+
+    fn found(&self, server: &Server, program: &str, arguments: &[&str]) -> FoundServer {
+        let words = arguments.iter().flat_map(|word| word.splitn(2, '='));
+        let of_flag = words
+            .skip_while(|word| *word != server.flag || word.is_empty())
+            .nth(1);
+        let of_variable = self.env.iter().find(|(name, _)| name == server.variable);
+        let usual = of_variable.map_or(Vec::from_iter(server.default.split(' ')), |(_, value)| {
+            vec![value]
+        });
+        // PostgreSQL's flag may name a directory that has only its configuration.
+        let usual = usual
+            .into_iter()
+            .filter(|_| of_flag.is_none() || server.flag == POSTGRES.flag);
+        let directories = of_flag.into_iter().chain(usual);
+        let top = Path::new("/").join(self.working_dir.as_deref().unwrap_or_default());
+        FoundServer {
+            program: program.to_owned(),
+            directories: directories
+                .map(|path| top.join(path).components().collect())
+                .collect(),
+            locks_itself: server.locks_itself,
+        }
+    }
+}
+
+fn without_launchers<'a, 'b>(mut words: &'a [&'b str]) -> &'a [&'b str] {
+    let mut is_launched = false;
+    while let [word, rest @ ..] = words {
+        let name = word.rsplit('/').next().unwrap_or(word);
+        words = match word {
+            _ if WITH_ARGUMENT.contains(&name) => rest.get(1..).unwrap_or_default(),
+            _ if LAUNCHERS.contains(&name) || name.contains("entrypoint") || word.contains('=') => {
+                rest
+            }
+            _ if is_launched && word.starts_with('-') => rest,
+            _ => break,
+        };
+        is_launched = true;
+    }
+    words
+}
+
+impl FoundServer {
+    /// Returns the database if its files last. `mounts` has the path of each mount in the container, and whether writes to it last.
+    #[must_use]
+    pub fn in_mounts(&self, mounts: &[(&str, bool)]) -> Option<Database> {
+        self.directories.iter().find_map(|directory| {
+            let above = mounts
+                .iter()
+                .filter(|(target, _)| directory.starts_with(target));
+            let (mount, lasts) = above.max_by_key(|(target, _)| target.len())?;
+            let inner = directory.strip_prefix(mount).ok()?.to_str()?;
+            lasts.then(|| Database {
+                mount: (*mount).to_owned(),
+                inner: inner.to_owned(),
+                locks_itself: self.locks_itself,
+                is_assumed: false,
+            })
+        })
+    }
+}
