@@ -174,9 +174,7 @@ impl Tools {
             Action::CheckOut(request) => self.check_out(*request).await,
             Action::RemoveVolume(name) => self.remove_volume(name, None).await,
             Action::TrashVolume(name, owner) => self.remove_volume(name, Some(owner)).await,
-            Action::CreateNetns(task, hostname, users) => {
-                self.create_netns(&task.to_string(), &hostname, users).await
-            }
+            Action::CreateNetns(task, name, users) => self.create_netns(task, &name, users).await,
             Action::RemoveNetns(task) => self.remove_netns(&task.to_string()).await,
             Action::Attach(task, endpoints) => {
                 of_net(net.attach(&task.to_string(), &endpoints).await)
@@ -234,10 +232,11 @@ impl Tools {
 
     async fn create_netns(
         &self,
-        id: &str,
+        task: cluster::TaskId,
         hostname: &str,
         users: Option<UserNamespace>,
     ) -> ActionResult {
+        let id = &task.to_string();
         let held = self.runtime.hold_netns(id, hostname, users).await;
         let created = match held.map_err(|error| runtime_failure(&error))? {
             Some(source) => self.net.adopt_netns(id, source).await,

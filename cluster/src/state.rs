@@ -90,8 +90,7 @@ pub struct State {
     /// Set only while the log of a release before 0.5 is replayed.
     pub(crate) earlier_judge: Option<&'static crate::rollout::progress::EarlierJudge>,
     /// Set only while the log of an earlier release is replayed. It takes the place of [`State::check_data`].
-    pub(crate) earlier_data_check:
-        Option<fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>>,
+    pub(crate) earlier_data_check: Option<DataRule>,
     /// Lookup tables for frequent queries.
     pub(crate) lookup: Index,
 }
@@ -115,6 +114,8 @@ pub struct Touched {
     /// Whether a node joined, changed or left.
     pub nodes_changed: bool,
 }
+
+type DataRule = fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>;
 
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {

@@ -46,9 +46,7 @@ pub fn outlook(state: &State, now: Timestamp) -> Outlook {
                 Some(pin) => remaining_replicas(state, &tasks, task.node)
                     .filter(|_| pins.is_empty() && spec.has_data_per_replica())
                     .unwrap_or_else(|| pin.cause.effect(state, &key, now)),
-                None if state.fails_over_manually(task) => {
-                    "waits for that node, or for `orc node rm`".to_owned()
-                }
+                None if state.fails_over_manually(task) => "waits for that node".to_owned(),
                 None if nodes.len() > 1 => continue,
                 None if !can_move => "fits on no other node".to_owned(),
                 None if task.exclusive => format!("waits {} for its lease", state.lease_in_words()),

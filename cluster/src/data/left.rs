@@ -127,7 +127,15 @@ impl History {
                 if old_name == name && old.has_same_storage(spec) && old_image == image {
                     continue;
                 }
-                let found = storage(old_name, old, old_image).moves_to(&storage(name, spec, image));
+                let new = storage(name, spec, image);
+                let mut found = storage(old_name, old, old_image).moves_to(&new);
+                // A mount that returns from a wrong path to its data leaves nothing behind.
+                found.retain(|moved| {
+                    let mut left = self.left_data.iter();
+                    moved.is_database
+                        || !(new.reaches(&moved.from.place)
+                            && left.any(|left| moved.from.place.contains(&left.place)))
+                });
                 // Another service may take over a mount that this one drops, or may be the renamed one.
                 let is_taken_over = |moved: &DataMove| {
                     let mut others = request

@@ -107,69 +107,72 @@ fn assert_runs(state: &State, image: &str, settings: &str) {
     assert_eq!(newest.volumes, expected.volumes);
 }
 
+/// The image and the settings before and after a change, and the move that it causes.
+const MOVES: [(&str, &str, &str); 27] = [
+    ("17 old:PG", "17 new:PG", "old > new"),
+    ("17 old:PG", "17 /srv/db:PG", "old > /srv/db"),
+    ("17 old:PG", "17", "old > nothing"),
+    (
+        "17 old:PG",
+        "17 old:/var/lib/postgres/data",
+        "old > nothing",
+    ),
+    ("17 old:PG", "17 old:/var/lib/postgresql", "old > nothing"),
+    (
+        "17 old:PG",
+        "18 old:/var/lib/postgresql",
+        "old > old/18/docker",
+    ),
+    ("17 old:PG", "18 old:PG", "old > nothing"),
+    ("17 old:PG", "18 old:PG PGDATA=PG/", ""),
+    ("17 old:PG", "17 old:PG PGDATA=PG/inner", "old > old/inner"),
+    ("17 old:PG", "17 old:PG PGDATA=/elsewhere", "old > nothing"),
+    (
+        "17 old:/pg PGDATA=/pg/1",
+        "17 old:/pg PGDATA=/pg/2",
+        "old/1 > old/2",
+    ),
+    (
+        "18 old:/var/lib/postgresql PGDATA=/var/lib/postgresql/own",
+        "18 old:/var/lib/postgresql",
+        "old/own > old/18/docker",
+    ),
+    ("17 old:/pg PGDATA=/pg", "17 old:/pg", "old > nothing"),
+    ("17 old:PG", "17 old:/pg PGDATA=/pg", ""),
+    ("17 old:/pg PGDATA=/pg", "17 old:PG", ""),
+    ("17 old:PG", "17 old:PG new:/more", ""),
+    ("sql old:/var/lib/mysql", "sql old:/typo", "old > nothing"),
+    ("sql old:/var/lib/mysql", "app old:/bitnami/mysql", ""),
+    (
+        "sql old:/var/lib/mysql",
+        "sql old:/var/lib/mysql PGDATA=/pg",
+        "",
+    ),
+    (
+        "app old:/var/lib",
+        "sql old:/var/lib",
+        "old/mysql > nothing",
+    ),
+    ("app old:/uploads", "app new:/uploads", "old > new"),
+    (
+        "app old:/www",
+        "app old:/www new:/www/uploads",
+        "old/uploads > new",
+    ),
+    (
+        "app old:/www new:/www/uploads",
+        "app old:/www",
+        "new > old/uploads",
+    ),
+    ("app old:/uploads", "app", "old > nothing"),
+    ("app old:/uploads", "app old:/files", "old > nothing"),
+    ("app old:/uploads", "app old:/files FILES=/files", ""),
+    ("app old:/uploads", "app new:/uploads old:/before", ""),
+];
+
 #[test]
 fn a_directory_moves_if_its_volume_or_its_path_in_the_volume_changes() {
-    for (old, new, expect) in [
-        ("17 old:PG", "17 new:PG", "old > new"),
-        ("17 old:PG", "17 /srv/db:PG", "old > /srv/db"),
-        ("17 old:PG", "17", "old > nothing"),
-        (
-            "17 old:PG",
-            "17 old:/var/lib/postgres/data",
-            "old > nothing",
-        ),
-        ("17 old:PG", "17 old:/var/lib/postgresql", "old > nothing"),
-        (
-            "17 old:PG",
-            "18 old:/var/lib/postgresql",
-            "old > old/18/docker",
-        ),
-        ("17 old:PG", "18 old:PG", "old > nothing"),
-        ("17 old:PG", "18 old:PG PGDATA=PG/", ""),
-        ("17 old:PG", "17 old:PG PGDATA=PG/inner", "old > old/inner"),
-        ("17 old:PG", "17 old:PG PGDATA=/elsewhere", "old > nothing"),
-        (
-            "17 old:/pg PGDATA=/pg/1",
-            "17 old:/pg PGDATA=/pg/2",
-            "old/1 > old/2",
-        ),
-        (
-            "18 old:/var/lib/postgresql PGDATA=/var/lib/postgresql/own",
-            "18 old:/var/lib/postgresql",
-            "old/own > old/18/docker",
-        ),
-        ("17 old:/pg PGDATA=/pg", "17 old:/pg", "old > nothing"),
-        ("17 old:PG", "17 old:/pg PGDATA=/pg", ""),
-        ("17 old:/pg PGDATA=/pg", "17 old:PG", ""),
-        ("17 old:PG", "17 old:PG new:/more", ""),
-        ("sql old:/var/lib/mysql", "sql old:/typo", "old > nothing"),
-        ("sql old:/var/lib/mysql", "app old:/bitnami/mysql", ""),
-        (
-            "sql old:/var/lib/mysql",
-            "sql old:/var/lib/mysql PGDATA=/pg",
-            "",
-        ),
-        (
-            "app old:/var/lib",
-            "sql old:/var/lib",
-            "old/mysql > nothing",
-        ),
-        ("app old:/uploads", "app new:/uploads", "old > new"),
-        (
-            "app old:/www",
-            "app old:/www new:/www/uploads",
-            "old/uploads > new",
-        ),
-        (
-            "app old:/www new:/www/uploads",
-            "app old:/www",
-            "new > old/uploads",
-        ),
-        ("app old:/uploads", "app", "old > nothing"),
-        ("app old:/uploads", "app old:/files", "old > nothing"),
-        ("app old:/uploads", "app old:/files FILES=/files", ""),
-        ("app old:/uploads", "app new:/uploads old:/before", ""),
-    ] {
+    for (old, new, expect) in MOVES {
         let [(old_image, old), (image, new)] =
             [old, new].map(|text| text.split_once(' ').unwrap_or((text, "")));
         let mut state = deployed(old_image, old);

@@ -93,13 +93,11 @@ impl Outage {
     }
 }
 
+/// Any server whose clients fail while it starts counts here, also one that its agent does not recognize.
 fn serves_database(task: &crate::Task) -> bool {
     let mut mounts = task.spec.compose.volumes.iter();
-    match &task.status.data {
-        Some(facts) => facts.database.is_some(),
-        // Its agent has not said yet, or is of the previous release.
-        None => mounts.any(|mount| !mount.read_only && task.spec.is_database_path(&mount.target)),
-    }
+    task.database().is_some()
+        || mounts.any(|mount| !mount.read_only && task.spec.is_database_path(&mount.target))
 }
 
 impl Replica<'_> {

@@ -154,7 +154,7 @@ impl Walk {
         let walk = Self {
             machine,
             random,
-            uses_git: seed % 2 == 0,
+            uses_git: seed.is_multiple_of(2),
             layout,
             release: 0,
             has_others: false,
@@ -321,7 +321,16 @@ services:
             self.layout = new;
             self.follow(&self.machine.run("status"), "do not need it,");
         } else if !self.uses_git && self.random.below(2) == 0 {
-            self.orc("rollback").ok();
+            let revisions = self.orc("history -q");
+            let numbers = revisions
+                .ok()
+                .lines()
+                .map(|name| name[1..].parse::<u32>().expect("a number"));
+            self.orc(&format!(
+                "rollback r{}",
+                numbers.max().expect("a revision") - 1
+            ))
+            .ok();
             self.deploy(old).ok();
             self.follow(&self.machine.run("status"), "do not need it,");
         } else {

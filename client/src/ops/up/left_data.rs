@@ -146,32 +146,38 @@ impl Check<'_> {
         self.tasks_of(service).any(|task| task.database().is_some())
     }
 
+    /// Spares most requests any question to a node. `has_final_images` says that their IDs are resolved.
+    fn may_move_data(&self, put: &ApplyStack, has_final_images: bool) -> bool {
+        let mut selected = put
+            .spec
+            .services
+            .iter()
+            .filter(|(name, _)| put.selects(name));
+        selected.any(|(name, new)| {
+            let Some(ServiceView {
+                spec: old, tasks, ..
+            }) = self.before.and_then(|view| view.services.get(name))
+            else {
+                return true;
+            };
+            let has_mounts = !old.compose.volumes.is_empty()
+                || tasks.is_empty()
+                || tasks
+                    .values()
+                    .any(|view| !view.task.status.volumes.is_empty());
+            let keeps_image = old.compose.image == new.compose.image
+                && (!has_final_images || old.image_id == new.image_id);
+            has_mounts && !(keeps_image && old.has_same_storage(new))
+        })
+    }
+
     /// With `pulls`, the images of the request are final, and a missing one is pulled.
     async fn find_risks(
         &mut self,
         put: &ApplyStack,
         pulls: Option<&dyn Report>,
     ) -> Outcome<Vec<Risk>> {
-        let is_unchanged = put.spec.services.iter().all(|(name, spec)| {
-            let old = self.before.and_then(|view| view.services.get(name));
-            let has_data = |old: &&ServiceView| {
-                old.tasks.is_empty()
-                    || old
-                        .tasks
-                        .values()
-                        .any(|view| view.task.status.data.is_some())
-            };
-            let keeps_image = |old: &ServiceView| {
-                old.spec.compose.image == spec.compose.image
-                    && (pulls.is_none() || old.spec.image_id == spec.image_id)
-            };
-            !put.selects(name)
-                || old.is_some_and(|old| {
-                    old.spec.has_same_storage(spec) && keeps_image(old)
-                        || !has_data(&old) && old.spec.compose.volumes.is_empty()
-                })
-        });
-        if is_unchanged {
+        if !self.may_move_data(put, pulls.is_some()) {
             return Ok(Vec::new());
         }
         let Some(history) = self.client.history(&put.spec.name.0).await? else {
