@@ -111,6 +111,12 @@ impl LocalTask {
                 self.lane.wake = wait_end;
                 Err(Pending::Time)
             }
+            // The managers may believe that it cannot start, and must not stop a migration that has begun unseen.
+            Container::Created
+                if !context.synced && self.report.phase < cluster::Phase::Started =>
+            {
+                Err(Pending::Resources)
+            }
             Container::Absent | Container::Created => {
                 self.prepare_start(context)?;
                 self.check_out(Files::Current)?;
