@@ -326,11 +326,13 @@ services:
                 .ok()
                 .lines()
                 .map(|name| name[1..].parse::<u32>().expect("a number"));
-            self.orc(&format!(
-                "rollback r{}",
-                numbers.max().expect("a revision") - 1
-            ))
-            .ok();
+            let rollback = format!("rollback r{}", numbers.max().expect("a revision") - 1);
+            let first = self.orc(&rollback);
+            // The new place had files of its own, which may be a copy.
+            if first.code != 0 {
+                self.follow(first.says("to roll back anyway"), "to roll back anyway,");
+                self.orc(&rollback).ok();
+            }
             self.deploy(old).ok();
             self.follow(&self.machine.run("status"), "do not need it,");
         } else {

@@ -237,7 +237,7 @@ impl Scenario {
             !is_interrupted || fault == Fault::LeaderIsKilled && verdict != Verdict::Skipped;
         let replaces_data = [Operation::Restore, Operation::Rollback].contains(&self.operation);
         if must_succeed
-            && (verdict != Verdict::Succeeded || replaces_data && !detail.contains("`db-before`"))
+            && (verdict != Verdict::Succeeded || replaces_data && !detail.contains("db-before`"))
         {
             return Err(format!("the result is {verdict}: {detail}"));
         }
