@@ -69,7 +69,7 @@ impl Space {
         })
     }
 
-    /// Returns the bytes that the trash leaves free beyond those of a nearly full disk.
+    /// Returns the bytes that the trash leaves free above the threshold of a nearly full disk.
     pub(crate) fn trash_margin(self) -> u64 {
         self.threshold(ROOMY_DISK) - self.threshold(FULL_DISK)
     }
@@ -187,7 +187,7 @@ fn add_up(node: &NodeService, data_disks: Vec<DataDisk>) -> Result<DiskUsageRepl
         .into_iter()
         .flatten()
         .flatten()
-        .filter(|own| own.file_name() != TRASH);
+        .filter(|dir| dir.file_name() != TRASH);
     let volumes = Vec::from_iter(volumes.map(|own| {
         (
             own.file_name().to_string_lossy().into_owned(),

@@ -110,7 +110,7 @@ impl State {
             Some(facts) => facts
                 .database
                 .as_ref()
-                .is_some_and(|own| is_inherited(&own.mount)),
+                .is_some_and(|db| is_inherited(&db.mount)),
             // An agent of the previous release does not say.
             None => task.is_alive() && (!task.status.volumes.is_empty() || task.spec.writes_data()),
         };

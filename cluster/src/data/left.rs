@@ -187,7 +187,7 @@ impl History {
         });
     }
 
-    /// Updates the data that services were started without. `moves` are those of the request.
+    /// Updates the data that services were started without. `moves` are the request's.
     pub(crate) fn record_left_data(&mut self, moves: &[DataMove], request: &ApplyStack) {
         self.left_data.retain(|left| {
             let spec = request

@@ -277,15 +277,14 @@ impl<'a> Storage<'a> {
                 continue;
             };
             // Files can move in the container, unless the image says where it wants them, or nothing tells the program.
-            let has_database =
-                (database.as_ref()).is_some_and(|own| own.target == moved.from.target);
+            let has_database = (database.as_ref()).is_some_and(|db| db.target == moved.from.target);
             let is_untold =
                 self.spec.runs_same_program(&new.spec) && new.spec.mount_at(path).is_none();
             let is_fixed = !has_database
                 && (is_untold || self.declares_volume(path) && new.declares_volume(path));
             let is_repeated = database
                 .as_ref()
-                .is_some_and(|own| own.place == moved.from.place);
+                .is_some_and(|db| db.place == moved.from.place);
             if !is_repeated && (is_fixed || !new.reaches(&moved.from.place)) {
                 moves.push(moved);
             }

@@ -43,7 +43,7 @@ impl ServiceSpec {
     /// Checks that a number of replicas can share the service's files.
     ///
     /// # Errors
-    /// They are those of a database, which a second server would corrupt.
+    /// They belong to a database, which a second server would corrupt.
     pub(super) fn check_writers(&self, service: &str, containers: u32) -> Result<(), Refusal> {
         if containers <= 1 || self.shared_database_mount().is_none() {
             return Ok(());

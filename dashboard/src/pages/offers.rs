@@ -104,7 +104,7 @@ impl View<'_> {
             stack
                 .services
                 .values()
-                .filter(|own| own.spec.one_off.is_none() && !own.removing)
+                .filter(|db| db.spec.one_off.is_none() && !db.removing)
         };
         html! {
             @if services().any(|service| can_start(stack, service)) { (button("start-stack", "Start", "Starts all stopped containers in the stack, dependencies first.")) }
@@ -135,7 +135,7 @@ impl View<'_> {
         let has_one_server = |view: &cluster::view::TaskView| {
             view.task
                 .database()
-                .is_some_and(|own| spec.replicas_share(&own.mount))
+                .is_some_and(|db| spec.replicas_share(&db.mount))
         };
         let is_single = spec.compose.container_name.is_some()
             || !spec.allows_many_writers() && service.tasks.values().any(has_one_server);

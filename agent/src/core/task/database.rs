@@ -71,7 +71,7 @@ impl LocalTask {
         let (Some(task), Some(origin)) = (&self.task, &self.origin) else {
             return Ok(());
         };
-        let Some(database) = origin.database.as_ref().filter(|own| !own.locks_itself) else {
+        let Some(database) = origin.database.as_ref().filter(|db| !db.locks_itself) else {
             return Ok(());
         };
         let service = context

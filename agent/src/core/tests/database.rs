@@ -44,7 +44,7 @@ fn served(name: &str, target: &str, mut more: Value) -> String {
     let origin = crate::core::Origin::from_labels(&config.labels).unwrap();
     let directory = origin
         .database
-        .map(|own| format!("{}:{}", own.mount, own.inner));
+        .map(|db| format!("{}:{}", db.mount, db.inner));
     let lock = config
         .directory_lock
         .map(|lock| format!(" {}", lock.program));

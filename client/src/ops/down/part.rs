@@ -198,7 +198,7 @@ async fn remove_volumes(names: &[VolumeName], client: &mut Client, output: &dyn 
     Ok(())
 }
 
-/// Waits for those of these volumes that are being removed without their stack.
+/// Waits for the given volumes that are being removed without their stack.
 pub(crate) async fn await_removal(names: &[VolumeName], client: &mut Client) -> Outcome {
     // Such a volume moves to this stack first.
     let mut watch = StackWatch::open(client, &StackName::standalone().0).await?;

@@ -70,7 +70,7 @@ impl State {
             let refuse = |server: &Task, hint: String| {
                 let mount = server
                     .database()
-                    .and_then(|own| server.spec.mount_at(&own.mount));
+                    .and_then(|db| server.spec.mount_at(&db.mount));
                 let files = mount
                     .map(|mount| server.spec.describe_source(mount))
                     .unwrap_or_default();
@@ -89,7 +89,7 @@ impl State {
                 if count > 1
                     && server
                         .database()
-                        .is_some_and(|own| spec.replicas_share(&own.mount))
+                        .is_some_and(|db| spec.replicas_share(&db.mount))
                 {
                     let hint = format!(
                         "run one container; if the application supports more, add `{MANY_WRITERS_LABEL}: \"true\"` to `deploy.labels`"
@@ -110,7 +110,7 @@ impl State {
     fn is_reachable(&self, server: &Task) -> bool {
         let mount = server
             .database()
-            .and_then(|own| server.spec.mount_at(&own.mount));
+            .and_then(|db| server.spec.mount_at(&db.mount));
         self.nodes.len() <= 1
             || mount.is_some_and(|mount| match server.spec.path_kind(mount) {
                 crate::PathKind::Shared => true,
@@ -145,7 +145,7 @@ impl State {
     pub fn stopping_server(&self, key: &ServiceKey) -> Option<String> {
         let spec = self
             .service(key)
-            .map(|own| &own.spec)
+            .map(|service| &service.spec)
             .filter(|spec| spec.writes_data())?;
         let services = self.stacks.get(&key.stack)?.services.iter();
         let mut removed = services.filter(|(name, other)| other.removing && **name != key.service);
@@ -154,10 +154,10 @@ impl State {
             let server = tasks.find(|task| {
                 let files = task
                     .single_server()
-                    .and_then(|own| task.spec.location_of(task.spec.mount_at(&own.mount)?));
+                    .and_then(|db| task.spec.location_of(task.spec.mount_at(&db.mount)?));
                 let mine = Templates::of_slot(key, spec, task.slot).spec();
                 let is_shared = files
-                    .is_some_and(|files| mine.written_locations().any(|own| own.meets(&files)));
+                    .is_some_and(|files| mine.written_locations().any(|place| place.meets(&files)));
                 is_shared && may_run(task) && self.is_up(task.node)
             });
             Some(server?.container_name())
@@ -172,7 +172,7 @@ fn serves(task: &Task) -> bool {
         .data
         .as_ref()
         .is_some_and(|facts| facts.is_refused);
-    task.single_server().is_some_and(|own| !own.locks_itself) && may_run(task) && !is_refused
+    task.single_server().is_some_and(|db| !db.locks_itself) && may_run(task) && !is_refused
 }
 
 impl ServiceSpec {
@@ -193,7 +193,7 @@ impl ServiceSpec {
                 && (own.command.is_some() || own.entrypoint.is_some()))
             && own.environment.get(PGDATA) == other.environment.get(PGDATA)
             && !self.allows_many_writers()
-            && files(self).is_some_and(|own| Some(own) == files(&server.spec))
+            && files(self).is_some_and(|place| Some(place) == files(&server.spec))
     }
 }
 
