@@ -50,6 +50,7 @@ pub(crate) fn helper_main(program: &OsStr, rest: &[OsString]) -> Option<ExitCode
     if outlives_its_caller(rest) {
         host_ops::process::close_inherited();
         host_ops::process::reset_priority();
+        host_ops::process::reset_limits();
     }
     host_ops::names::use_own_resolver();
     let words = || rest[1..].to_vec();
