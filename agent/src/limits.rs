@@ -155,8 +155,6 @@ pub const SHORTEST_SECRET_BYTES: usize = 4;
 /// How many characters of a failed command an error repeats.
 pub const COMMAND_CHARS: usize = 60;
 
-/// How many sources of an image are checked for changes even if a busy host has no time left.
-pub const NEWER_FILES_AT_LEAST: usize = 100;
 /// Milliseconds for which a shutdown waits for the networks of containers that were just adopted.
 pub(crate) const SHUTDOWN_NETWORK_MS: u64 = 10_000;
 /// Refused sessions after which a node believes that it was removed. A manager may not have heard of a new node yet.
@@ -308,7 +306,7 @@ pub(crate) const FORWARDING_LOSS_REPORT: Duration = Duration::from_secs(60);
 pub(crate) const FORWARDING_IDLE: Duration = Duration::from_secs(60);
 /// How long the report of a container's exit waits for its last lines to reach a working collector.
 pub(crate) const FORWARDING_FLUSH: Duration = Duration::from_secs(1);
-/// How long an engine tries to forward the log of a removed container.
+/// How long an engine tries to forward the log of a removed container without progress.
 pub(crate) const FORWARDING_AFTER_REMOVAL: Duration = Duration::from_secs(600);
 /// The removed containers whose logs can wait for a collector.
 pub(crate) const FORWARDING_REMOVED_CONTAINERS: usize = 256;

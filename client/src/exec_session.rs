@@ -113,7 +113,7 @@ impl Session {
         }
         // If signals are not forwarded, Ctrl-C ends this program.
         let signals = if signals {
-            Some(Signals::listen()?)
+            Some(Signals::listen(self.kind)?)
         } else {
             None
         };
@@ -226,27 +226,32 @@ pub fn detach_keys(text: &str) -> Outcome<Vec<u8>> {
         .collect()
 }
 
-/// The signals that are forwarded to a process in a container. SIGHUP is not: it ends this program. The engine then stops
-/// the container of `orc run`, and kills the command of `orc exec`.
+/// The signals that are forwarded to the main process of a container. As in Docker, they end the client of a command
+/// instead, and the command continues.
 struct Signals {
     window: Signal,
     interrupt: Signal,
     terminate: Signal,
     quit: Signal,
+    /// A command keeps the inherited handling, so that `nohup` works.
+    hangup: Option<Signal>,
 }
 
 impl Signals {
-    fn listen() -> Outcome<Self> {
+    fn listen(session: Kind) -> Outcome<Self> {
         let listen = |kind| signal(kind).doing(|| "cannot listen for signals".to_owned());
         Ok(Self {
             window: listen(SignalKind::window_change())?,
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
             quit: listen(SignalKind::quit())?,
+            hangup: (session == Kind::Attach)
+                .then(|| listen(SignalKind::hangup()))
+                .transpose()?,
         })
     }
 
-    /// Forwards signals, and changes of the terminal size. Returns when the user has pressed Ctrl-C [`INTERRUPTS`] times.
+    /// Forwards signals, and changes of the terminal size. Returns when a signal ends this program.
     async fn forward(
         mut self,
         console: &impl Console,
@@ -267,20 +272,18 @@ impl Signals {
                 _ = self.interrupt.recv() => SignalKind::interrupt(),
                 _ = self.terminate.recv() => SignalKind::terminate(),
                 _ = self.quit.recv() => SignalKind::quit(),
+                Some(()) = async { self.hangup.as_mut()?.recv().await } => SignalKind::hangup(),
             };
             interrupts += u32::from(number == SignalKind::interrupt());
             if interrupts == INTERRUPTS {
                 return Failure::Exit(INTERRUPTED);
             }
             let number = number.as_raw_value();
-            match kind {
-                // A separate request does not wait behind input that the process may never read. It fails if the process has exited.
-                Kind::Attach => drop(client.signal(&start.task, number).await),
-                Kind::Exec => {
-                    let number = u32::try_from(number).unwrap_or_default();
-                    send(to, exec_input::Kind::Signal(number)).await;
-                }
+            if kind == Kind::Exec {
+                return Failure::Exit(u8::try_from(128 + number).unwrap_or(INTERRUPTED));
             }
+            // A separate request does not wait behind input that the process may never read. It fails if the process has exited.
+            drop(client.signal(&start.task, number).await);
         }
     }
 }

@@ -42,8 +42,6 @@ pub(crate) const CLUSTER_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) const BUILDS: usize = 16;
 /// Longer lines in the output of a build are split.
 pub(crate) const BUILD_LINE_BYTES: usize = 64 << 10;
-/// Time that `orc up` spends to find sources that are newer than their image.
-pub(crate) const NEWER_FILES_PATIENCE: Duration = Duration::from_millis(40);
 /// Images that are pulled or pushed at the same time.
 pub(crate) const TRANSFERS: usize = 4;
 /// Milliseconds after its stop signal at which `up` explains why an old container may still run.

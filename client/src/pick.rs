@@ -331,7 +331,7 @@ fn unknown(stack: &Stack, view: Option<&StackView>, name: &str) -> Failure {
         .chain(existing)
         .map(String::as_str)
         .collect();
-    let failure = Failure::new(format!("stack `{}` has no service `{name}`", stack.name));
+    let failure = Failure::new(format!("no such service: {name}"));
     if known.is_empty() {
         return failure.hint("this stack is not running; `orc ls -a` lists all stacks");
     }

@@ -64,7 +64,7 @@ fn names_of_the_file_and_of_existing_services_are_accepted() {
     check(
         &["wbe"],
         Err((
-            "stack `shop` has no service `wbe`",
+            "no such service: wbe",
             "defined services are `db`, `old`, `web`; did you mean `web`?",
         )),
     );

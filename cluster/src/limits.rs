@@ -123,8 +123,8 @@ pub const KEPT_REVISIONS: usize = 3;
 pub const REBUILD_AFTER_MS: u64 = 3_000;
 /// Milliseconds that nodes get to join again after the managers have moved. Then their tasks are replaced.
 pub const REJOIN_MS: u64 = 10 * 60 * 1_000;
-/// Processes and threads of a container whose service sets no limit.
-pub const DEFAULT_PIDS: i64 = 4_096;
+/// The processes and threads of a confined container, unless a grant allows more.
+pub const CONFINED_PIDS: i64 = 4_096;
 /// The volumes and containers that a node can report as its largest, or as killed for lack of memory.
 pub(crate) const REPORTED_USERS: usize = 50;
 /// Milliseconds for which an out-of-memory kill is a problem.

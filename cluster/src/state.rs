@@ -328,6 +328,24 @@ impl State {
                 .is_some_and(|found| !self.is_as_declared(found))
     }
 
+    /// Returns whether a task keeps its container while a network is recreated, instead of being replaced.
+    #[must_use]
+    pub fn reconnects(&self, task: &Task) -> bool {
+        let service = self.service(&task.service);
+        service.is_some_and(|service| service.is_current(task))
+            && task.spec.one_off.is_none()
+            && task.has_run()
+            && (task.gate == crate::Gate::Held || task.is_at_rest())
+            && self.is_up(task.node)
+    }
+
+    /// Returns whether a network can be recreated now: only stopped containers are in it, which get new addresses then.
+    #[must_use]
+    pub fn is_vacant(&self, network: &NetworkName) -> bool {
+        let mut tasks = self.tasks_in(network);
+        tasks.all(|task| task.is_at_rest() && self.reconnects(task))
+    }
+
     /// Returns the services that lack a task for at least one slot.
     pub fn services_short_of_tasks(&self) -> impl Iterator<Item = &ServiceKey> {
         self.lookup.lacking_tasks()

@@ -22,6 +22,7 @@ impl ClusterVersion {
     pub(crate) const V0_3: Self = Self(0, 3);
     pub(crate) const V0_4: Self = Self(0, 4);
     pub(crate) const V0_5: Self = Self(0, 5);
+    pub(crate) const V0_6: Self = Self(0, 6);
     /// The oldest release that this program works with.
     pub const PREVIOUS: Self = Self(0, 5);
     /// The version of this program.
@@ -135,7 +136,7 @@ impl State {
     #[must_use]
     pub fn has_trash(&self, node: crate::NodeId) -> bool {
         let is_full = self.stores.get(&node).is_some_and(|store| store.is_full);
-        !self.predates(ClusterVersion(0, 6)) && !is_full
+        !self.predates(ClusterVersion::V0_6) && !is_full
     }
 
     /// Returns the version that all nodes support, if the cluster has not reached it. Nodes that are down count, because

@@ -154,8 +154,9 @@ pub use project::graph::{Cycle, DependencyGraph};
 pub use project::signal::signal_number;
 pub use project::*;
 pub use read::discover::{NAME_HINT, default_files, is_project_name};
-pub use read::files::{Files, MemoryFiles};
+pub use read::files::{FileAccess, Files, MemoryFiles};
 pub use request::{LoadRequest, Loaded, Unset, Variable};
 pub use support::{
     Requirement, Support, Target, attributes, check_support, support, support_markdown,
 };
+pub use yaml::print::print as to_yaml;

@@ -285,6 +285,7 @@ fn build_project(
     finish::finish(tree, &PROJECT);
     let mut project = typed(loader, tree)?;
     project.relative_sources = std::mem::take(&mut loader.relative_sources);
+    project.has_underscore_names = loaded.is_enabled("COMPOSE_COMPATIBILITY");
     loaded.disabled = disabled;
     if !loader.request.no_consistency {
         consistency::check(
@@ -310,6 +311,7 @@ fn build_project(
     );
     (project.services).retain(|name, _| !unrelated.contains(name));
     loaded.unstartable = consistency::addresses::check(&project, tree);
+    (loaded.unstartable).extend(consistency::shared_container_names(&project, tree));
     if !loader.request.all_resources {
         select::remove_unused(&mut project);
     }

@@ -133,6 +133,30 @@ impl Loaded {
         Some(self.unselected.as_ref().unwrap_or(selected))
     }
 
+    /// Like [`Project::image_name`], but also works for files that were not interpolated.
+    #[must_use]
+    pub fn image_name(&self, service: &str) -> String {
+        let untyped = || self.document.as_ref()?["name"].as_str();
+        let name = self.project.as_ref().map(|project| &*project.name);
+        let project = Project {
+            name: name.or_else(untyped).unwrap_or_default().to_owned(),
+            has_underscore_names: self.is_enabled("COMPOSE_COMPATIBILITY"),
+            ..Project::default()
+        };
+        project.image_name(service)
+    }
+
+    /// Returns whether a variable such as `COMPOSE_IGNORE_ORPHANS` is set to a true value.
+    #[must_use]
+    pub fn is_enabled(&self, variable: &str) -> bool {
+        let value = self.environment.get(variable);
+        let value = value.map(|value| value.trim().to_ascii_lowercase());
+        matches!(
+            value.as_deref(),
+            Some("1" | "t" | "true" | "y" | "yes" | "on")
+        )
+    }
+
     /// Returns the value of the variable that a secret names in `environment`. An included file has its own variables.
     #[must_use]
     pub fn secret_variable(&self, key: &str) -> Option<&String> {

@@ -89,7 +89,7 @@ impl Names {
     }
 
     fn add_data(&mut self, state: &State, key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) {
-        let anonymous = state.anonymous_volumes(key, None);
+        let anonymous = state.attached_volumes(key, None);
         let anonymous = anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
         let is_database = state.hands_over_database(key, spec);
         for place in places(&first_spec(key, spec)).chain(anonymous) {

@@ -296,6 +296,7 @@ impl Node {
             uid: None,
             gid: None,
             mode: 0o400,
+            path: None,
         });
         let apply_stack_json = to_json(&ApplyStack::new(spec));
         let request = ApplyStackRequest {

@@ -287,6 +287,7 @@ async fn secrets_are_stored_outside_the_log() {
             uid: None,
             gid: None,
             mode: 0o400,
+            path: None,
         };
         web.files.push(missing);
         let status = engine

@@ -11,9 +11,9 @@ use client::cluster::{ContainerState, Exit, RunAction, StopOptions, TaskId};
 
 use self::exit::ContainerExit;
 use self::interrupts::Interrupts;
-use crate::output::Output;
 use crate::output::log::{LogPrinter, LogStyle};
 use crate::output::progress::{Plain, Renderer};
+use crate::output::{Output, raw};
 use client::Client;
 use client::convergence::{Convergence, Goal};
 use client::failure::{Failure, Outcome};
@@ -86,7 +86,7 @@ pub(crate) async fn attach(
         )
         .with_separate_streams(),
         block: Some(output.progress()).filter(|renderer| renderer.interval().is_some()),
-        renderer: output.unless_reported(Box::new(Plain::new(options.style.color))),
+        renderer: output.unless_reported(Box::new(Plain::new(options.style.color, raw::status))),
         reported: BTreeMap::new(),
         exits: BTreeMap::new(),
         done: BTreeSet::new(),

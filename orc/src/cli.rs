@@ -10,7 +10,7 @@ use crate::command::{
     access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
     df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
     image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
-    node, notify, pause, port, ps, publish, pull, push, rollback, route, run, scale, secret,
+    node, notify, pause, port, prune, ps, publish, pull, push, rollback, route, run, scale, secret,
     server, stats, status, top, trash, trust, ui, unshare, up, version, volume, volumes, wait,
     watch, why,
 };
@@ -20,7 +20,7 @@ use crate::help;
 use crate::lazy::Lazy;
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 17] = [
+const ASK_FIRST: [&str; 18] = [
     "backup restore",
     "backup rm",
     "backup target rm",
@@ -31,6 +31,7 @@ const ASK_FIRST: [&str; 17] = [
     "leave",
     "network prune",
     "node rm",
+    "prune",
     "publish",
     "rm",
     "rollback",
@@ -201,6 +202,8 @@ pub(crate) enum Command {
     Top(Lazy<top::Args>),
     /// Show the disk usage of each node
     Df(Lazy<df::Args>),
+    /// Remove unused containers, networks, images and the build cache
+    Prune(Lazy<prune::Args>),
     /// Check whether the host can run containers
     Doctor(Lazy<doctor::Args>),
     /// List the stack's volumes

@@ -197,6 +197,7 @@ fn each_command_that_destroys_something_shows_yes_in_its_short_help() {
         "import docker",
         "trash restore",
         "volume import",
+        "volume restore",
         "volume rm",
     ];
     for leaf in leaves() {

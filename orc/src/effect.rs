@@ -110,8 +110,9 @@ describe! {
     Command {
         [Up, Create, Down, Scale, Stop, Kill, Rm] => Manual;
         [Start, Restart, Pause, Unpause, Build, Pull, Rebalance, Rollback, Watch, Publish] => Plans;
-        [Attach, Bundle, Commit, Cp, Exec, Forward, Join, Leave, Push, Run, Ui] => Changes;
-        [Export, Login, Logout, Unshare] => Local;
+        [Commit, Cp, Export, Push] => Plans;
+        [Attach, Bundle, Exec, Forward, Join, Leave, Prune, Run, Ui] => Changes;
+        [Login, Logout, Unshare] => Local;
         [Audit, Completion, Config, Diff, Events, Graph, History, Images, Logs, Ls, Man, Plan, Port, Ps] => Reads;
         [Df, Doctor, Inspect, Stats, Status, Top, Version, Volumes, Wait, Why] => Reads;
         groups: Access(access::Command), Backup(backup::Command), Job(job::Command),
@@ -214,7 +215,7 @@ describe! {
         flattened: Data(volume::data::Command);
     }
     volume::data::Command {
-        [Forget, Import, Move] => Changes;
+        [Forget, Import, Move, Restore] => Changes;
         [Export] => Local;
     }
 }

@@ -120,7 +120,7 @@ pub(crate) struct Global {
         allow_negative_numbers = true
     )]
     pub(crate) parallel: Option<i64>,
-    /// Name new containers with underscores, as Compose V1 did
+    /// Name new containers and built images with underscores, as Compose V1 did
     #[arg(long, global = true, hide_short_help = true, hide_long_help = true, env = "COMPOSE_COMPATIBILITY", hide_env = true, value_parser = FalseyValueParser::new())]
     pub(crate) compatibility: bool,
     /// Accepted for compatibility; has no effect

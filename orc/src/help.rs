@@ -42,7 +42,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
         "Images, volumes and networks",
         &[
             "build", "pull", "push", "login", "logout", "images", "volumes", "image", "volume",
-            "trash", "network", "route", "df", "commit", "export",
+            "trash", "network", "route", "df", "prune", "commit", "export",
         ],
     ),
     (

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use client::Client;
+use client::cluster::view::StackView;
 use client::project::files::DiskFiles;
 use client::project::variable;
 use compose_spec::{Code, LoadRequest};
@@ -68,23 +70,62 @@ pub(crate) async fn stack_name(global: &Global) -> Option<String> {
     Some(stack.await.ok()?.name)
 }
 
-/// Fails with the names of the existing stacks if nothing selects one. The loader would advise creating a Compose file.
-async fn require_file_or_name(global: &Global) -> Outcome {
+/// Returns the stack that a command refers to, or `None` outside a project.
+pub(crate) async fn optional_stack(global: &Global, output: &Output) -> Outcome<Option<Stack>> {
+    match missing_file(global)? {
+        Some(_) => Ok(None),
+        None => existing_stack(global, output).await.map(Some),
+    }
+}
+
+/// Returns one stack, or all for `None`, with their containers.
+pub(crate) async fn views(
+    stack: Option<&Stack>,
+    client: &mut Client,
+) -> Outcome<Vec<(Stack, Option<StackView>)>> {
+    if let Some(stack) = stack {
+        return Ok(vec![(stack.clone(), client.project(&stack.name).await?)]);
+    }
+    let with_name = |view: StackView| {
+        let name = view.name.0.clone();
+        (
+            Stack {
+                name,
+                ..Stack::default()
+            },
+            Some(view),
+        )
+    };
+    Ok(client
+        .projects()
+        .await?
+        .into_iter()
+        .map(with_name)
+        .collect())
+}
+
+/// Returns the loader's error if neither a file nor a name selects a stack.
+fn missing_file(global: &Global) -> Outcome<Option<String>> {
     let has_name = global.project_name.is_some() || variable("COMPOSE_PROJECT_NAME").is_some();
     if has_name || !global.files.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     let request = request_without_env_files(global, &[])?;
     let files = DiskFiles::new(&request);
     let directory = (request.project_directory.as_ref()).unwrap_or(&request.working_dir);
     if compose_spec::default_files(directory, &files).is_some() {
-        return Ok(());
+        return Ok(None);
     }
     // `COMPOSE_FILE`, which `.env` can set too, may name files elsewhere.
     let loaded = compose_spec::load(&request, &files);
     let error = loaded.diagnostics.iter().find(|found| found.is_error());
-    let Some(error) = error.filter(|error| loaded.files.is_empty() && error.code == Code::Request)
-    else {
+    let error = error.filter(|error| loaded.files.is_empty() && error.code == Code::Request);
+    Ok(error.map(|error| error.message.clone()))
+}
+
+/// Fails with the names of the existing stacks if nothing selects one. The loader would advise creating a Compose file.
+async fn require_file_or_name(global: &Global) -> Outcome {
+    let Some(message) = missing_file(global)? else {
         return Ok(());
     };
     if !global.has_engine()? {
@@ -102,7 +143,7 @@ async fn require_file_or_name(global: &Global) -> Outcome {
         names.truncate(limits::HINT_STACKS);
         names.push("and more in `orc ls`".to_owned());
     }
-    Err(Failure::new(error.message.clone()).hint(format!(
+    Err(Failure::new(message).hint(format!(
         "select a stack with `-p NAME`, or a file with `-f`; the stacks are {}",
         names.join(", ")
     )))

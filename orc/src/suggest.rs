@@ -40,7 +40,7 @@ const GUESSES: &[(&[&str], &str)] = &[
     (&["daemon"], "engine"),
     (&["engine start"], "the engine starts automatically when needed; `orc engine install` starts it at boot"),
     (&["system"], "df"),
-    (&["prune", "clean", "system prune"], "use `orc image prune`, `orc volume prune` or `orc network prune`"),
+    (&["clean", "system prune"], "prune"),
     (&["builder", "buildx"], "image prune --cache"),
     (&["rmi"], "image rm"),
     (&["tail"], "logs -f"),

@@ -4,8 +4,19 @@ use std::time::Duration;
 
 /// Maximum length of a container id, in bytes. Ids are part of socket paths, which are limited to 108 bytes.
 pub const ID_BYTES: usize = 64;
-/// Default limit for the processes and threads of a container.
-pub const DEFAULT_PIDS: i64 = 4096;
+/// The default limit for the processes and threads of a container, in percent of the host's. systemd gives a service the
+/// same share.
+pub const DEFAULT_PIDS_PERCENT: i64 = 15;
+/// The lowest such default.
+pub const LEAST_DEFAULT_PIDS: i64 = 4096;
+/// Milliseconds after a start in which a stop signal is repeated once the program has a handler for it.
+pub const EARLY_SIGNAL_MS: u64 = 10_000;
+/// Milliseconds between two searches for that handler.
+pub const EARLY_SIGNAL_CHECK_MS: u64 = 20;
+/// The bytes that a log with `mode: blocking` keeps beyond its size limit, until the container must wait for the collector.
+pub const UNSENT_LOG_BYTES: u64 = 1 << 30;
+/// Milliseconds between two checks whether that container can continue.
+pub const BLOCKED_LOG_CHECK_MS: u64 = 200;
 /// Default OOM score, which makes the kernel kill containers before programs of the host.
 pub const DEFAULT_OOM_SCORE_ADJ: i32 = 100;
 /// The lowest CPU weight that the kernel accepts.

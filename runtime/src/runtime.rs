@@ -362,6 +362,14 @@ impl Runtime {
         self.inner.directories(id).logs()
     }
 
+    /// Keeps the rotation of a log from removing the records after those that a file names.
+    ///
+    /// # Errors
+    /// The log's directory cannot be written.
+    pub fn keep_unsent_log(&self, id: &str, cursor: &std::path::Path) -> std::io::Result<()> {
+        crate::log::keep_unsent(&self.log_directory(id), cursor)
+    }
+
     /// Returns the configuration of a container, without the content of injected files.
     pub async fn config(&self, id: &str) -> Result<Option<ContainerConfig>> {
         let directories = self.inner.directories(id);

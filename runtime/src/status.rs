@@ -77,6 +77,8 @@ pub struct LogQuery {
     pub after_seq: Option<u64>,
     /// Also returns new lines until the container is removed.
     pub follow: bool,
+    /// Adds a line that says how many are missing, wherever the numbers have a gap.
+    pub marks_gaps: bool,
 }
 
 /// A line of output without its line feed, or a part of a long line.

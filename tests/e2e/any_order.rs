@@ -93,7 +93,7 @@ fn new_containers_come_from_the_file() {
     assert_eq!(running("web").ok(), "2");
     release(3);
     let four = "db:running db:running web:running web:running";
-    check(&machine, "scale db=2; scale web=2", four);
+    check(&machine, "scale db=2 web=2", four);
     assert_eq!(running("web-2").ok(), "3");
     release(4);
     let piped = format!("cat compose.yaml | {} -f - scale web=1", machine.orc_path());
@@ -134,7 +134,8 @@ fn commands_without_names_leave_orphans_and_disabled_profiles_alone() {
         "app:running old:exited tool:exited",
     );
     check(&machine, "start tool; rm -sf", "old:exited tool:running");
-    check(&machine, "up -d; down -v", "tool:running");
+    check(&machine, "up -d; down -v", "old:exited tool:running");
+    check(&machine, "down --remove-orphans", "tool:running");
     machine
         .run("volume ls")
         .says("work_two")
@@ -150,16 +151,10 @@ fn commands_without_names_leave_orphans_and_disabled_profiles_alone() {
         "--profile extra down; down -v; up -d tool",
         "tool:running",
     );
-    for path in ["/named/f", "/anonymous/f"] {
-        assert_eq!(
-            machine.run(&format!("exec -T tool demo cat {path}")).ok(),
-            "kept"
-        );
-    }
+    assert_eq!(machine.run("exec -T tool demo cat /named/f").ok(), "kept");
     machine.run("--profile extra down -v").ok();
-    eventually("no volume is left", || {
-        machine.run("volume ls -q").ok().is_empty()
-    });
+    let left = machine.run("volume ls -q");
+    assert_eq!(left.ok().lines().count(), 1, "the first anonymous volume");
     machine.leaves_nothing();
 }
 

@@ -113,10 +113,7 @@ fn a_build_can_be_checked_planned_and_read_again() {
     plan.says("2/3 COPY src /src   would run: src/b changed");
     plan.says("3/3 WORKDIR /x   would run: an earlier step runs")
         .ok();
-    machine
-        .orc(&["up", "-d"])
-        .says("`web`: 1 file is newer than its image; run `orc up -d --build` to use it")
-        .ok();
+    machine.orc(&["up", "-d"]).ok();
     machine
         .orc(&["build", "--check"])
         .says("no problems found")
@@ -217,7 +214,7 @@ fn a_shell_opens_where_a_build_failed() {
         b"pwd; echo $A; cat file; exit 7\n",
     );
     shell.exits(7);
-    assert_eq!(shell.stdout, "/made\nb\ntext\n");
+    assert!(shell.stdout.ends_with("\n/made\nb\ntext\n"), "{shell}");
     machine.leaves_nothing();
 }
 

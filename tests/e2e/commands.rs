@@ -76,7 +76,7 @@ fn listings_have_tables_and_json() {
     machine
         .orc(&["ps", "nobody"])
         .exits(1)
-        .says("has no service `nobody`")
+        .says("no such service: nobody")
         .says("`counts`, `says`, `web`");
     machine.leaves_nothing();
 }
@@ -489,10 +489,10 @@ fn jsonl_has_the_same_shape_for_all_commands() {
 #[test]
 fn without_a_compose_file_the_error_names_the_stacks() {
     let machine = Machine::new("no-file");
-    machine.run("ps").exits(1).says("create a `compose.yaml`");
+    machine.run("stop").exits(1).says("create a `compose.yaml`");
     machine.file("shop/compose.yaml", STACK);
     machine.run("-f shop/compose.yaml up -d web").ok();
-    for command in ["ps", "history", "stop"] {
+    for command in ["ps web", "history", "stop"] {
         machine
             .run(command)
             .exits(1)

@@ -8,7 +8,7 @@ services:
   web:
     image: orc/demo
     command: [demo, sleep]
-    restart: always
+    deploy: {restart_policy: {condition: any}}
     tmpfs: [/state]
     post_start: [{command: [demo, write, /state/ok, 'yes']}]
     healthcheck: {test: [CMD, demo, cat, /state/ok], interval: 200ms, retries: 2}
@@ -16,12 +16,13 @@ services:
     image: orc/demo
     command: [demo, sleep]
     restart: always
-    x-on-unhealthy: none
-    healthcheck: {test: [CMD, demo, cat, /nothing], interval: 200ms, retries: 1}
+    tmpfs: [/state]
+    post_start: [{command: [demo, write, /state/ok, 'yes']}]
+    healthcheck: {test: [CMD, demo, cat, /state/ok], interval: 200ms, retries: 2}
   never:
     image: orc/demo
     command: [demo, serve]
-    restart: always
+    deploy: {restart_policy: {condition: any}}
     ports: ['8080:80']
     healthcheck: {test: [CMD, curl, 'http://localhost/'], interval: 200ms, retries: 1}
   strict:
@@ -39,13 +40,15 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
     machine.compose(UNHEALTHY);
     machine.orc(&["up", "-d"]).ok();
     let never = machine.container("never")["Pid"].clone();
-    eventually("web is healthy", || {
-        machine.container("web")["Health"] == "healthy"
-    });
     let before = machine.container("web");
-    machine
-        .orc(&["exec", "web", "demo", "rm", "/state/ok"])
-        .ok();
+    for service in ["left", "web"] {
+        eventually("it is healthy", || {
+            machine.container(service)["Health"] == "healthy"
+        });
+        machine
+            .orc(&["exec", service, "demo", "rm", "/state/ok"])
+            .ok();
+    }
     let after = eventually_some(
         "it was restarted in place, and its hook made it healthy again",
         || {
@@ -69,7 +72,10 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
         let left = machine.container("left");
         (left["Health"] == "unhealthy").then_some(left)
     });
-    assert_eq!(left["State"], "running");
+    assert_eq!(
+        (&left["State"], &left["Restarts"]),
+        (&"running".into(), &0.into())
+    );
     eventually(
         "`x-on-unhealthy: restart` also applies before the first success",
         || machine.container("strict")["Restarts"].as_u64() > Some(1),

@@ -3,7 +3,7 @@
 
 use std::process::Stdio;
 
-use crate::support::{Machine, Outcome, eventually, eventually_some};
+use crate::support::{Machine, eventually, eventually_some};
 
 const STACK: &str = "
 services:
@@ -386,11 +386,13 @@ fn attach_joins_a_running_process() {
     let mut stdin = attached.stdin.take().expect("a pipe");
     std::io::Write::write_all(&mut stdin, b"to and fro\n").expect("it reads");
     drop(stdin);
-    let output = Outcome::new(
-        "orc attach asks".to_owned(),
-        &attached.wait_with_output().expect("it exits"),
-    );
-    assert_eq!(output.ok(), "to and fro");
+    let mut line = String::new();
+    let mut output = std::io::BufReader::new(attached.stdout.take().expect("a pipe"));
+    std::io::BufRead::read_line(&mut output, &mut line).expect("it answers");
+    assert_eq!(line, "to and fro\n");
+    attached.kill().expect("it stays attached");
+    attached.wait().expect("it exits");
+    assert_eq!(state(&machine, "asks"), "running");
     eventually("it has exited", || state(&machine, "ends") == "exited");
     machine
         .orc(&["attach", "ends"])
@@ -421,7 +423,7 @@ fn inspect_describes_containers_as_docker_does() {
     let all: serde_json::Value = serde_json::from_str(machine.run("inspect").ok()).expect("JSON");
     assert_eq!(all.as_array().map(Vec::len), Some(3));
     let partly = machine.orc(&["inspect", "-f", format, "wbe", "web"]);
-    partly.exits(1).says(&expect).says("`wbe`");
+    partly.exits(1).says(&expect).says("no such service: wbe");
     machine.shell("mv compose.yaml other.yaml").ok();
     assert_eq!(machine.orc(&["inspect", "-f", format, name]).ok(), expect);
     machine.shell("mv other.yaml compose.yaml").ok();

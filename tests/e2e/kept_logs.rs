@@ -150,7 +150,7 @@ fn a_revision_has_its_own_containers_and_its_part_of_the_unchanged_ones() {
         ("--revision r9", "it has r1 to r3"),
         ("--grep a(b", "unclosed group at character 2"),
         ("--grep a(b -C 1", "unclosed group at character 2"),
-        ("--all bd", "has no service `bd`"),
+        ("--all bd", "no such service: bd"),
     ] {
         machine.run(&format!("logs {flags}")).exits(1).says(expect);
     }

@@ -416,6 +416,7 @@ volumes: {data: }",
         (&["down", "-v"], "no further volumes are deleted"),
     ] {
         machine.run("up -d --wait").ok();
+        let volumes = machine.run("volume ls -q");
         let mut command = machine.orc_command(args);
         let child = command.stderr(Stdio::piped()).spawn().expect("orc starts");
         eventually("the gentle one has stopped", || {
@@ -427,7 +428,7 @@ volumes: {data: }",
         let output = child.wait_with_output().expect("it exits");
         Outcome::new(args.join(" "), &output).exits(130).says(text);
         machine.run("down -t 0").ok();
-        assert_eq!(machine.run("volume ls -q").ok().lines().count(), 2);
+        assert_eq!(machine.run("volume ls -q").ok(), volumes.ok());
     }
     machine.leaves_nothing();
 }

@@ -316,3 +316,37 @@ fn a_collector_in_the_stack_gets_the_final_lines_of_a_quiet_service() {
     machine.shell("cat out/received").says("goodbye");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_blocking_log_keeps_its_lines_for_a_late_collector_and_another_one_marks_its_gap() {
+    let machine = Machine::new("blocking-log");
+    let service = |mode: &str| {
+        format!(
+            "{{build: box, stop_signal: KILL, command: [sh, -c, 'i=0; while [ $$i -lt 2000 ]; do i=$$((i+1)); echo {mode}:$$i.; done; sleep 999'], \
+             logging: {{driver: syslog, options: {{syslog-address: 'tcp://127.0.0.1:1514', mode: {mode}, max-size: 4k, max-file: '2'}}}}}}"
+        )
+    };
+    let (keeps, drops) = (service("blocking"), service("non-blocking"));
+    machine
+        .with_box()
+        .compose(&format!("services: {{keeps: {keeps}, drops: {drops}}}"));
+    machine.run("up -d").ok();
+    eventually("both have printed everything", || {
+        machine
+            .run("logs --tail 1")
+            .stdout
+            .matches(":2000.")
+            .count()
+            == 2
+    });
+    machine
+        .run("logs drops")
+        .says("lines are missing here")
+        .ok();
+    machine.run("logs keeps").never_says("missing").ok();
+    let count = collector(machine.listen("127.0.0.1:1514"), |stream, received| {
+        read_until_idle(stream, Duration::from_secs(60), received);
+    });
+    eventually("all lines arrive", || count(" blocking:") >= 2000);
+    machine.leaves_nothing();
+}

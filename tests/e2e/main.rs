@@ -32,6 +32,7 @@ mod files;
 mod firewalls;
 mod forward;
 mod git;
+mod habits;
 mod health;
 mod hello;
 mod history;

@@ -134,8 +134,8 @@ services:
     assert_ne!(machine.orc(&["up", "-d"]).code, 0);
     let why = machine.orc(&["why", "waits"]);
     why.exits(0)
-        .says("waits-1 is waiting for its dependencies")
-        .says("waiting for `talks` to complete (it exited with code 2)");
+        .says("waits is waiting for its dependencies")
+        .says("`talks` has exited with code 2");
     why.says("talks-1 has exited")
         .says("exited with code 2")
         .says("     | ")
@@ -266,6 +266,6 @@ services: {web: {image: orc/demo, command: demo sleep, labels: {hosts: 'a,b=c'}}
     machine
         .run("events wbe")
         .exits(1)
-        .says("has no service `wbe`");
+        .says("no such service: wbe");
     machine.leaves_nothing();
 }

@@ -161,11 +161,6 @@ fn renew_anon_volumes_recreates_anonymous_volumes() {
     machine.orc(&["up", "-d", "-V"]).ok();
     machine
         .orc(&["exec", "web", "demo", "cat", "/kept/text"])
-        .exits(0)
-        .says("still here");
-    machine.orc(&["up", "-d", "--force-recreate", "-V"]).ok();
-    machine
-        .orc(&["exec", "web", "demo", "cat", "/kept/text"])
         .exits(1)
         .never_says("still here");
     machine

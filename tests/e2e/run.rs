@@ -48,12 +48,6 @@ fn one_offs(machine: &Machine) -> Vec<serde_json::Value> {
     machine.ps().into_iter().filter(is_one_off).collect()
 }
 
-fn is_running(machine: &Machine) -> bool {
-    one_offs(machine)
-        .iter()
-        .any(|container| container["State"] == "running")
-}
-
 /// Runs `orc` on a terminal with 33 rows and 44 columns.
 fn on_a_terminal(machine: &Machine, line: &str) -> Outcome {
     let orc = machine.orc_path();
@@ -189,7 +183,7 @@ fn run_passes_on_input_and_output() {
 }
 
 #[test]
-fn an_auto_removed_container_is_removed_with_its_exit_or_its_client() {
+fn an_auto_removed_container_is_removed_when_it_exits() {
     let machine = machine("run-rm");
     machine
         .orc(&["run", "--rm", "-d", "web", "demo", "exit", "3"])
@@ -199,28 +193,11 @@ fn an_auto_removed_container_is_removed_with_its_exit_or_its_client() {
         one_offs(&machine).is_empty()
     });
 
-    let mut client = machine.orc_command(&["run", "--rm", "web", "demo", "count", "5"]);
-    let mut client = client.stdout(Stdio::piped()).spawn().expect("orc starts");
-    eventually("it runs", || is_running(&machine));
-    // Here, the reader of the output exits first.
-    drop(client.stdout.take());
-    client.wait().expect("it exits");
-    eventually("its reader has exited", || one_offs(&machine).is_empty());
-
-    let mut client = machine
-        .orc_command(&["run", "--rm", "web", "demo", "sleep"])
-        .spawn()
-        .expect("orc starts");
-    eventually("it runs", || is_running(&machine));
-    let clients = machine.pids_of("run --rm web demo sleep");
-    clients.iter().for_each(|pid| machine.kill(*pid, "KILL"));
-    client.wait().expect("it exits");
-    eventually("its client was killed", || one_offs(&machine).is_empty());
     machine.leaves_nothing();
 }
 
 #[test]
-fn one_offs_are_listed_and_stopped_with_their_service() {
+fn one_offs_are_listed_and_stopped_by_their_name() {
     let machine = machine("run-ps");
     let name = machine
         .orc(&["run", "-d", "web", "demo", "sleep"])
@@ -243,6 +220,8 @@ fn one_offs_are_listed_and_stopped_with_their_service() {
         .says("`store`, `web`")
         .never_says("-run-");
     machine.orc(&["stop", "-t", "1", "web"]).ok();
+    assert_eq!(one_offs(&machine)[0]["State"], "running");
+    machine.orc(&["stop", "-t", "1", &name]).ok();
     assert_eq!(one_offs(&machine)[0]["State"], "exited");
     assert!(
         machine.pids_of("demo store").len() == 1,

@@ -31,7 +31,7 @@ configs: {greeting: {environment: GREETING, name: the-greeting, labels: {of: con
     machine.orc(&["up", "-d"]).ok();
     for (path, content, owner) in [
         ("/etc/pass", "hunter2", "file 0440 1000:1001 "),
-        ("/run/secrets/renamed", "hunter2", "file 0444 0:0 "),
+        ("/run/secrets/renamed", "hunter2", "file 0644 0:0 "),
         ("/etc/greeting", "good day", "file 0400 1002:1003 "),
         ("/greeting", "good day", "file 0444 0:0 "),
     ] {

@@ -280,8 +280,9 @@ fn events_report_signals_stops_and_restarts() {
 }
 
 #[test]
-fn run_stops_its_container_when_its_terminal_closes() {
-    let machine = start_stack("run-hangup");
+fn run_forwards_the_hangup_of_its_terminal() {
+    let machine = Machine::new("run-hangup");
+    machine.compose("services: {web: {image: orc/demo, init: true}}");
     let state = |name: &str| {
         let found = machine
             .ps()

@@ -39,7 +39,7 @@ impl<'a> Watch<'a> {
             process,
             line,
         };
-        watch.says("watching the files", 1);
+        watch.says("Watch enabled", 1);
         watch
     }
 

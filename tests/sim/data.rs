@@ -52,6 +52,13 @@ impl Markers {
         }
         (self.unreported)
             .retain(|path, host| listed(path).is_none_or(|own| own.node != Some(node_of(*host))));
+        // A user has removed the other slots, which then return with new volumes.
+        let slots = state.services().flat_map(|(key, service)| {
+            let slots = service.wanted_slots().filter(|_| !service.removing);
+            slots.map(move |slot| volume_path(&format!("{}.{}.{slot}", key.stack, key.service)))
+        });
+        let slots = Vec::from_iter(slots);
+        self.empty_at.retain(|path, _| slots.contains(&path.into()));
         for volume in state.volumes.values() {
             if let Some(((_, host), node)) = self
                 .last

@@ -23,7 +23,6 @@ mod log;
 mod mask;
 mod mounts;
 mod network;
-mod newer;
 mod origin;
 mod platform;
 mod received;
@@ -33,6 +32,7 @@ mod restricted;
 mod retire;
 mod run;
 mod search;
+mod sources;
 mod split;
 mod ssh;
 mod stage;
@@ -239,7 +239,6 @@ impl Builder {
 impl Build {
     /// Builds the image, reports the result, and cleans up.
     async fn run_to_end(self) {
-        let started = std::time::SystemTime::now();
         let builder = self.builder.clone();
         let running = builder.is_idle.read().await;
         let result = self.finish().await;
@@ -249,7 +248,7 @@ impl Build {
         self.update_cache(result.as_deref().unwrap_or_default(), steps > cached);
         let last = match result {
             Ok(id) => {
-                self.remember_sources(&id, started);
+                self.remember_sources(&id);
                 self.remember_steps(&id);
                 Some((0, id))
             }

@@ -215,6 +215,15 @@ impl Forwarders {
         let cursor = Cursor::at(last.map_err(|error| chain(&error))?);
         let created = self.directory(id).create(&job, cursor).await;
         created.map_err(|error| chain(&error))?;
+        if job
+            .logging
+            .options
+            .get("mode")
+            .is_some_and(|mode| mode == "blocking")
+        {
+            let linked = runtime.keep_unsent_log(id, &self.directory(id).cursor_path());
+            linked.map_err(|error| chain(&error))?;
+        }
         self.spawn(id, job, cursor)
     }
 
@@ -261,7 +270,7 @@ impl Forwarders {
             delivery: Delivery::new(settings, encoder, reporter, directory, progress_sender),
             flush_to: flush_to.subscribe(),
         };
-        let task = host_ops::task::spawn(worker.run(is_removed.subscribe()));
+        let task = host_ops::task::spawn(worker.run(is_removed.subscribe(), progress.clone()));
         let handle = WorkerHandle {
             stack: job.stack,
             is_removed,

@@ -99,9 +99,13 @@ impl JobDirectory {
         last.saturating_sub(self.cursor().oldest())
     }
 
+    pub(super) fn cursor_path(&self) -> PathBuf {
+        self.path.join(CURSOR)
+    }
+
     fn cursor(&self) -> Cursor {
         // If a power failure has damaged the cursor, duplicates are better than missing lines.
-        let text = fs::read_to_string(self.path.join(CURSOR)).unwrap_or_default();
+        let text = fs::read_to_string(self.cursor_path()).unwrap_or_default();
         Cursor::parse(&text).unwrap_or_default()
     }
 
@@ -109,7 +113,7 @@ impl JobDirectory {
     pub(super) fn save(&self, Cursor([stdout, stderr]): Cursor) -> io::Result<()> {
         let mut options = File::options();
         options.write(true).create(true).truncate(false);
-        let file = options.open(self.path.join(CURSOR))?;
+        let file = options.open(self.cursor_path())?;
         file.write_all_at(format!("{stdout:020} {stderr:020}\n").as_bytes(), 0)
     }
 

@@ -27,13 +27,26 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Runs until the container is removed and its log is sent, or until the time for that is over.
-    pub(super) async fn run(mut self, mut is_removed: watch::Receiver<bool>) {
+    /// Runs until the container is removed and its log is sent, or until the collector has taken nothing for too long.
+    pub(super) async fn run(
+        mut self,
+        mut is_removed: watch::Receiver<bool>,
+        mut progress: watch::Receiver<Progress>,
+    ) {
         let expiry = async {
             if is_removed.wait_for(|is_removed| *is_removed).await.is_err() {
                 std::future::pending::<()>().await;
             }
-            sleep(FORWARDING_AFTER_REMOVAL).await;
+            loop {
+                let sent = progress.borrow().sent;
+                let advanced = progress.wait_for(|now| now.sent > sent);
+                if !matches!(
+                    tokio::time::timeout(FORWARDING_AFTER_REMOVAL, advanced).await,
+                    Ok(Ok(_))
+                ) {
+                    return;
+                }
+            }
         };
         let is_complete = tokio::select! {
             () = self.forward() => true,

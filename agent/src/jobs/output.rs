@@ -95,6 +95,7 @@ impl Work {
             until_ms: None,
             after_seq: None,
             follow: false,
+            marks_gaps: false,
         };
         let (mut lines, mut output) = (
             self.node.runtime.logs(&task.to_string(), query),

@@ -19,14 +19,18 @@ type Answer = Result<ExecOutput, Status>;
 /// The size of a terminal if the client gives none.
 const DEFAULT_SIZE: TtySize = TtySize { rows: 24, cols: 80 };
 
-/// Runs a command. If the client disconnects, the command is killed, unless it is detached.
+/// Ctrl-D.
+const END_OF_INPUT: &[u8] = b"\x04";
+
+/// Runs a command. If the client disconnects, the command is killed, unless it is detached or outlives the client.
 pub(super) async fn exec(
     runtime: Containers,
     mut input: Streaming<ExecInput>,
 ) -> Result<Answers<ExecOutput>, Status> {
     let start = first(&mut input).await?;
     let task = task_id(&start.task)?;
-    let detached = start.detached;
+    let (detached, outlives_client, has_terminal) =
+        (start.detached, start.outlives_client, start.tty);
     let _moving = runtime.moving(&task).await;
     if runtime.is_paused(&task) {
         return Err(Status::failed_precondition("the container is paused"));
@@ -36,8 +40,14 @@ pub(super) async fn exec(
     match session {
         // The channel is new and has room, here and below.
         Ok(_) if detached => drop(answers.try_send(answer(Output::Started(true)))),
-        Ok(session) => {
-            host_ops::task::spawn(serve(session, input, answers));
+        Ok(mut command) => {
+            host_ops::task::spawn(async move {
+                let mut client = Client::new(input, command.stdin());
+                let has_ended = serve(&mut *command, &mut client, &answers).await;
+                if outlives_client && !has_ended {
+                    run_alone(&mut *command, client, has_terminal).await;
+                }
+            });
         }
         // As in a shell, a missing command is reported as an exit code, with the reason.
         Err(runtime::Error::Command { code, reason }) => {
@@ -48,31 +58,51 @@ pub(super) async fn exec(
     Ok(Box::pin(ReceiverStream::new(stream)))
 }
 
+/// Forwards input and output. Returns whether the command has ended before the client disconnected.
 async fn serve(
-    mut command: Box<dyn Command>,
-    input: Streaming<ExecInput>,
-    answers: mpsc::Sender<Answer>,
-) {
-    let mut client = Client::new(input, command.stdin());
+    command: &mut dyn Command,
+    client: &mut Client,
+    answers: &mpsc::Sender<Answer>,
+) -> bool {
     if answers.send(answer(Output::Started(true))).await.is_err() {
-        return;
+        return false;
     }
     loop {
         tokio::select! {
             event = command.next() => {
-                let last = matches!(event, Ok(ExecEvent::Ended(_)) | Err(_));
+                let last = is_last(&event);
                 if answers.send(to_answer(event)).await.is_err() || last {
-                    return;
+                    return last;
                 }
             }
             request = client.next() => match request {
                 ClientRequest::Resize(size) => drop(command.resize(size)),
                 ClientRequest::Signal(number) => command.signal(number),
-                ClientRequest::Disconnected => return,
+                ClientRequest::Disconnected => return false,
             },
-            () = answers.closed() => return,
+            () = answers.closed() => return false,
         }
     }
+}
+
+/// Ends the input of a command, and discards its output until it exits.
+async fn run_alone(command: &mut dyn Command, client: Client, has_terminal: bool) {
+    let end_input = async move {
+        let Client { stdin, .. } = client;
+        // A shell would otherwise wait for the next line as long as the container runs.
+        if let Some(mut terminal) = stdin.filter(|_| has_terminal) {
+            let _ = terminal.write_all(END_OF_INPUT).await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = end_input => {}
+        () = async { while !is_last(&command.next().await) {} } => {}
+    }
+}
+
+fn is_last(event: &runtime::Result<ExecEvent>) -> bool {
+    matches!(event, Ok(ExecEvent::Ended(_)) | Err(_))
 }
 
 /// Connects a client to the main process of a container, which continues when the client
@@ -195,6 +225,7 @@ impl Client {
                     Input::Stdin(bytes) => self.unwritten = bytes,
                     Input::StdinClosed(_) => self.stdin = None,
                     Input::Resize(size) => return ClientRequest::Resize(tty_size(&size)),
+                    // Only clients of release 0.5 send this.
                     Input::Signal(number) => {
                         return ClientRequest::Signal(i32::try_from(number).unwrap_or_default());
                     }

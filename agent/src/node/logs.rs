@@ -46,6 +46,7 @@ impl NodeService {
                 until_ms: request.until_ms.into_iter().chain(range.until_ms).min(),
                 after_seq: range.after_seq,
                 follow: false,
+                marks_gaps: pattern.is_empty(),
             };
             logs.insert(task, query);
         }

@@ -243,8 +243,14 @@ impl Node for NodeService {
         )))
     }
 
-    async fn newer_files(&self, request: Request<NewerFilesRequest>) -> Answer<NewerFilesReply> {
-        let reply = tokio::task::block_in_place(|| self.builder.newer_files(request.get_ref()));
+    async fn build_sources(
+        &self,
+        request: Request<BuildSourcesRequest>,
+    ) -> Answer<BuildSourcesReply> {
+        let sources = tokio::task::block_in_place(|| self.builder.sources(&request.get_ref().name));
+        let reply = BuildSourcesReply {
+            sources: sources.into_iter().flatten().collect(),
+        };
         Ok(Response::new(reply))
     }
 

@@ -234,7 +234,7 @@ fn of_images(method: &str) -> Option<Rule> {
             .checked(Check::Build)
             .filtered(filters::remember_build),
         "RestrictedBuild" => change(Admin, "build"),
-        "OpenContext" | "NewerFiles" => query(Admin, "read context"),
+        "OpenContext" | "BuildSources" => query(Admin, "read context"),
         "ImageFromDocker" | "ImageLoad" => change(Admin, "image load"),
         "ImageSave" => change(Admin, "image save"),
         "ImageTag" => change(Admin, "image tag"),

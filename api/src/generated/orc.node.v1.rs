@@ -128,6 +128,9 @@ pub struct ExecStart {
     /// the input of the main process stays open when that of the client ends
     #[prost(bool, tag = "12")]
     pub keeps_stdin: bool,
+    /// the command continues if the client disconnects, instead of being killed
+    #[prost(bool, tag = "13")]
+    pub outlives_client: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecInput {
@@ -733,28 +736,15 @@ pub struct BuildLogRequest {
     pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NewerFilesRequest {
+pub struct BuildSourcesRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub context: ::prost::alloc::string::String,
-    /// an absolute path
-    #[prost(string, tag = "3")]
-    pub dockerfile: ::prost::alloc::string::String,
-    /// the count ends after this time
-    #[prost(uint64, tag = "4")]
-    pub patience_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NewerFilesReply {
-    #[prost(uint64, tag = "1")]
-    pub count: u64,
-    /// the paths and patterns that the last build has read from its context
-    #[prost(string, repeated, tag = "2")]
+pub struct BuildSourcesReply {
+    /// paths and patterns in the build's context
+    #[prost(string, repeated, tag = "1")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// when that build began; 0 if it is unknown
-    #[prost(uint64, tag = "3")]
-    pub started_at_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenContextRequest {
@@ -1979,12 +1969,12 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("orc.node.v1.Node", "BuildLog"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Counts the sources of a built image that changed after its last build.
-        pub async fn newer_files(
+        /// Lists the sources that the last build of an image has read.
+        pub async fn build_sources(
             &mut self,
-            request: impl tonic::IntoRequest<super::NewerFilesRequest>,
+            request: impl tonic::IntoRequest<super::BuildSourcesRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::NewerFilesReply>,
+            tonic::Response<super::BuildSourcesReply>,
             tonic::Status,
         > {
             self.inner
@@ -1997,11 +1987,11 @@ pub mod node_client {
                 })?;
             let codec = crate::codec::SmallCodec::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/orc.node.v1.Node/NewerFiles",
+                "/orc.node.v1.Node/BuildSources",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(GrpcMethod::new("orc.node.v1.Node", "NewerFiles"));
+                .insert(GrpcMethod::new("orc.node.v1.Node", "BuildSources"));
             self.inner.unary(req, path, codec).await
         }
         /// Downloads or unpacks the files for a build. The only message has their directory, which exists until the client closes
@@ -2887,11 +2877,14 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::BuildLogRequest>,
         ) -> std::result::Result<tonic::Response<Self::BuildLogStream>, tonic::Status>;
-        /// Counts the sources of a built image that changed after its last build.
-        async fn newer_files(
+        /// Lists the sources that the last build of an image has read.
+        async fn build_sources(
             &self,
-            request: tonic::Request<super::NewerFilesRequest>,
-        ) -> std::result::Result<tonic::Response<super::NewerFilesReply>, tonic::Status>;
+            request: tonic::Request<super::BuildSourcesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BuildSourcesReply>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the OpenContext method.
         type OpenContextStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::OpenedContext, tonic::Status>,
@@ -4526,23 +4519,23 @@ pub mod node_server {
                     };
                     Box::pin(fut)
                 }
-                "/orc.node.v1.Node/NewerFiles" => {
+                "/orc.node.v1.Node/BuildSources" => {
                     #[allow(non_camel_case_types)]
-                    struct NewerFilesSvc<T: Node>(pub Arc<T>);
-                    impl<T: Node> tonic::server::UnaryService<super::NewerFilesRequest>
-                    for NewerFilesSvc<T> {
-                        type Response = super::NewerFilesReply;
+                    struct BuildSourcesSvc<T: Node>(pub Arc<T>);
+                    impl<T: Node> tonic::server::UnaryService<super::BuildSourcesRequest>
+                    for BuildSourcesSvc<T> {
+                        type Response = super::BuildSourcesReply;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NewerFilesRequest>,
+                            request: tonic::Request<super::BuildSourcesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Node>::newer_files(&inner, request).await
+                                <T as Node>::build_sources(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -4553,7 +4546,7 @@ pub mod node_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = NewerFilesSvc(inner);
+                        let method = BuildSourcesSvc(inner);
                         let codec = crate::codec::SmallCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

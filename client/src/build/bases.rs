@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use compose_spec::{Files, Loaded, Project};
 
-use super::{BuildOptions, image_name};
+use super::BuildOptions;
 use crate::report::Messages;
 
 /// Declares each such image as the context `service:NAME`, so that it is built first.
@@ -17,7 +17,7 @@ pub fn link_builds(loaded: &Loaded, project: &mut Project, files: &dyn Files) {
         let own = service
             .image
             .clone()
-            .unwrap_or_else(|| image_name(&project.name, name));
+            .unwrap_or_else(|| project.image_name(name));
         let tags = service.build.iter().flat_map(|build| &build.tags);
         (
             name.clone(),

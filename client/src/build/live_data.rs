@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::node::NewerFilesRequest;
+use api::node::BuildSourcesRequest;
 use compose_spec::{Loaded, MountKind, Service};
 use dockerfile::{IgnoreFile, Pattern};
 
-use super::{absolute_context, image_name, read_ignore_file};
+use super::{absolute_context, read_ignore_file};
+use crate::Client;
 use crate::failure::Outcome;
 use crate::project::files::DiskFiles;
 use crate::report::Report;
-use crate::{Client, Reply};
 
-/// Warns about each directory with data that the last build of one of these services has copied. Returns whether it did.
+/// Warns about each directory with data that the last build of one of these services has copied.
 ///
 /// # Errors
 /// The engine does not answer.
@@ -23,11 +23,11 @@ pub async fn warn_of_live_data(
     loaded: &Loaded,
     built: &[String],
     output: &dyn Report,
-) -> Outcome<bool> {
+) -> Outcome {
     let project = loaded.project_for_builds();
     let Some(project) = project.filter(|_| client.site.remote().is_none() && !built.is_empty())
     else {
-        return Ok(false);
+        return Ok(());
     };
     // The loader has left only the services that the command names.
     let running = crate::history::running_services(client.history(&project.name).await?.as_ref());
@@ -36,7 +36,6 @@ pub async fn warn_of_live_data(
         .map(|(name, (spec, _))| (name, &spec.compose));
     let services =
         Vec::from_iter(running.chain(project.services.iter().map(|(name, own)| (name, &**own))));
-    let mut has_warned = false;
     for (name, service) in built
         .iter()
         .filter_map(|name| project.services.get_key_value(name))
@@ -50,27 +49,25 @@ pub async fn warn_of_live_data(
         if data.is_empty() {
             continue;
         }
-        let request = NewerFilesRequest {
-            name: (service.image.clone()).unwrap_or_else(|| image_name(&project.name, name)),
-            ..Default::default()
+        let request = BuildSourcesRequest {
+            name: (service.image.clone()).unwrap_or_else(|| project.image_name(name)),
         };
-        let reply = client.node.newer_files(client.request(request)).await;
+        let reply = client.node.build_sources(client.request(request)).await;
         let sources = reply
-            .or_refused("cannot list the sources of an image")?
-            .sources;
+            .map(|reply| reply.into_inner().sources)
+            .unwrap_or_default();
         let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
         let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default());
         for (path, owner) in data
             .iter()
             .filter(|(path, _)| is_copied(path, &sources, &ignore))
         {
-            has_warned = true;
             output.warning(&format!(
                 "the image of `{name}` contains `{path}`, where `{owner}` keeps its data; add the line `{path}` to `.dockerignore`, and build it again"
             ));
         }
     }
-    Ok(has_warned)
+    Ok(())
 }
 
 /// Returns the directories in a context that containers have filled, each with its service. Mounted sources belong to the

@@ -26,7 +26,7 @@ pub(crate) use files::read_ignore_file;
 pub use live_data::warn_of_live_data;
 
 pub(crate) use service::{IMAGE_CONTEXT, name_images};
-pub use service::{agents, image_name, in_build_order};
+pub use service::{agents, in_build_order};
 
 /// Describes an image to build.
 #[derive(Clone, Debug, Default)]

@@ -51,7 +51,7 @@ impl BuildOptions {
         let name = spec
             .image
             .clone()
-            .unwrap_or_else(|| image_name(&project.name, service));
+            .unwrap_or_else(|| project.image_name(service));
         Ok(Some(Self {
             name: service.to_owned(),
             context: absolute_context(
@@ -90,12 +90,6 @@ impl BuildOptions {
     }
 }
 
-/// Returns the name of the image that is built for a service without `image`.
-#[must_use]
-pub fn image_name(project: &str, service: &str) -> String {
-    format!("{project}-{service}")
-}
-
 /// Adds `sha256:` to an image id that lacks it. No name consists of 64 hexadecimal digits.
 fn complete_id(image: &mut String) {
     if image.len() == 64 && image.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -105,10 +99,15 @@ fn complete_id(image: &mut String) {
 
 /// Gives an image name to each service that has only a `build` section, and completes image ids.
 pub(crate) fn name_images(project: &mut Project) {
-    let name = project.name.clone();
-    for (service, spec) in &mut project.services {
+    let names = Vec::from_iter(
+        project
+            .services
+            .keys()
+            .map(|service| project.image_name(service)),
+    );
+    for (spec, name) in project.services.values_mut().zip(names) {
         if spec.build.is_some() && spec.image.is_none() {
-            spec.image = Some(image_name(&name, service));
+            spec.image = Some(name);
         }
         spec.image.iter_mut().for_each(complete_id);
     }
@@ -126,7 +125,7 @@ fn contexts(
                 .services
                 .get(service)
                 .and_then(|spec| spec.image.clone());
-            let image = image.unwrap_or_else(|| image_name(&project.name, service));
+            let image = image.unwrap_or_else(|| project.image_name(service));
             format!("{IMAGE_CONTEXT}{image}")
         }
 
@@ -161,7 +160,7 @@ fn visit<'a>(
         return Ok(());
     }
     let spec = project.services.get(service);
-    let spec = spec.ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?;
+    let spec = spec.ok_or_else(|| Failure::new(format!("no such service: {service}")))?;
     path.push(service);
     for (_, needed) in spec.build.iter().flat_map(|build| build.service_contexts()) {
         visit(project, needed, path, order)?;

@@ -250,6 +250,7 @@ pub fn compose_labels(
         ),
         ("container-number", task.slot.to_string()),
         ("oneoff", one_off.map_or("False", |_| "True").to_owned()),
+        ("version", super::COMPOSE_VERSION.to_owned()),
         ("config-hash", task.spec.hash.clone()),
         ("depends_on", depends.join(",")),
         (

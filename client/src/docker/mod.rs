@@ -17,11 +17,18 @@ pub use times::{ago, rfc3339, time};
 /// Docker Compose's label for the project that created an object.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 
-/// Returns the labels of an object, with the one that Docker Compose adds to objects of a project.
+/// The version of Compose that the commands and flags correspond to. Scripts compare it without the part after the plus.
+pub const COMPOSE_VERSION: &str = concat!("5.5.0+orc-", env!("CARGO_PKG_VERSION"));
+
+/// Returns the labels of an object, with those that Docker Compose adds to objects of a project.
 pub fn labels(own: &BTreeMap<String, String>, stack: &StackName) -> BTreeMap<String, String> {
     let mut labels = own.clone();
     if !stack.is_standalone() {
         labels.insert(PROJECT_LABEL.to_owned(), stack.0.clone());
+        labels.insert(
+            "com.docker.compose.version".to_owned(),
+            COMPOSE_VERSION.to_owned(),
+        );
     }
     labels
 }

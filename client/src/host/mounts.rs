@@ -322,10 +322,7 @@ mod tests {
                 &format!("warning: service `web` mounts `{file}`, {MISSING}"),
             );
         }
-        check_mount(
-            "{type: bind, source: ./new, target: /d}",
-            "warning: service `web` mounts `new`",
-        );
+        check_mount("{type: bind, source: ./new, target: /d}", "");
         check_mount(
             "{type: bind, source: ./new, target: /d, bind: {create_host_path: true}}",
             "",

@@ -112,13 +112,11 @@ pub fn build_request(
             .extend(own.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))));
     }
     let mut stack_request = StackRequest::new(site, &loaded, &project, files)?;
-    stack_request.apply_compatibility(&loaded);
     // They do not belong to the stack, and may not exist yet.
     (stack_request.put.spec.volumes).retain(|key, _| !undeclared.contains(key.as_str()));
     let spec = stack_request.put.spec.services.get(service);
-    let mut spec = (**spec
-        .ok_or_else(|| Failure::new(format!("the file has no service `{service}`")))?)
-    .clone();
+    let mut spec =
+        (**spec.ok_or_else(|| Failure::new(format!("no such service: {service}")))?).clone();
     make_one_off(&mut spec, service, overrides);
     Ok((spec, stack_request))
 }
@@ -288,6 +286,10 @@ impl Files for FilesWithOverrides {
 
     fn is_dir(&self, path: &Path) -> bool {
         self.disk.is_dir(path)
+    }
+
+    fn access(&self, path: &Path) -> Option<compose_spec::FileAccess> {
+        self.disk.access(path)
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use cluster::view::StackView;
 use cluster::{RunAction, StopOptions, VolumeName};
 
-use self::volumes::{OrphanVolumes, volumes_to_remove};
+use self::volumes::Selection;
 use super::lifecycle::{OneOffs, PreStopHooks, Target};
-use super::scope::Scope;
+use super::scope::{Scope, has_containers};
 use super::trash::Deletion;
 use super::wait_steps::{check_not_stuck, removal_step};
 use crate::convergence::Goal;
@@ -24,7 +24,6 @@ use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 pub(crate) use part::await_removal;
-pub use part::remove_orphans;
 
 /// The parts of a stack to remove.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +34,8 @@ pub struct Options {
     pub volumes: bool,
     /// Deletes the data of those volumes for good, instead of leaving it in the trash.
     pub purges: bool,
+    /// Also removes the services that are not in the file, and the containers of `orc run`.
+    pub remove_orphans: bool,
     pub images: Option<Images>,
     pub stop: StopOptions,
     /// Only reports what would be removed.
@@ -50,8 +51,7 @@ pub enum Images {
     Local,
 }
 
-/// Removes the stack, or the containers of some of its services. Then calls the providers. The containers and volumes of
-/// disabled profiles stay.
+/// Removes the stack, or the containers of some of its services. Then calls the providers.
 pub async fn down(
     site: &Site,
     scope: impl Into<Scope>,
@@ -68,7 +68,7 @@ pub async fn down(
         return Err(Failure::new(message).hint(hint));
     }
     let mut client = site.connect().await?;
-    let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
+    let watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
     if options.volumes || names.is_empty() && watch.stored().is_some() {
         super::other_project::warn(&mut client, &scope, watch.stored(), output).await;
     }
@@ -78,35 +78,10 @@ pub async fn down(
     };
     let deleted = (deletion.as_ref()).map(|deletion| volumes::concerned(deletion, &scope, &watch));
     let images = images::select(&scope, watch.view(), options);
-    let mut hooks_result = Ok(());
-    if names.is_empty() {
-        let kept = part::kept(&scope, watch.view());
-        let of_orphans = volumes::of_orphans(&scope, watch.view());
-        let has_containers = watch.view().is_some();
-        part::remove_compose_containers(site, &scope, &kept, options, &mut watch, output).await?;
-        if !dry_run {
-            hooks_result = run_hooks(&kept, &options.stop, &mut client, &mut watch, output).await;
-        }
-        match watch.view() {
-            view if dry_run => plan::report(options, &scope, view, &mut client, output).await?,
-            _ if kept.is_empty() => {
-                let exists =
-                    remove(options, &scope, &of_orphans, client.clone(), watch, output).await?;
-                if !exists && !has_containers {
-                    let stack = &scope.stack.name;
-                    output.note(&format!(
-                        "nothing to remove: stack `{stack}` does not exist"
-                    ));
-                }
-            }
-            _ => part::remove(options, &scope, &of_orphans, client.clone(), watch, output).await?,
-        }
-        if options.volumes && !dry_run {
-            crate::logs::remove_kept(&mut client, &scope.stack.name, output).await?;
-        }
-    } else {
-        hooks_result = remove_services(site, &scope, options, output).await?;
-    }
+    let hooks_result = match names.is_empty() {
+        true => remove_all(&scope, options, client.clone(), watch, output).await?,
+        false => remove_services(site, &scope, options, output).await?,
+    };
     if let Some((deletion, volumes)) = deletion.zip(deleted) {
         deletion
             .finish(&mut client, &volumes, options.purges, output)
@@ -120,6 +95,43 @@ pub async fn down(
     hooks_result
 }
 
+/// Removes all that [`part::kept`] does not return. Returns the result of the `pre_stop` hooks.
+async fn remove_all(
+    scope: &Scope,
+    options: &Options,
+    mut client: Client,
+    mut watch: StackWatch,
+    output: &dyn Report,
+) -> Outcome<Outcome> {
+    let selection = Selection::new(
+        scope,
+        part::kept(scope, options, watch.view()),
+        watch.view(),
+    );
+    let (kept, stack) = (&selection.kept, &scope.stack.name);
+    if options.dry_run {
+        let planned = plan::report(options, &selection, watch.view(), &mut client, output);
+        return planned.await.map(Ok);
+    }
+    let has_containers = watch.view().is_some();
+    part::remove_compose_containers(client.site(), scope, kept, options, &mut watch, output)
+        .await?;
+    let hooks_result = run_hooks(kept, &options.stop, &mut client, &mut watch, output).await;
+    if !kept.is_empty() {
+        part::remove(options, &selection, client, watch, output).await?;
+        return Ok(hooks_result);
+    }
+    if !remove(options, &selection, client.clone(), watch, output).await? && !has_containers {
+        output.note(&format!(
+            "nothing to remove: stack `{stack}` does not exist"
+        ));
+    }
+    if options.volumes {
+        crate::logs::remove_kept(&mut client, stack, output).await?;
+    }
+    Ok(hooks_result)
+}
+
 /// Removes the containers of the named services. Returns the result of their `pre_stop` hooks.
 async fn remove_services(
     site: &Site,
@@ -127,12 +139,16 @@ async fn remove_services(
     options: &Options,
     output: &dyn Report,
 ) -> Outcome<Outcome> {
-    let (names, dry_run) = (&options.services, options.dry_run);
-    let mut target = Target::find(site, scope.clone(), names, OneOffs::Included, dry_run).await?;
-    let slots = target.slots();
+    let view = site.connect().await?.project(&scope.stack.name).await?;
+    let names = scope.with_links(view.as_ref(), &options.services);
+    let one_offs = match options.remove_orphans {
+        true => OneOffs::Included,
+        false => OneOffs::Named,
+    };
+    let mut target = Target::find(site, scope.clone(), &names, one_offs, options.dry_run).await?;
     let hooks = PreStopHooks::of(target.tasks());
     let mut hooks_result = Ok(());
-    if dry_run || hooks.is_empty() {
+    if options.dry_run || hooks.is_empty() {
         target.remove(options.stop.clone(), output).await?;
     } else {
         target.client.refuse_followed(&scope.stack.name).await?;
@@ -140,11 +156,41 @@ async fn remove_services(
         hooks_result = hooks.report(target.watch.view(), output);
         target.remove_after_stop(output).await?;
     }
+    if options.remove_orphans {
+        part::remove_orphans(site, scope, options, output).await?;
+    }
     if options.volumes {
-        target.remove_anonymous(slots.clone()).await?;
-        target.warn_of_kept_volumes(&slots, output).await?;
+        target.remove_anonymous(output).await?;
+        remove_named_volumes(scope, options, &names, &mut target.client, output).await?;
     }
     Ok(hooks_result)
+}
+
+/// Removes the named volumes of services whose containers are gone, and of their dependencies that have none.
+async fn remove_named_volumes(
+    scope: &Scope,
+    options: &Options,
+    names: &[String],
+    client: &mut Client,
+    output: &dyn Report,
+) -> Outcome {
+    let view = client.project(&scope.stack.name).await?;
+    let stays = |name: &String, service| {
+        has_containers(service) && !(options.dry_run && names.contains(name))
+    };
+    let services = view.iter().flat_map(|view| &view.services);
+    let kept = services.filter(|(name, service)| stays(name, service));
+    let kept = BTreeSet::from_iter(kept.map(|(name, _)| name.clone()));
+    let idle = &scope.needed_by(view.as_ref(), names) - &kept;
+    let scope = scope.with_volumes_of(view.as_ref(), &idle);
+    let selection = Selection::new(&scope, kept, None);
+    match options.dry_run {
+        true => plan::report_volumes(options, &selection, client, output).await,
+        false => {
+            let volumes = selection.volumes(options, client, output).await?;
+            part::remove_volumes(&volumes, client, output).await
+        }
+    }
 }
 
 /// Stops all but the kept services if one of them has a `pre_stop` hook, and returns the result of the hooks. A removed
@@ -187,19 +233,16 @@ async fn run_hooks(
 /// Removes the whole stack. Returns whether it existed.
 async fn remove(
     options: &Options,
-    scope: &Scope,
-    of_orphans: &OrphanVolumes,
+    selection: &Selection<'_>,
     mut client: Client,
     mut watch: StackWatch,
     output: &dyn Report,
 ) -> Outcome<bool> {
-    let (stack, stop) = (&scope.stack.name, &options.stop);
+    let (stack, stop) = (&selection.scope.stack.name, &options.stop);
     let mut exists = send_removal(stack, None, stop, &mut client, &mut watch, output).await?;
     // The engine finishes a request even if the command ends. This one comes last, so that Ctrl-C keeps the volumes while containers stop.
     if options.volumes {
-        let kept = BTreeSet::new();
-        let volumes =
-            volumes_to_remove(options, scope, &kept, of_orphans, &mut client, output).await?;
+        let volumes = selection.volumes(options, &mut client, output).await?;
         exists |=
             send_removal(stack, Some(&volumes), stop, &mut client, &mut watch, output).await?;
     }

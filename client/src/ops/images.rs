@@ -1,18 +1,16 @@
-//! Gets the missing images that `up` and `run` need, and mentions sources that are newer than their image.
+//! Gets the missing images that `up` and `run` need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
-use api::node::{ImageFromDockerRequest, NewerFilesRequest};
-use compose_spec::{Build, Loaded, Project, Service};
+use api::node::ImageFromDockerRequest;
+use compose_spec::{Loaded, Project, Service};
 
 use super::build::build_services;
 use super::transfer;
 use crate::Client;
-use crate::build::{BuildOptions, image_name, in_build_order, warn_of_live_data};
+use crate::build::{BuildOptions, in_build_order, warn_of_live_data};
 use crate::docker::daemon::Daemon;
 use crate::failure::Outcome;
-use crate::limits::NEWER_FILES_PATIENCE;
 use crate::project::files::DiskFiles;
 use crate::remote::Remote;
 use crate::report::event::{Action, Object};
@@ -89,22 +87,21 @@ impl NeededImages<'_> {
             output,
         )
         .await?;
-        let (mut builds, mut kept) = (Vec::new(), Vec::new());
+        let mut builds = Vec::new();
         for (name, service) in services.filter(|_| self.options.build != BuildPolicy::Never) {
-            let Some(build) = &service.build else {
+            if service.build.is_none() {
                 continue;
-            };
+            }
             let image = service
                 .image
                 .clone()
-                .unwrap_or_else(|| image_name(&project.name, name));
+                .unwrap_or_else(|| project.image_name(name));
             let private = client.site.private_image_name(&image);
             let may_pull = service.image.is_some() && private.is_none();
             let image = private.unwrap_or(image);
             let wanted = units::variant(&image, service.platform.as_deref());
             let is_forced = self.policy(service) == Some("build");
             if !is_forced && !client.images(Some(wanted.clone())).await?.is_empty() {
-                kept.push((name, image, &**build));
                 continue;
             }
             let is_shared = !is_forced && platforms == Platforms::Needed;
@@ -119,8 +116,6 @@ impl NeededImages<'_> {
                 let files = DiskFiles::default();
                 let build = BuildOptions::of_service(self.loaded, project, name, &files)?;
                 builds.extend(build.map(|build| (build, wanted)));
-            } else {
-                kept.push((name, image, &**build));
             }
         }
         for (build, _) in &mut builds {
@@ -134,7 +129,6 @@ impl NeededImages<'_> {
         if let Some(remote) = client.site.clone().remote() {
             self.pull_private(client, remote, project, output).await?;
         }
-        self.mention_newer_files(client, kept, output).await?;
         Ok(built)
     }
 
@@ -241,51 +235,6 @@ impl NeededImages<'_> {
         transfer::pull(&node, &[image.to_owned()], false, &hidden)
             .await
             .is_ok()
-    }
-
-    /// Names the services whose sources are newer than their image, because existing images are not built again.
-    async fn mention_newer_files(
-        &self,
-        client: &mut Client,
-        services: Vec<(&String, String, &Build)>,
-        output: &dyn Report,
-    ) -> Outcome {
-        let until = Instant::now() + NEWER_FILES_PATIENCE;
-        for (left, (service, name, build)) in (1..=services.len() as u128).rev().zip(services) {
-            let context = self
-                .loaded
-                .project_directory
-                .join(build.context.as_deref().unwrap_or("."));
-            let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
-            let patience = until
-                .saturating_duration_since(Instant::now())
-                .as_millis()
-                .div_ceil(left);
-            let request = NewerFilesRequest {
-                name,
-                context: context.display().to_string(),
-                dockerfile: dockerfile.display().to_string(),
-                patience_ms: patience.try_into().unwrap_or_default(),
-            };
-            let count = match client.site.remote() {
-                Some(_) => crate::remote::newer::count(client, request).await,
-                None => client.count_newer_files(request).await?,
-            };
-            let (files, them) = match count {
-                0 => continue,
-                1 => ("1 file is".to_owned(), "it"),
-                count => (format!("{count} files are"), "them"),
-            };
-            // Live data is always newer, and another build would copy it again.
-            if warn_of_live_data(client, self.loaded, std::slice::from_ref(service), output).await?
-            {
-                continue;
-            }
-            output.note(&format!(
-                "`{service}`: {files} newer than its image; run `orc up --build` to use {them}"
-            ));
-        }
-        Ok(())
     }
 }
 

@@ -8,9 +8,9 @@ mod start;
 
 use std::collections::BTreeSet;
 
-use cluster::view::{ServiceView, TaskView};
+use cluster::view::{ServiceView, TaskView, VolumeView};
 use cluster::{
-    DataAction, ResourceAction, RunAction, RunState, ServiceKey, StackName, StopOptions, VolumeName,
+    DataAction, ResourceAction, RunAction, RunState, ServiceKey, StopOptions, VolumeName,
 };
 
 use super::scope::{self, Scope};
@@ -41,12 +41,16 @@ pub struct Target {
     dry_run: bool,
     /// The volumes of the removed containers that Docker Compose had created.
     released_volumes: BTreeSet<VolumeName>,
+    /// The services and slots of the removed containers.
+    released_slots: BTreeSet<(ServiceKey, u32)>,
 }
 
 /// Whether a command about a service includes its containers of `orc run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OneOffs {
     Included,
+    /// Only those that it names. The containers of jobs are included.
+    Named,
     Excluded,
 }
 
@@ -67,11 +71,20 @@ impl Target {
         let names = watch.show_replicas(names);
         scope.enable(names.iter().map(|name| service_of(&watch, name)));
         let mut services = match one_offs {
-            OneOffs::Included => pick::with_one_offs(&stack, watch.view(), &names)?,
+            OneOffs::Included | OneOffs::Named => {
+                pick::with_one_offs(&stack, watch.view(), &names)?
+            }
             OneOffs::Excluded => pick::services(&stack, watch.view(), &names)?,
         };
         if names.is_empty() {
             services.retain(|(name, service)| scope.includes(scope::declared_name(name, service)));
+        }
+        if let Some(view) = watch.view().filter(|_| one_offs == OneOffs::Named) {
+            services.retain(|(name, service)| {
+                let containers = service.tasks.values().map(|view| &view.container_name);
+                let mut own = containers.chain([*name]);
+                !scope::is_run(view, service) || own.any(|own| names.contains(own))
+            });
         }
         let services = services.into_iter().map(|(name, _)| name.clone()).collect();
         Ok(Self {
@@ -83,6 +96,7 @@ impl Target {
             names,
             dry_run,
             released_volumes: BTreeSet::new(),
+            released_slots: BTreeSet::new(),
         })
     }
 
@@ -272,66 +286,36 @@ impl Target {
         self.remove_containers(output).await
     }
 
-    /// Returns the services, each with a slot if only that replica is meant.
-    pub fn slots(&self) -> Vec<(String, Option<u32>)> {
-        let slot = |name: &String| {
-            self.watch
-                .replica(name)
-                .map_or((name.clone(), None), |(service, slot)| {
-                    (service.clone(), Some(*slot))
-                })
-        };
-        self.services.iter().map(slot).collect()
-    }
-
-    /// Deletes the anonymous volumes of removed containers.
-    pub async fn remove_anonymous(&mut self, slots: Vec<(String, Option<u32>)>) -> Outcome {
-        let (resources, stack) = (
-            self.client.resources().await?,
-            StackName(self.stack.name.clone()),
-        );
-        for (service, slot) in slots.into_iter().filter(|_| !self.dry_run) {
-            let key = ServiceKey::new(&stack, &service);
-            if resources
-                .volumes
-                .iter()
-                .flat_map(|view| &view.volume.tracking.owner)
-                .any(|owner| owner.service == key)
-            {
-                self.client
-                    .change_data(DataAction::RemoveAnonymous(key, slot))
-                    .await?;
+    /// Deletes the anonymous volumes of the removed containers, except those that other containers mount.
+    pub async fn remove_anonymous(&mut self, output: &dyn Report) -> Outcome {
+        let mut slots = BTreeSet::new();
+        for VolumeView { volume, users } in self.client.resources().await?.volumes {
+            let name = &volume.spec.name;
+            let owner = volume
+                .tracking
+                .owner
+                .filter(|owner| owner.detached.is_none());
+            let slot = owner.map(|owner| (owner.service, owner.slot));
+            match (
+                slot.filter(|slot| self.released_slots.contains(slot)),
+                users.first(),
+            ) {
+                (Some(slot), None) => _ = slots.insert(slot),
+                (Some((service, _)), Some(user)) if !users.contains(&service) => {
+                    let user = user.describe();
+                    output.warning(&format!("volume `{name}` is kept: {user} uses it"));
+                }
+                (None, None) if name.is_random() && self.released_volumes.contains(name) => {
+                    let remove = ResourceAction::RemoveVolume(name.clone());
+                    let doing = format!("cannot remove volume `{name}`");
+                    self.client.set_resource(&remove, &doing).await?;
+                }
+                _ => {}
             }
         }
-        for view in resources.volumes.iter().filter(|own| own.users.is_empty()) {
-            let spec = &view.volume.spec;
-            if spec.name.is_random() && self.released_volumes.contains(&spec.name) {
-                let remove = ResourceAction::RemoveVolume(spec.name.clone());
-                let doing = format!("cannot remove volume `{}`", spec.name);
-                self.client.set_resource(&remove, &doing).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Warns about the volumes that [`Target::remove_anonymous`] had to keep, because other containers mount them.
-    pub async fn warn_of_kept_volumes(
-        &mut self,
-        slots: &[(String, Option<u32>)],
-        output: &dyn Report,
-    ) -> Outcome {
-        for view in self.client.resources().await?.volumes {
-            if let Some(owner) = view.volume.tracking.owner.filter(|_| !self.dry_run)
-                && owner.service.stack.0 == self.stack.name
-                && slots.iter().any(|(service, slot)| {
-                    *service == owner.service.service && slot.is_none_or(|slot| slot == owner.slot)
-                })
-                && !view.users.contains(&owner.service)
-                && let Some(user) = view.users.first()
-            {
-                let (name, user) = (view.volume.spec.name, user.describe());
-                output.warning(&format!("volume `{name}` is kept: {user} uses it"));
-            }
+        for (service, slot) in slots {
+            let remove = DataAction::RemoveAnonymous(service, Some(slot));
+            self.client.change_data(remove).await?;
         }
         Ok(())
     }
@@ -346,6 +330,10 @@ impl Target {
         if self.services.is_empty() {
             return Ok(());
         }
+        let slots = self
+            .tasks()
+            .map(|view| (view.task.service.clone(), view.task.slot));
+        self.released_slots = slots.collect();
         self.apply_action(&RunAction::Remove(StopOptions::default()))
             .await?;
         let mut renderer = output.progress_or_events();

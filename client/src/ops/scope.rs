@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use cluster::view::{ServiceView, StackView};
-use cluster::{Gate, RunState};
+use cluster::view::{ServiceView, StackView, TaskView};
+use cluster::{Gate, RunState, VolumeName};
 use compose_spec::{Condition, Dependency, LoadRequest, Project, Service};
 
 use crate::convergence::Goal;
@@ -22,8 +22,8 @@ pub struct Scope {
     file: Option<File>,
     /// Whether the directory has a file with errors, which a command with `COMPOSE_PROJECT_NAME` does without.
     pub(super) has_invalid_file: bool,
-    /// Whether `down -v` also deletes the anonymous volumes of services that are not in the file.
-    removes_orphans: bool,
+    /// The request for the directory's file, if `-p` has selected the stored stack instead.
+    unread: Option<Box<LoadRequest>>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl From<Stack> for Scope {
             stack,
             file: None,
             has_invalid_file: false,
-            removes_orphans: false,
+            unread: None,
         }
     }
 }
@@ -54,7 +54,10 @@ impl Scope {
     /// `-p` without `-f` means the stored stack, whatever file the directory has.
     pub fn new(stack: Stack, request: &LoadRequest) -> Self {
         match request.project_name.is_some() && request.files.is_empty() {
-            true => stack.into(),
+            true => Self {
+                unread: Some(Box::new(request.clone())),
+                ..stack.into()
+            },
             false => Self::with_file(stack, request),
         }
     }
@@ -96,13 +99,8 @@ impl Scope {
             stack,
             file: Some(file),
             has_invalid_file: false,
-            removes_orphans: false,
+            unread: None,
         }
-    }
-
-    /// Applies `--remove-orphans` of `down`.
-    pub fn set_removes_orphans(&mut self, removes_orphans: bool) {
-        self.removes_orphans = removes_orphans;
     }
 
     /// Returns the first file of the project, if only the project has selected the stack.
@@ -111,17 +109,31 @@ impl Scope {
         file?.paths.first()
     }
 
-    /// Returns whether `down -v` deletes the anonymous volumes of a stored service, which may no longer exist. Another file
-    /// may describe a service that this one lacks.
-    pub(super) fn deletes_volumes_of(&self, service: &str) -> bool {
-        // One-offs are named `web-run-1f0c`, and the runs of jobs `web-report-run-1`.
-        let is_one_off_of = |name: &String| {
-            let rest = service.strip_prefix(name.as_str());
-            rest.is_some_and(|rest| rest.starts_with('-') && rest.contains("-run-"))
+    /// Returns the scope with only the named volumes that some services mount.
+    pub(super) fn with_volumes_of(
+        &self,
+        view: Option<&StackView>,
+        names: &BTreeSet<String>,
+    ) -> Self {
+        let volumes = match self.project().cloned() {
+            Some(mut project) => {
+                let services = names.iter().filter_map(|name| project.services.get(name));
+                let mounts = services.flat_map(|service| &service.volumes);
+                let used = BTreeSet::from_iter(mounts.filter_map(|mount| mount.source.clone()));
+                project.volumes.retain(|key, _| used.contains(key));
+                cluster::own_volumes(&project)
+            }
+            None => {
+                let services = names.iter().filter_map(|name| view?.services.get(name));
+                let used = services.flat_map(|service| service.spec.volumes.values());
+                let is_own =
+                    |name: &&VolumeName| view.is_some_and(|view| view.volumes.contains_key(*name));
+                used.filter(is_own).cloned().collect()
+            }
         };
-        let mut enabled = self.file.iter().flat_map(|file| &file.enabled);
-        self.includes(service)
-            || !self.is_disabled(service) && (self.removes_orphans || enabled.any(is_one_off_of))
+        let mut scope = self.clone();
+        scope.stack.volumes = Some(volumes);
+        scope
     }
 
     /// Returns the stack.
@@ -137,6 +149,19 @@ impl Scope {
 
     pub(super) fn project(&self) -> Option<&Project> {
         self.file.as_ref().map(|file| &file.project)
+    }
+
+    /// Returns the files that the project in this directory names as secrets and configs, also with `-p`.
+    pub(super) fn secret_and_config_files(&self) -> BTreeSet<String> {
+        let local = self
+            .unread
+            .as_ref()
+            .map(|request| Self::with_file(self.stack.clone(), request));
+        let project = local.as_ref().unwrap_or(self).project();
+        let files = project
+            .into_iter()
+            .flat_map(Project::secret_and_config_files);
+        files.cloned().collect()
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -183,12 +208,12 @@ impl Scope {
     /// Returns the dependencies of a service that are in the scope. Only the stored stack knows those of an orphan.
     pub(super) fn dependencies(
         &self,
-        view: &StackView,
+        view: Option<&StackView>,
         service: &str,
     ) -> BTreeMap<String, Dependency> {
         let file = self.file.as_ref();
         let declared = file.and_then(|file| Some(&**file.project.services.get(service)?));
-        let found = declared.or_else(|| Some(&view.services.get(service)?.spec.compose));
+        let found = declared.or_else(|| Some(&view?.services.get(service)?.spec.compose));
         let all = found.into_iter().flat_map(|found| &found.depends_on);
         all.filter(|(name, _)| self.includes(name))
             .map(|(name, dependency)| (name.clone(), *dependency))
@@ -198,7 +223,7 @@ impl Scope {
     /// Adds the dependencies of services, direct and indirect, whether they exist or not.
     pub fn with_dependencies(&self, view: &StackView, names: &[String]) -> BTreeSet<String> {
         reachable(names, |name| {
-            self.dependencies(view, name).into_keys().collect()
+            self.dependencies(Some(view), name).into_keys().collect()
         })
     }
 
@@ -206,7 +231,7 @@ impl Scope {
     pub(super) fn with_dependents(&self, view: &StackView, names: &[String]) -> BTreeSet<String> {
         let mut dependents = BTreeMap::<String, Vec<String>>::new();
         for name in self.file.iter().flat_map(|file| &file.enabled) {
-            let dependencies = self.dependencies(view, name).into_iter();
+            let dependencies = self.dependencies(Some(view), name).into_iter();
             for (dependency, _) in dependencies.filter(|(_, on)| on.restart) {
                 dependents.entry(dependency).or_default().push(name.clone());
             }
@@ -214,18 +239,23 @@ impl Scope {
         reachable(names, |name| dependents.remove(name).unwrap_or_default())
     }
 
-    /// Returns the numbers of replicas that the existing dependencies of services have now. `scale` keeps them.
-    pub fn sizes_of_dependencies(&self, view: &StackView, names: &[String]) -> Vec<(String, u32)> {
+    /// Like [`Scope::with_dependencies`], but enables the profiles of the services, and needs no stored stack.
+    pub(super) fn needed_by(&self, view: Option<&StackView>, names: &[String]) -> BTreeSet<String> {
         let mut scope = self.clone();
         scope.enable(names.iter().map(String::as_str));
-        let size = |name: String| {
-            let service = view.services.get(&name)?;
-            let is_fixed = !service.spec.is_global() && service.spec.autoscale().is_none();
-            let size = u32::try_from(slots(service).len()).ok()?;
-            (is_fixed && size > 0 && !names.contains(&name)).then_some((name, size))
+        reachable(names, |name| {
+            scope.dependencies(view, name).into_keys().collect()
+        })
+    }
+
+    /// Adds the services through which one of these depends on another one.
+    pub(super) fn with_links(&self, view: Option<&StackView>, names: &[String]) -> Vec<String> {
+        let is_link = |name: &String| {
+            let needed = self.needed_by(view, std::slice::from_ref(name));
+            names.iter().any(|name| needed.contains(name))
         };
-        let needed = scope.with_dependencies(view, names).into_iter();
-        needed.filter_map(size).collect()
+        let all = self.needed_by(view, names).into_iter();
+        all.filter(is_link).collect()
     }
 }
 
@@ -272,6 +302,17 @@ pub(super) fn is_alive(service: &ServiceView) -> bool {
 pub(super) fn declared_name<'a>(name: &'a str, service: &'a ServiceView) -> &'a str {
     let one_off = service.spec.one_off.as_ref();
     one_off.map_or(name, |one_off| &one_off.service)
+}
+
+/// Returns whether a stored service is a container of `orc run`, and not one of a job.
+pub(super) fn is_run(view: &StackView, service: &ServiceView) -> bool {
+    service.spec.one_off.is_some() && service.spec.job_of_run(&view.name).is_none()
+}
+
+/// Returns whether a stored service is a container of `orc run` that has exited. Docker Compose counts it as an orphan.
+pub(super) fn is_exited_run(view: &StackView, service: &ServiceView) -> bool {
+    let has_ended = |view: &TaskView| view.task.container().is_some_and(|own| own.exit.is_some());
+    is_run(view, service) && !is_alive(service) && service.tasks.values().any(has_ended)
 }
 
 /// Returns the state that a dependency must reach before its dependent starts; `None` if it is optional.

@@ -4,17 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::node::{TrashEntry, TrashReply, TrashRequest};
-use cluster::jobs::{BACKUP, JobKey, RESTORE};
-use cluster::view::{Resources, VolumeView};
-use cluster::{DataAction, NodeId, RunAction, StackName, StopOptions, Undeleted, VolumeName};
+use cluster::view::{Resources, TaskView, VolumeView};
+use cluster::{DataAction, NodeId, StackName, Undeleted, VolumeName};
 
-use super::restore::await_idle;
-use super::wait::{self, WaitCondition};
-use crate::convergence::Goal;
+use super::volume::without_users;
 use crate::failure::{Failure, Outcome};
 use crate::report::Report;
 use crate::status::nodes::Nodes;
-use crate::status::watch::StackWatch;
 use crate::{Client, refusal};
 
 /// The most IDs in the command that undoes a deletion.
@@ -111,29 +107,9 @@ pub async fn restore(
     let deletion = Deletion::begin(client).await?;
     check_destinations(entries, &deletion.before)?;
     let names = Vec::from_iter(entries.iter().map(|(_, name)| name.clone()));
-    let users = client.tasks(|task| task.volumes().any(|used| names.contains(used)));
-    let users = users.await?;
-    let mut running = BTreeMap::<StackName, BTreeSet<String>>::new();
-    for view in users.iter().filter(|view| !view.task.is_at_rest()) {
-        let key = view.task.service.clone();
-        running.entry(key.stack).or_default().insert(key.service);
-    }
-    let is_per_node = users.iter().any(|view| view.task.spec.is_global());
-
-    for key in BTreeSet::from_iter(users.iter().map(|view| &view.task.service)) {
-        for job in [BACKUP, RESTORE] {
-            await_idle(client, &JobKey::new(key, job)).await?;
-        }
-    }
-
-    let mut stopped = Vec::new();
     let mut replaced = Vec::new();
-    let restored = async {
-        for (stack, services) in &running {
-            let stop = RunAction::Stop(StopOptions::default());
-            change_run(client, stack, services, &stop, output).await?;
-            stopped.push((stack, services));
-        }
+    let put_all_back = async |client: &mut Client, users: &[TaskView]| {
+        let is_per_node = users.iter().any(|view| view.task.spec.is_global());
         for (entry, name) in entries {
             let known = find_volume(&deletion.before, name).filter(|_| !is_per_node);
             let has_one_entry = names.iter().filter(|other| *other == name).count() == 1;
@@ -145,16 +121,15 @@ pub async fn restore(
         }
         Ok(())
     };
-    let mut result: Outcome = restored.await;
-    for (stack, services) in stopped {
-        result = result.and(change_run(client, stack, services, &RunAction::Start, output).await);
-    }
-    result?;
+    without_users(client, &names, put_all_back, output).await?;
     // The old node removes its copy only after its containers, so that entry has no ID yet.
     for name in replaced {
         output.note(&format!(
             "`{name}` is on another node now; its previous files go to the trash"
         ));
+    }
+    if names.iter().any(VolumeName::is_of_slot) {
+        super::volume::mention_replaced(&client.resources().await?, &names, output);
     }
     deletion.finish(client, &names, false, output).await
 }
@@ -232,31 +207,10 @@ async fn put_back(
     Ok(replaces.is_some())
 }
 
-async fn change_run(
-    client: &mut Client,
-    stack: &StackName,
-    services: &BTreeSet<String>,
-    action: &RunAction,
-    output: &dyn Report,
-) -> Outcome {
-    let (goal, doing) = match action {
-        RunAction::Start => (Goal::Running, "cannot start all services again"),
-        _ => (
-            Goal::Stopped,
-            "cannot stop all services that use the volume",
-        ),
-    };
-    let names = Vec::from_iter(services.iter().cloned());
-    let mut watch = StackWatch::open(client, &stack.0).await?;
-    let version = client.set_run(&stack.0, &names, action).await?;
-    watch.wait_for_version(version).await?;
-    wait::until_converged(&mut watch, &WaitCondition::new(names, goal), output, doing).await
-}
-
 /// A command that may move the files of volumes to the trash.
 pub struct Deletion {
     began: Instant,
-    before: Resources,
+    pub(crate) before: Resources,
 }
 
 impl Deletion {

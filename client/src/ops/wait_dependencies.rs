@@ -5,6 +5,7 @@ use cluster::view::StackView;
 use super::scope::{is_alive, required_goal};
 use super::wait::WaitCondition;
 use crate::convergence::Goal;
+use crate::report::Report;
 
 /// Returns the condition of a start, followed by the required `depends_on` conditions among its services.
 ///
@@ -39,4 +40,34 @@ pub(super) fn with_dependencies(
     }
     conditions.retain(|added| added.goal == condition.goal || !added.names.is_empty());
     conditions
+}
+
+/// Warns about the optional dependencies without which services have started.
+pub(super) fn warn_of_optional(
+    condition: &WaitCondition,
+    view: Option<&StackView>,
+    output: &dyn Report,
+) {
+    let Some(view) = view.filter(|_| condition.goal != Goal::Created) else {
+        return;
+    };
+    let services = view
+        .services
+        .iter()
+        .filter(|(name, _)| condition.names.contains(*name));
+    for (name, service) in services {
+        for (needed, dependency) in &service.spec.compose.depends_on {
+            let tasks = view
+                .services
+                .get(needed)
+                .into_iter()
+                .flat_map(|found| found.tasks.values());
+            let mut failures = tasks.filter_map(|view| view.failed_condition(dependency.condition));
+            if let Some(failure) = failures.next().filter(|_| !dependency.required) {
+                output.warning(&format!(
+                    "`{name}` runs without its optional dependency `{needed}`, which {failure}"
+                ));
+            }
+        }
+    }
 }

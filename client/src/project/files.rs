@@ -3,12 +3,12 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
-use compose_spec::LoadRequest;
+use compose_spec::{FileAccess, LoadRequest};
 pub use host_ops::file::read_at_most;
 use host_ops::file::read_regular;
 
@@ -127,6 +127,17 @@ impl compose_spec::Files for DiskFiles {
 
     fn is_dir(&self, path: &Path) -> bool {
         path.is_dir()
+    }
+
+    fn access(&self, path: &Path) -> Option<FileAccess> {
+        let found = path.metadata().ok()?;
+        let is_private = found.mode() & 0o004 == 0;
+        let foreign = |id: u32, caller: u32| (is_private && id != caller).then_some(id);
+        Some(FileAccess {
+            mode: found.mode() & 0o777,
+            uid: foreign(found.uid(), rustix::process::geteuid().as_raw()),
+            gid: foreign(found.gid(), rustix::process::getegid().as_raw()),
+        })
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {

@@ -1,7 +1,6 @@
 //! Loads projects for commands, and reports the diagnostics.
 
 pub mod bundle;
-mod compatibility;
 pub mod files;
 pub mod provider;
 pub(crate) mod proxies;

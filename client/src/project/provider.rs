@@ -38,6 +38,22 @@ struct Service {
 pub struct ProviderVariables(BTreeMap<String, BTreeMap<String, String>>);
 
 impl ProviderVariables {
+    /// Warns about the variables that replace those of a service.
+    pub fn warn_of_overrides(&self, project: &Project, output: &dyn Report) {
+        for (name, variables) in &self.0 {
+            let own = project
+                .services
+                .get(name)
+                .map(|service| &service.environment);
+            let is_set = |variable: &&String| own.is_some_and(|own| own.contains_key(*variable));
+            for variable in variables.keys().filter(is_set) {
+                output.warning(&format!(
+                    "a provider overrides the variable `{variable}` of `{name}`"
+                ));
+            }
+        }
+    }
+
     /// Adds the variables to the services of a project.
     pub fn add_to_project(&self, project: &mut Project) {
         for (name, variables) in &self.0 {

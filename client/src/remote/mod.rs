@@ -10,7 +10,6 @@ mod choice;
 pub mod contexts;
 pub(crate) mod files;
 pub(crate) mod mounts;
-pub(crate) mod newer;
 mod ssh;
 pub(crate) mod upload;
 

@@ -180,11 +180,10 @@ impl Packed {
         };
         let mut archive = Packer::new(&mut keep);
         for (inner, metadata) in files::list(path, &IgnoreFile::default())? {
-            // The files belong to root there. As in git, only the right to execute is kept.
-            let mode = if metadata.is_dir() || metadata.permissions().mode() & 0o100 != 0 {
-                0o755
-            } else {
-                0o644
+            // The files belong to root there, and a key must stay private.
+            let mode = match metadata.is_dir() {
+                true => 0o755,
+                false => metadata.permissions().mode() & 0o755 | 0o600,
             };
             files::read(path, &inner, &metadata, |content| {
                 archive.add(&inner, mode, content)

@@ -3,7 +3,7 @@
 use api::node::{
     BuildCacheReply, BuildCacheRequest, BuildLogRequest, Image, ImageBytes, ImageFromDockerRequest,
     ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePushRequest,
-    ImageTagRequest, LoginReply, LoginRequest, NewerFilesRequest,
+    ImageTagRequest, LoginReply, LoginRequest,
 };
 use tonic::Streaming;
 
@@ -84,12 +84,6 @@ impl Client {
         }
         begin();
         stream.message().await.map(|_| true).map_err(failed)
-    }
-
-    /// Counts the sources of an image that changed after its last build.
-    pub async fn count_newer_files(&mut self, request: NewerFilesRequest) -> Outcome<u64> {
-        let reply = self.node.newer_files(self.request(request)).await;
-        Ok(reply.or_refused("cannot look for changed sources")?.count)
     }
 
     /// Returns the size of the build cache.

@@ -106,7 +106,9 @@ impl Site {
         if loaded.project.is_none() || !remote::mounts::check(self, &loaded).is_empty() {
             return Err(Failure::Exit(1));
         }
-        project::refuse_empty(&loaded)?;
+        if !request.all_resources {
+            project::refuse_empty(&loaded)?;
+        }
         Ok((loaded, findings))
     }
 }

@@ -8,7 +8,7 @@ use compose_spec::{Loaded, MountKind, Project};
 
 use super::Site;
 use crate::Client;
-use crate::build::{BuildOptions, IMAGE_CONTEXT, image_name};
+use crate::build::{BuildOptions, IMAGE_CONTEXT};
 use crate::failure::{Failure, Outcome};
 use crate::ops::images::{BuildPolicy, ImageOptions};
 use crate::remote::mounts;
@@ -41,7 +41,7 @@ impl Site {
                 service
                     .image
                     .clone()
-                    .unwrap_or_else(|| image_name(&project.name, name)),
+                    .unwrap_or_else(|| project.image_name(name)),
             );
             let tags = service.build.iter().flat_map(|build| &build.tags);
             query.images.extend(tags.cloned());

@@ -187,7 +187,7 @@ impl Client {
     }
 
     /// Returns the stack that has the containers of Docker's API.
-    pub(crate) async fn standalone(&mut self) -> Outcome<Option<StackView>> {
+    pub async fn standalone(&mut self) -> Outcome<Option<StackView>> {
         self.stack(&StackName::standalone().0).await
     }
 }

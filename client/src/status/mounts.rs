@@ -61,7 +61,14 @@ impl Client {
         };
         let mounts = Vec::from_iter(checked_mounts(&task.spec).filter(is_replaced));
         let (target, path) = mounts.first()?;
-        let mut hint = task.service.replaced_mount_hint(target);
+        let ServiceKey { stack, service } = &task.service;
+        let mut declared = task.spec.compose.volumes.iter();
+        let mut hint = match declared.any(|mount| {
+            !mount.read_only && mounts.iter().any(|(target, _)| mount.target == *target)
+        }) {
+            true => task.service.replaced_mount_hint(target),
+            false => format!("`orc -p {stack} restart {service}` switches to what is there now"),
+        };
         if path.is_none() {
             // A volume's device stays mounted while any container uses it.
             hint += "; if other containers share the volume, stop them before the restart";
@@ -72,9 +79,7 @@ impl Client {
         });
         let places = Vec::from_iter(places).join(", ");
         let key = task.service.clone();
-        let message = format!(
-            "{key} still uses the files that were at {places} when it started, and others or none are there now"
-        );
+        let message = format!("{key} still uses the files that were at {places} when it started");
         let problem = Problem::new(
             Kind::MountReplaced,
             Subject::Service { key },

@@ -203,6 +203,11 @@ impl StackWatch {
         }
     }
 
+    /// Returns the version of the state that the view shows.
+    pub(crate) fn version(&self) -> u64 {
+        self.stack.version
+    }
+
     /// Waits until the view is at least as new as a version.
     pub async fn wait_for_version(&mut self, version: u64) -> Outcome {
         while self.streams().any(|stream| stream.version < version) {

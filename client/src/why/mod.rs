@@ -87,7 +87,9 @@ struct Explainer<'a> {
 
 impl Explainer<'_> {
     fn explain(&self) -> Vec<Explanation> {
-        let requested = self.requested(&self.service.run);
+        let requested = self
+            .failed_dependency()
+            .unwrap_or_else(|| self.requested(&self.service.run));
         let service_only = |requested| Explanation {
             name: self.name.to_owned(),
             stages: vec![requested],
@@ -163,6 +165,29 @@ impl Explainer<'_> {
         let state = if wait.permanent { Failed } else { Waiting };
         let text = format!("{}, for {}", wait.reason, span(self.now, wait.since));
         stage(name, state, text)
+    }
+
+    /// Returns the reason why `up` has given up on a service that has never started.
+    fn failed_dependency(&self) -> Option<Stage> {
+        let mut tasks = self.service.tasks.values();
+        if !matches!(self.service.run, RunState::Stopped(_))
+            || tasks.any(|view| view.task.has_run())
+        {
+            return None;
+        }
+        let mut dependencies = self.service.spec.compose.depends_on.iter();
+        dependencies.find_map(|(name, needed)| {
+            let mut tasks = self
+                .view
+                .services
+                .get(name)
+                .filter(|_| needed.required)?
+                .tasks
+                .values();
+            let failure = tasks.find_map(|view| view.failed_condition(needed.condition))?;
+            let text = format!("`{name}` {failure}; fix it, then run `orc up -d`");
+            Some(stage("dependencies", Failed, text))
+        })
     }
 
     /// Returns whether users want the service, or one of its replicas, to run.

@@ -116,7 +116,10 @@ impl Step<'_> {
                 self.set_consent(&service, Some(crate::Consent::Up));
                 Ok(())
             }
-            ChangeKind::ReleaseOneOff { service } => self.release_one_off(&service),
+            ChangeKind::ReleaseOneOff { service } => {
+                self.release_one_off(&service);
+                Ok(())
+            }
             ChangeKind::SetRun { services, action } => {
                 self.set_run(&services, &action)?;
                 for key in &services {

@@ -192,6 +192,7 @@ impl<'a> Walk<'a> {
             models: _,
             name: _,
             relative_sources: _,
+            has_underscore_names: _,
             extensions: _,
         } = project;
         // A source creates all of its resources, but an engine is limited only in what it gives to containers.

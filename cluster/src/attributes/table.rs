@@ -13,7 +13,7 @@ use compose_spec::{
 };
 
 use super::{Attributes, Kind, Limit, Rule, Step, Walk, classify};
-use crate::limits::DEFAULT_PIDS;
+use crate::limits::CONFINED_PIDS;
 use crate::view::{PortChoice, port_choice};
 
 classify! { |at|
@@ -257,7 +257,7 @@ fn negative_score(score: Option<i64>) -> Rule {
 }
 
 fn more_processes(limit: Option<i64>) -> Rule {
-    let is_raised = limit.is_some_and(|limit| !(0..=DEFAULT_PIDS).contains(&limit));
+    let is_raised = limit.is_some_and(|limit| !(0..=CONFINED_PIDS).contains(&limit));
     values("more processes than the default", is_raised)
 }
 

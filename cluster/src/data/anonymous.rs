@@ -23,6 +23,18 @@ pub struct SlotOwner {
     pub generation: u64,
     /// When the last task that has run with the volume was removed.
     pub released: Version,
+    /// Set once a user has given the slot a container with new volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detached: Option<Detachment>,
+}
+
+/// The end of a volume's use by its slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Detachment {
+    /// The change that has detached it.
+    pub version: Version,
+    /// Whether its container had written to any of its anonymous volumes.
+    pub is_written: bool,
 }
 
 /// Returns the name of the anonymous volume at a path, such as `shop.web.1.1f0c...`.
@@ -67,6 +79,7 @@ impl SlotOwner {
             slot: slot.parse().ok()?,
             generation,
             released: Version::default(),
+            detached: None,
         })
     }
 }
@@ -87,6 +100,16 @@ impl State {
             .filter(move |(owner, _)| owner.service == *key)
     }
 
+    /// Like [`State::anonymous_volumes`], but without those that no container will get again.
+    pub fn attached_volumes<'a>(
+        &'a self,
+        key: &ServiceKey,
+        slot: Option<u32>,
+    ) -> impl Iterator<Item = (&'a SlotOwner, &'a Volume)> {
+        let volumes = self.anonymous_volumes(key, slot);
+        volumes.filter(|(owner, _)| owner.detached.is_none())
+    }
+
     /// Returns the newest task of a slot that has run, unless a user has renewed its volumes.
     fn last_started(&self, key: &ServiceKey, service: &Service, slot: u32) -> Option<&Task> {
         let tasks = self.tasks_in_slot(key, slot);
@@ -103,7 +126,7 @@ impl State {
         service: &Service,
         slot: u32,
     ) -> Vec<(&SlotOwner, &Volume)> {
-        let mut volumes: Vec<_> = self.anonymous_volumes(key, Some(slot)).collect();
+        let mut volumes: Vec<_> = self.attached_volumes(key, Some(slot)).collect();
         let age = |owner: &SlotOwner| (owner.released, owner.generation);
         volumes.retain(|(owner, _)| owner.generation >= service.volume_renewals);
         let Some(last) = volumes.iter().map(|(owner, _)| age(owner)).max() else {
@@ -132,7 +155,7 @@ impl State {
     /// Returns whether the slot of an anonymous volume waits for that volume's node, instead of starting empty elsewhere.
     #[must_use]
     pub fn slot_waits_for(&self, volume: &Volume) -> bool {
-        let owner = volume.tracking.owner.as_ref();
+        let owner = (volume.tracking.owner.as_ref()).filter(|owner| owner.detached.is_none());
         let Some((owner, service)) =
             owner.and_then(|owner| Some((owner, self.service(&owner.service)?)))
         else {
@@ -187,8 +210,9 @@ impl State {
             .filter(|(owner, _)| owner.generation == wanted)
             .peekable();
         match volumes.peek().is_none()
-            || volumes.any(|(_, volume)| !volume.removing && volume.node == Some(node))
-        {
+            || volumes.any(|(owner, volume)| {
+                owner.detached.is_none() && !volume.removing && volume.node == Some(node)
+            }) {
             true => wanted,
             false => self.unused_generation(key, Some(slot)),
         }
@@ -205,6 +229,17 @@ impl State {
 }
 
 impl Volume {
+    /// Returns whether two anonymous volumes are at the same path of the same service.
+    #[must_use]
+    pub fn has_path_of(&self, other: &Self) -> bool {
+        fn path(volume: &Volume) -> Option<(&ServiceKey, &str)> {
+            let owner = volume.tracking.owner.as_ref()?;
+            let hash = (volume.spec.name.0.rsplit('.')).nth(usize::from(owner.generation > 0))?;
+            Some((&owner.service, hash))
+        }
+        path(self).is_some_and(|own| Some(own) == path(other))
+    }
+
     /// Returns whether this is an anonymous volume at a path that each node has for itself.
     #[must_use]
     pub fn is_per_node(&self, spec: &ServiceSpec) -> bool {
@@ -229,7 +264,8 @@ impl Task {
     }
 
     /// Returns whether the container was ever started.
-    pub(crate) fn has_run(&self) -> bool {
+    #[must_use]
+    pub fn has_run(&self) -> bool {
         let has_traces = |container: &crate::ContainerStatus| {
             container.started_at.is_some() || container.exit.is_some()
         };

@@ -22,7 +22,7 @@ mod trash;
 mod volume;
 pub(crate) mod writers;
 
-pub use anonymous::{SlotOwner, anonymous_name};
+pub use anonymous::{Detachment, SlotOwner, anonymous_name};
 pub use check::{Consent, Contents, DataCheck, Directory};
 pub use database::{DataFacts, Database};
 pub use holder::Holder;

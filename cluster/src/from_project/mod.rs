@@ -23,6 +23,8 @@ pub struct FileDigests {
     pub secrets: BTreeMap<String, String>,
     /// Digests of the configs.
     pub configs: BTreeMap<String, String>,
+    /// The permissions of those that are files on the caller's disk, by their `file`.
+    pub access: BTreeMap<String, compose_spec::FileAccess>,
 }
 
 /// An error in one service.

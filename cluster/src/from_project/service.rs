@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use compose_spec::{FileReference, MountKind};
+use compose_spec::{FileAccess, FileReference, MountKind};
 
 use super::{DEFAULT_NETWORK, FileDigests, Names, named_network};
 use crate::hash::mix;
@@ -14,7 +14,7 @@ use crate::{
     Attachment, FileMount, NetworkName, NetworkSpec, ServiceSpec, VolumeSpec, has_template,
 };
 
-/// The permission bits of secrets and configs without `mode`.
+/// The permission bits of secrets and configs that have neither a `mode` nor a file on the disk.
 const DEFAULT_FILE_MODE: u32 = 0o444;
 
 /// Creates the spec of a service.
@@ -62,8 +62,9 @@ pub(super) fn service_spec(
         }
     }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
-    let marks = marks(&service, files)?;
-    let files = file_mounts(&service, files)?;
+    let mut marks = marks(&service, files)?;
+    marks.has_underscore_names = names.project.has_underscore_names;
+    let files = file_mounts(names.project, &service, files)?;
     let hash = container_hash(names, name, &joined, &volumes, &files)?;
     let mut spec = ServiceSpec {
         networks,
@@ -160,19 +161,44 @@ fn mounts_relative_path(
     paths.any(|path| names.project.relative_sources.contains(path))
 }
 
-/// Returns the secrets of a service, then its configs.
+/// Returns the secrets and then the configs of a service.
 fn file_mounts(
+    project: &compose_spec::Project,
     service: &compose_spec::Service,
     files: &FileDigests,
 ) -> Result<Vec<FileMount>, String> {
-    let secrets = service
-        .secrets
-        .iter()
-        .map(|reference| file_mount("secret", reference, &files.secrets, "/run/secrets/"));
-    let configs = service
-        .configs
-        .iter()
-        .map(|reference| file_mount("config", reference, &files.configs, "/"));
+    let on_disk = |path: Option<&String>| {
+        let (path, access) = files.access.get_key_value(path?)?;
+        // Without `user`, the program may switch to the user to whom someone has given the file.
+        let [uid, gid] = [access.uid, access.gid].map(|id| id.filter(|_| service.user.is_none()));
+        Some((
+            path,
+            FileAccess {
+                uid,
+                gid,
+                ..*access
+            },
+        ))
+    };
+    let secrets = service.secrets.iter().map(|used| {
+        let path = project
+            .secrets
+            .get(&used.source)
+            .and_then(|secret| secret.file.as_ref());
+        file_mount(
+            "secret",
+            used,
+            (&files.secrets, on_disk(path)),
+            "/run/secrets/",
+        )
+    });
+    let configs = service.configs.iter().map(|used| {
+        let path = project
+            .configs
+            .get(&used.source)
+            .and_then(|config| config.file.as_ref());
+        file_mount("config", used, (&files.configs, on_disk(path)), "/")
+    });
     secrets.chain(configs).collect()
 }
 
@@ -339,7 +365,7 @@ fn address(text: Option<&str>) -> Result<Option<IpAddr>, String> {
 fn file_mount(
     what: &str,
     reference: &FileReference,
-    digests: &BTreeMap<String, String>,
+    (digests, on_disk): (&BTreeMap<String, String>, Option<(&String, FileAccess)>),
     directory: &str,
 ) -> Result<FileMount, String> {
     let source = &reference.source;
@@ -361,8 +387,11 @@ fn file_mount(
             format!("{directory}{target}")
         },
         digest: digest.clone(),
-        uid: number(&reference.uid, "uid")?,
-        gid: number(&reference.gid, "gid")?,
-        mode: reference.mode.map_or(DEFAULT_FILE_MODE, |mode| mode.0),
+        uid: number(&reference.uid, "uid")?.or(on_disk.and_then(|(_, access)| access.uid)),
+        gid: number(&reference.gid, "gid")?.or(on_disk.and_then(|(_, access)| access.gid)),
+        mode: (reference.mode.map(|mode| mode.0))
+            .or(on_disk.map(|(_, access)| access.mode))
+            .unwrap_or(DEFAULT_FILE_MODE),
+        path: on_disk.map(|(path, _)| path.clone()),
     })
 }

@@ -24,6 +24,7 @@ fn stack(text: &str) -> StackSpec {
     let files = FileDigests {
         secrets: [digest("key")].into(),
         configs: [digest("conf"), digest("more")].into(),
+        ..Default::default()
     };
     StackSpec::from_project(&project(text), &files).expect("a valid project")
 }

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, Replica, Workload};
 use crate::limits::{DEFAULT_STOP_MS, QUICK_RUN_MS};
-use crate::{Exit, SentSignal, Timestamp};
+use crate::view::TaskView;
+use crate::{Exit, Health, SentSignal, Timestamp};
 
 /// Why a replica stopped working.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,6 +137,24 @@ impl Exit {
     fn is_start_failure(&self) -> bool {
         // The codes of a command that cannot be executed, and of a missing one.
         self.error.is_some() && matches!(self.code, 126 | 127)
+    }
+}
+
+impl TaskView {
+    /// Returns why the container will not meet a condition of `depends_on`, such as `is unhealthy`.
+    #[must_use]
+    pub fn failed_condition(&self, condition: compose_spec::Condition) -> Option<String> {
+        use compose_spec::Condition::{CompletedSuccessfully, Healthy, Started};
+
+        let task = Some(&self.task).filter(|_| self.current)?;
+        let is_unhealthy =
+            task.is_running() && matches!(task.container()?.health, Health::Unhealthy { .. });
+        match (condition, task.final_exit()) {
+            (Started, _) => None,
+            (Healthy, None) => is_unhealthy.then(|| "is unhealthy".to_owned()),
+            (CompletedSuccessfully, Some(exit)) if exit.code == 0 => None,
+            (_, exit) => Some(format!("has exited with code {}", exit?.code)),
+        }
     }
 }
 

@@ -50,6 +50,25 @@ impl Replica<'_> {
         }
     }
 
+    /// Returns whether the container has exited with code 0, and only its published ports suggest a server. A test runner
+    /// may have one for its report.
+    pub(crate) fn may_have_finished(&self) -> bool {
+        let spec = self.spec;
+        let started_at = self
+            .task
+            .container()
+            .and_then(|container| container.started_at);
+        self.task.final_exit().is_some_and(|exit| {
+            exit.code == 0
+                && !exit.unhealthy
+                && self.cause_of(exit, started_at) != super::Cause::Requested
+        }) && spec.declared_workload().is_none()
+            && spec.can_complete()
+            && !spec.has_restart_policy()
+            && spec.routed_ports().next().is_none()
+            && !self.has_own_health_check()
+    }
+
     /// Returns whether a deployment waits for the command's exit.
     pub(super) fn must_complete(&self) -> bool {
         (self.is_awaited || self.spec.declared_workload() == Some(Workload::Once))

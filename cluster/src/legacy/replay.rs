@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict};
 use crate::{
-    ApplyStack, Change, ChangeKind, ClusterVersion, DataAction, MembershipAction, Place, Refusal,
-    ResourceAction, RevisionOrigin, RunAction, StackName, State, TaskId, VolumeName,
+    ApplyStack, Change, ChangeKind, ClusterVersion, DataAction, MembershipAction, Phase, Place,
+    Refusal, ResourceAction, RevisionOrigin, RunAction, RunState, ServiceKey, StackName, State,
+    StopOptions, TaskId, VolumeName,
 };
 
 pub(super) fn replay(state: &mut State, change: Change) {
@@ -28,6 +29,10 @@ pub(super) fn replay(state: &mut State, change: Change) {
         {
             Err(conflict(format!("volume `{name}` is in use")))
         }
+        ChangeKind::ReleaseOneOff { service } => {
+            step.end_released(&service);
+            Ok(())
+        }
         kind if is_before_0_5 => step.replay_before_0_5(kind, is_forwarded),
         kind => step.apply_protected(kind),
     });
@@ -40,6 +45,23 @@ pub(super) fn replay(state: &mut State, change: Change) {
 }
 
 impl Step<'_> {
+    /// The container of `orc run` ended with its client.
+    fn end_released(&mut self, key: &ServiceKey) {
+        let service = self.state.service(key).filter(|service| !service.removing);
+        let Some((mut service, one_off)) =
+            service.and_then(|own| Some((own.clone(), own.spec.one_off.clone()?)))
+        else {
+            return;
+        };
+        let tasks = || self.state.tasks_of(key);
+        if one_off.auto_remove || tasks().all(|task| task.status.phase < Phase::Started) {
+            service.removing = true;
+            self.store_service(key, service);
+        } else if tasks().all(|task| task.final_exit().is_none()) {
+            self.set_service_run(key, RunState::Stopped(StopOptions::default()));
+        }
+    }
+
     fn replay_before_0_5(
         &mut self,
         mut kind: ChangeKind,

@@ -39,7 +39,25 @@ impl NetworkSpec {
     /// Returns whether containers get IPv6 addresses.
     #[must_use]
     pub fn has_ipv6(&self) -> bool {
-        self.compose.enable_ipv6.unwrap_or(false)
+        self.compose.has_ipv6()
+    }
+
+    /// Returns whether two specs differ only in their labels, or in how they spell a default.
+    pub(crate) fn works_like(&self, other: &Self) -> bool {
+        let settings = |spec: &Self| {
+            let compose = spec.compose.clone();
+            let driver = compose.driver.filter(|driver| driver != "bridge");
+            let pools = compose.ipam.map(|ipam| ipam.config).unwrap_or_default();
+            let families = (spec.has_ipv4(), spec.has_ipv6());
+            (
+                driver,
+                compose.driver_opts,
+                compose.internal,
+                families,
+                pools,
+            )
+        };
+        settings(self) == settings(other)
     }
 
     /// Returns the subnets that the file defines.

@@ -136,7 +136,17 @@ impl Survey {
         tasks.truncate(PROBLEM_TASKS);
         problem.tasks = tasks;
         let is_degraded = fault.kind == Kind::ServiceUnavailable && working > 0;
-        self.add(problem.hint(hint).only_warn_if(is_degraded));
+        let may_have_finished = fault.kind == Kind::ServiceExited
+            && replicas.reporting().all(Replica::may_have_finished);
+        let hint = match may_have_finished {
+            true => "set `x-workload: once` if it is meant to exit".to_owned(),
+            false => hint,
+        };
+        self.add(
+            problem
+                .hint(hint)
+                .only_warn_if(is_degraded || may_have_finished),
+        );
     }
 
     fn fault_of(&mut self, replica: &Replica<'_>) -> Option<Fault> {

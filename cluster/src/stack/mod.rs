@@ -173,6 +173,9 @@ pub struct FileMount {
     pub gid: Option<u32>,
     /// The permission bits.
     pub mode: u32,
+    /// The file that it was read from, on the machine where `up` ran. `restart` reads it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
 }
 
 /// The spec of a network.

@@ -38,6 +38,9 @@ pub struct ApplyStack {
     pub renew_volumes: bool,
     /// `--no-recreate`: existing services are not changed.
     pub no_recreate: bool,
+    /// Whether containers stay if only the contents of their secrets and configs change. They get these at their next start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reloads_files: bool,
     /// `--remove-orphans`: services that are missing in the file are removed.
     pub remove_orphans: bool,
     /// Creates containers without starting them (`orc create`, `up --no-start`).
@@ -98,6 +101,7 @@ impl ApplyStack {
             newer_images: BTreeSet::new(),
             renew_volumes: false,
             no_recreate: false,
+            reloads_files: false,
             remove_orphans: false,
             no_start: false,
             stop_options: StopOptions::default(),

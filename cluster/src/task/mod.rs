@@ -275,7 +275,13 @@ impl Task {
     /// network that can be recreated only after the old task has left. Another task takes its place then.
     #[must_use]
     pub fn is_rehearsal(&self) -> bool {
-        self.is_successor() && self.endpoints.len() < self.spec.networks.len()
+        self.is_successor() && self.lacks_interface()
+    }
+
+    /// Returns whether the task has no address in one of its networks.
+    #[must_use]
+    pub fn lacks_interface(&self) -> bool {
+        self.endpoints.len() < self.spec.networks.len()
     }
 
     /// Returns whether the container only needs to be started.

@@ -24,7 +24,7 @@ struct ServiceExtensions<'a> {
     x_backup: BackupFields<'a>,
     /// A health check that orc sends from outside the container, so the image needs no tool for it. Set exactly one key.
     x_probe: ProbeFields<'a>,
-    /// What to do with an unhealthy container that has a restart policy. By default, orc restarts it only if it has been healthy since its last start.
+    /// What to do with an unhealthy container that has a restart policy. By default, only `deploy.restart_policy` restarts it.
     x_on_unhealthy: Keyword<OnUnhealthyKeyword>,
     /// Whether the service is a server, a periodic command or a one-time command. A server that exits with code 0 has failed. By default, orc infers this from the other settings.
     x_workload: Keyword<super::Workload>,

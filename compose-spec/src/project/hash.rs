@@ -17,6 +17,14 @@ impl Project {
     }
 }
 
+impl Service {
+    /// Returns whether two services have the same [hash](Project::service_hash).
+    #[must_use]
+    pub fn has_containers_of(&self, other: &Self) -> bool {
+        fingerprint(self) == fingerprint(other)
+    }
+}
+
 fn fingerprint(service: &Service) -> String {
     let mut service = service.clone();
     service.build = None;

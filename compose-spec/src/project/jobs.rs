@@ -196,7 +196,7 @@ fn job(entry: &Place<'_>) -> Result<Job, RuleError> {
             false => Vec::new(),
         },
         is_exec,
-        timeout_ms: duration(&fields.timeout, HOUR_MS, "168h")?,
+        timeout_ms: duration(&fields.timeout, 24 * HOUR_MS, "168h")?,
     })
 }
 
@@ -316,7 +316,7 @@ mod tests {
         );
         assert_eq!(job.command, ["app", "b c"]);
         assert_eq!(job.schedule.as_ref().unwrap().timezone, "Europe/Berlin");
-        assert_eq!((job.is_exec, job.timeout_ms), (false, HOUR_MS));
+        assert_eq!((job.is_exec, job.timeout_ms), (false, 24 * HOUR_MS));
         assert_eq!(backup.schedule, Schedule::utc("0 * * * *"));
         assert_eq!(
             (backup.keep, backup.consistency),

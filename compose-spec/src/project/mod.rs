@@ -131,9 +131,27 @@ record! {
         /// The absolute sources of bind mounts that the files give as relative paths. They exist where the files are.
         #[serde(skip)]
         pub relative_sources: BTreeSet<String>,
+        /// Whether `COMPOSE_COMPATIBILITY` joins the names of containers and images with `_`, as Compose V1 did.
+        #[serde(skip)]
+        pub has_underscore_names: bool,
         /// Top-level `x-` attributes.
         #[serde(flatten)]
         pub extensions: Extensions,
+    }
+}
+
+impl Project {
+    /// Returns the name of the image that is built for a service without `image`.
+    #[must_use]
+    pub fn image_name(&self, service: &str) -> String {
+        let separator = if self.has_underscore_names { '_' } else { '-' };
+        format!("{}{separator}{service}", self.name)
+    }
+
+    /// Returns the paths of the secrets and configs that are files.
+    pub fn secret_and_config_files(&self) -> impl Iterator<Item = &String> {
+        let secrets = self.secrets.values().flat_map(|secret| &secret.file);
+        secrets.chain(self.configs.values().flat_map(|config| &config.file))
     }
 }
 

@@ -31,6 +31,17 @@ record! {
     }
 }
 
+impl Network {
+    /// Returns whether the network has IPv6 addresses. Docker also accepts a driver option for that.
+    #[must_use]
+    pub fn has_ipv6(&self) -> bool {
+        let option = self.driver_opts.get("com.docker.network.enable_ipv6");
+        let is_set =
+            option.is_some_and(|value| matches!(&*value.to_ascii_lowercase(), "1" | "t" | "true"));
+        self.enable_ipv6.unwrap_or(is_set)
+    }
+}
+
 record! {
     /// Address management of a network.
     #[serde(deny_unknown_fields)]

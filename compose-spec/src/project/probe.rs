@@ -39,9 +39,8 @@ pub enum Probe {
 /// The reaction to failed health checks of a container. It is only restarted if its restart policy allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnUnhealthy {
-    /// Restarts the container if it was healthy since its last start. A check that can never succeed, for example
-    /// because its program is missing in the image, then causes no restarts.
-    RestartIfWasHealthy,
+    /// The service does not say.
+    Default,
     /// `restart`: restarts the container.
     Restart,
     /// `none`: keeps the container running.
@@ -87,7 +86,7 @@ impl Service {
     pub fn on_unhealthy(&self) -> Result<OnUnhealthy, RuleError> {
         let rule = Place::of(&[ON_UNHEALTHY], self.extensions.0.get(ON_UNHEALTHY));
         Ok(match rule.optional("`restart` or `none`", keyword)? {
-            None => OnUnhealthy::RestartIfWasHealthy,
+            None => OnUnhealthy::Default,
             Some(OnUnhealthyKeyword::Restart) => OnUnhealthy::Restart,
             Some(OnUnhealthyKeyword::None) => OnUnhealthy::Nothing,
         })

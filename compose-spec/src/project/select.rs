@@ -161,7 +161,7 @@ pub(crate) fn check_names(
     {
         let known = project.services.keys().chain(disabled).map(String::as_str);
         report.add(
-            Diagnostic::error(Code::Request, None, format!("no such service: `{name}`"))
+            Diagnostic::error(Code::Request, None, format!("no such service: {name}"))
                 .hint(suggest::unknown_name_hint("services", name, known)),
         );
     }

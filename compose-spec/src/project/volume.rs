@@ -78,13 +78,11 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Returns whether a directory is created if the source of a bind mount is missing. The short syntax always does
-    /// that, the long syntax if it has `bind` without `create_host_path: false`.
+    /// Returns whether a directory is created if the source of a bind mount is missing.
     #[must_use]
     pub fn creates_source(&self) -> bool {
-        self.bind
-            .as_ref()
-            .is_some_and(|bind| bind.create_host_path.unwrap_or(true))
+        let bind = self.bind.as_ref();
+        bind.and_then(|bind| bind.create_host_path).unwrap_or(true)
     }
 }
 

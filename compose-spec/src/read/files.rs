@@ -4,6 +4,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The permissions of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileAccess {
+    pub mode: u32,
+    /// The owner, if the file is private to someone other than the caller.
+    pub uid: Option<u32>,
+    /// The group, on the same condition.
+    pub gid: Option<u32>,
+}
+
 /// A file system. Paths are absolute, except `-` for standard input.
 pub trait Files {
     /// Returns the content of a file. Implementations return an error of kind [`io::ErrorKind::FileTooLarge`] if the
@@ -22,6 +32,11 @@ pub trait Files {
     /// Returns the path with symbolic links resolved.
     fn real_path(&self, path: &Path) -> PathBuf {
         path.to_owned()
+    }
+
+    /// Returns who may read a file that its user can edit in place. The files of a commit have no such permissions.
+    fn access(&self, _path: &Path) -> Option<FileAccess> {
+        None
     }
 
     /// Announces an environment file, a secret or a config that the project names by an absolute path. The files of a

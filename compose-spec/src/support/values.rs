@@ -160,6 +160,7 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
             "ipvlan_mode",
             "ipvlan_flag",
             "com.docker.network.driver.mtu",
+            "com.docker.network.enable_ipv6",
             "com.docker.network.bridge.enable_icc",
             "com.docker.network.bridge.enable_ip_masquerade",
             "com.docker.network.bridge.gateway_mode_ipv4",
@@ -168,7 +169,7 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
         ],
         Refused(
             "a network accepts `encrypted`, `parent`, `macvlan_mode`, `ipvlan_mode`, `ipvlan_flag`, \
-             `com.docker.network.driver.mtu` and, with the prefix \
+             `com.docker.network.driver.mtu`, `com.docker.network.enable_ipv6` and, with the prefix \
              `com.docker.network.bridge.`, `enable_icc`, `enable_ip_masquerade`, `gateway_mode_ipv4`, `gateway_mode_ipv6` \
              and `host_binding_ipv4`; its name cannot be changed",
         ),

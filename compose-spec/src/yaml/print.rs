@@ -13,7 +13,8 @@ const SECTIONS: &[&str] = &[
 const OLD_WORDS: &[&str] = &["y", "n", "yes", "no", "on", "off", "=", "<<"];
 
 /// Returns a whole file.
-pub(crate) fn print(file: &Value) -> String {
+#[must_use]
+pub fn print(file: &Value) -> String {
     let mut out = String::new();
     let Value::Object(map) = file else {
         value(&mut out, file, 0);

@@ -174,10 +174,14 @@ fn limits_that_cannot_be_kept_are_refused() {
 
 #[test]
 fn names_and_targets_are_unique() {
-    refused(
-        "services: {a: {image: i, container_name: cc}, b: {image: i, container_name: cc}}",
-        "have the same `container_name`",
-    );
+    let twins = "services: {a: {image: i, container_name: cc}, b: {image: i, container_name: cc}}";
+    for (services, errors) in [(vec![], 1), (vec!["a".to_owned()], 0)] {
+        let loaded = crate::support::load_fixture(twins, |request| request.services = services);
+        assert_eq!(
+            (loaded.has_errors(), loaded.unstartable.len()),
+            (false, errors)
+        );
+    }
     web_refused("tmpfs: [/t], volumes: [/t]", "has two mounts at `/t`");
 }
 

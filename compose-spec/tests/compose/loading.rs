@@ -209,7 +209,7 @@ fn selected_services_include_their_dependencies() {
     assert!(
         loaded.diagnostics[0]
             .message
-            .contains("no such service: `zzz`")
+            .contains("no such service: zzz")
     );
 }
 

@@ -60,6 +60,13 @@ async fn describe(call: &Call) -> Result<Value> {
     let (mounts, mut host_config) = (mounts(call, container, &config), host_config(&task.spec));
     if !container.is_standalone() {
         host_config.extend(recreate::host_config(&task, &mounts));
+        for field in ["NetworkMode", "IpcMode", "PidMode"] {
+            let owner = host_config[field]
+                .as_str()
+                .and_then(|mode| view.owner_of(&task, mode));
+            host_config
+                .extend(owner.map(|id| (field.to_owned(), json!(format!("container:{id}")))));
+        }
     }
     let log = call
         .api

@@ -211,10 +211,6 @@ fn translate(
         ..Default::default()
     };
     compose.deploy.get_or_insert_default().placement = Some(placement);
-    compose
-        .extensions
-        .0
-        .insert("x-on-unhealthy".to_owned(), json!("none"));
     let warnings = joined.add_to(&mut spec);
     let standalone = Some(Box::new(Standalone {
         config,

@@ -58,6 +58,19 @@ impl View {
         Container::new(service, service.tasks.get(&id)?)
     }
 
+    /// Returns the ID of the container whose namespace a mode such as `service:db` names.
+    pub(crate) fn owner_of(&self, task: &cluster::Task, mode: &str) -> Option<String> {
+        let key = ServiceKey::new(&task.service.stack, mode.strip_prefix("service:")?);
+        let tasks = self
+            .services
+            .get(&key)?
+            .tasks
+            .values()
+            .map(|view| &view.task);
+        let owner = tasks.min_by_key(|task| (task.slot, task.is_successor()))?;
+        Some(owner.id.container_id())
+    }
+
     /// Returns the containers of one node, or of all.
     pub(crate) fn containers(&self, node: Option<NodeId>) -> impl Iterator<Item = Container<'_>> {
         let all = self.services.values().flat_map(|service| {

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
 
 use client::Client;
-use client::build::{BuildOptions, image_name, in_build_order, is_remote};
+use client::build::{BuildOptions, in_build_order, is_remote};
 use client::failure::{Context, Failure, Outcome};
 use client::project::files::DiskFiles;
 use client::report::Report;
@@ -57,7 +57,7 @@ pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<B
         if let Some((build, service)) = build.zip(project.services.get_mut(&name)) {
             let old = use_image(service, &build.image);
             renamed.insert(
-                old.unwrap_or(image_name(&project.name, &name)),
+                old.unwrap_or(project.image_name(&name)),
                 build.image.clone(),
             );
             builds.push(build);
@@ -162,7 +162,7 @@ impl Build {
         )));
         build.image = format!(
             "{}{SOURCE_TAG}{}",
-            image_name(&project.name, name).to_lowercase(),
+            project.image_name(name).to_lowercase(),
             &hash[..16]
         );
         // Other names are not set: a source must not replace the images of other stacks.

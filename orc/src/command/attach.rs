@@ -45,6 +45,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         tty,
         size: terminal::size().filter(|_| tty),
         stdin: !args.no_stdin && (compose.stdin_open || compose.tty),
+        keeps_stdin: task.task.spec.one_off.is_none(),
         ..ExecStart::default()
     };
     let session = Session::open(&client.at(task).await?, Kind::Attach, start).await?;

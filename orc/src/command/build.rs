@@ -167,7 +167,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let request = project::request_without_env_files(global, &args.services)?;
     let loaded = project::load(&request, output)?;
     refuse_unsupported(&loaded, output)?;
-    let output = &output.quiet_if(args.quiet);
+    let output = &output.quiet_if(args.quiet).with_steps_as_result();
     client::project::mention_attributes_without_effect(&loaded, output);
     // The loader has left the named services and their dependencies.
     let selected = project::project(&loaded)?;

@@ -70,6 +70,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let base: Value =
         serde_json::from_slice(&image.unwrap_or_default().config_json).unwrap_or_default();
     let config = changes(&args.change, &base["config"])?;
+    if global.dry_run {
+        output.line(&format!("commit  {}", task.container_name));
+        return Ok(());
+    }
     let request = CommitRequest {
         task: task.task.id.to_string(),
         reference: args.reference.clone(),

@@ -22,9 +22,9 @@ Examples:
   orc config --check                     List what `orc up` would reject
   orc config --check --target cluster    List what a cluster would reject")]
 pub(crate) struct Args {
-    /// Output format
-    #[arg(long, value_enum, default_value_t)]
-    format: Format,
+    /// Output format [default: yaml]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
     /// Only validate the Compose file; print nothing
     #[arg(short, long)]
     quiet: bool,
@@ -134,7 +134,7 @@ pub(crate) fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     };
     if args.check {
         let site = config_check::site(args.target, global)?;
-        return config_check::run(&site, request, args.format, output);
+        return config_check::run(&site, request, args.format.unwrap_or_default(), output);
     }
     let mut loaded = project::load(&request, output)?;
     if args.resolve_image_digests || args.lock_image_digests {
@@ -191,7 +191,7 @@ fn text(args: &Args, loaded: &Loaded) -> Outcome<String> {
     if let Some(services) = &args.hash {
         return hashes(project::project(loaded)?, services);
     }
-    whole(loaded, args.format)
+    whole(loaded, args.format.unwrap_or_default())
 }
 
 /// Returns the whole project as a file that can be loaded again.
@@ -221,12 +221,11 @@ fn names(loaded: &Loaded, section: &str) -> impl Iterator<Item = String> {
 /// Returns the images of each service and its `pre_start` hooks. An image that is built without a name is called after its service.
 fn images(loaded: &Loaded) -> impl Iterator<Item = String> {
     let file = loaded.to_json().unwrap_or_default();
-    let project = file["name"].as_str().unwrap_or_default().to_owned();
     let services = file["services"].as_object().cloned().unwrap_or_default();
     services.into_iter().flat_map(move |(name, service)| {
         let image = service["image"]
             .as_str()
-            .map_or_else(|| format!("{project}-{name}"), ToOwned::to_owned);
+            .map_or_else(|| loaded.image_name(&name), ToOwned::to_owned);
         let hooks = service["pre_start"].as_array().into_iter().flatten();
         let others = hooks.filter_map(|hook| hook["image"].as_str());
         let others = Vec::from_iter(others.filter(|other| *other != image).map(str::to_owned));
@@ -261,30 +260,38 @@ fn hashes(project: &Project, services: &str) -> Outcome<String> {
     let mut text = String::new();
     for name in names {
         let hash = project.service_hash(name);
-        let hash = hash.ok_or_else(|| Failure::new(format!("the file has no service `{name}`")))?;
+        let hash = hash.ok_or_else(|| Failure::new(format!("no such service: {name}")))?;
         text.push_str(&format!("{name} {hash}\n"));
     }
     Ok(text)
 }
 
-fn variables(loaded: &Loaded, format: Format) -> Outcome<String> {
-    if format == Format::Json {
+fn variables(loaded: &Loaded, format: Option<Format>) -> Outcome<String> {
+    if let Some(format) = format {
         let entry = |(name, variable): (&String, &Variable)| {
-            let value = json!({
-                "Name": name,
-                "DefaultValue": variable.default.as_deref().unwrap_or_default(),
-                "PresenceValue": variable.alternative.as_deref().unwrap_or_default(),
-                "Required": variable.required,
+            let fields = [
+                ("Name", json!(name)),
+                (
+                    "DefaultValue",
+                    json!(variable.default.as_deref().unwrap_or_default()),
+                ),
+                (
+                    "PresenceValue",
+                    json!(variable.alternative.as_deref().unwrap_or_default()),
+                ),
+                ("Required", json!(variable.required)),
+            ];
+            let fields = fields.map(|(key, value)| match format {
+                Format::Json => (key.to_owned(), value),
+                Format::Yaml => (key.to_lowercase(), value),
             });
-            (name.clone(), value)
+            (name.clone(), serde_json::Value::from_iter(fields))
         };
-        return encode(
-            &loaded
-                .variables
-                .iter()
-                .map(entry)
-                .collect::<serde_json::Map<_, _>>(),
-        );
+        let all = serde_json::Value::from_iter(loaded.variables.iter().map(entry));
+        return match format {
+            Format::Json => encode(&all),
+            Format::Yaml => Ok(compose_spec::to_yaml(&all)),
+        };
     }
     let mut table = Table::new(&["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]);
     for (name, variable) in &loaded.variables {

@@ -70,12 +70,9 @@ pub(super) fn keep_images(loaded: &mut Loaded, output: &Output) {
 /// service or an image that the project builds, which no registry has. An uninterpolated file has no typed project.
 fn each_image(loaded: &mut Loaded, mut visit: impl FnMut(&mut String)) {
     let file = loaded.to_json().unwrap_or_default();
-    let stack = file["name"].as_str().unwrap_or_default();
     let declared = file["services"].as_object().into_iter().flat_map(Map::keys);
     let names = declared.chain(&loaded.named);
-    let local = Vec::from_iter(
-        names.flat_map(|name| [name.clone(), client::build::image_name(stack, name)]),
-    );
+    let local = Vec::from_iter(names.flat_map(|name| [name.clone(), loaded.image_name(name)]));
     let is_remote = |image: &&mut String| !local.contains(image);
     let projects = loaded.project.iter_mut();
     for service in projects.flat_map(|project| project.services.values_mut()) {

@@ -25,12 +25,9 @@ pub(crate) struct Args {
     /// Also copy into containers created by `orc run`
     #[arg(long)]
     all: bool,
-    /// Preserve file ownership; when copying to the host, this requires root
+    /// Also preserve file ownership when copying to the host, which requires root
     #[arg(short, long)]
     archive: bool,
-    /// Whether files keep their owners in a container even without `--archive`, as in Docker Compose.
-    #[arg(skip)]
-    pub(crate) sends_owners: bool,
     /// Follow the source if it is a symbolic link
     #[arg(short = 'L', long)]
     follow_link: bool,
@@ -57,6 +54,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     ) {
         (Some((service, path)), None) => {
             let task = pick::container(&stack, view.as_ref(), service, args.index)?;
+            if global.dry_run {
+                output.line(&format!(
+                    "copy  {}:{path} to {}",
+                    task.container_name, args.destination
+                ));
+                return Ok(());
+            }
             copy_out(&mut client.at(task).await?, task, path, args).await
         }
         (None, Some((service, path))) => {
@@ -66,6 +70,13 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                 let Some(mut client) = nodes.client(task) else {
                     continue;
                 };
+                if global.dry_run {
+                    output.line(&format!(
+                        "copy  {} to {}:{path}",
+                        args.source, task.container_name
+                    ));
+                    continue;
+                }
                 copy_in(&mut client, task, path, args).await?;
                 output.note(&format!(
                     "{} copied to {}:{path}",
@@ -181,7 +192,7 @@ async fn copy_in(client: &mut Client, task: &TaskView, path: &str, args: &Args) 
         task: task.task.id.to_string(),
         path: path.to_owned(),
         content: from_pipe || is_content_path(Path::new(&args.source)),
-        keep_owner: args.archive || args.sends_owners,
+        keep_owner: true,
         replace: CopyReplace::SameKind.into(),
         ..CopyTarget::default()
     };

@@ -1,9 +1,11 @@
 //! `orc down`: removes a stack.
 
+use clap::builder::FalseyValueParser;
+
 use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
-use client::ops::down::{Images, Options, down, remove_orphans};
+use client::ops::down::{Images, Options, down};
 use client::ops::grace;
 
 /// Flags of `orc down`.
@@ -16,7 +18,7 @@ Examples:
 pub(crate) struct Args {
     /// Also remove named and anonymous volumes, the revision history and the logs
     ///
-    /// The data of the volumes stays in the trash for a week. See `orc trash`.
+    /// The data of the volumes stays in the trash for a week. See `orc trash`. History and logs stay if any container does.
     #[arg(short, long)]
     volumes: bool,
     /// Delete the data of the volumes permanently, instead of moving it to the trash
@@ -25,17 +27,15 @@ pub(crate) struct Args {
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Also remove services that are not in the Compose file
-    ///
-    /// `orc down` without service names always removes them, but `-v` deletes their volumes only with this flag.
-    #[arg(long)]
+    /// Also remove services that are not in the Compose file, and the containers of `orc run`
+    #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true, value_parser = FalseyValueParser::new())]
     remove_orphans: bool,
     /// Also remove the services' images
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Rmi>,
     /// Services to remove [default: all, except those in disabled profiles]
     ///
-    /// If you name services, the stack's networks, named volumes and other services stay.
+    /// If you name services, `-v` removes only their volumes, and those of dependencies without containers.
     services: Vec<String>,
 }
 
@@ -51,15 +51,15 @@ enum Rmi {
 /// Removes the stack, or the containers of some of its services. Then calls the providers.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     // Only a valid file says which volumes to delete.
-    let mut scope = match args.volumes {
+    let scope = match args.volumes {
         true => super::lifecycle::scope(global, output).await?,
         false => super::lifecycle::existing_scope(global, output).await?,
     };
-    scope.set_removes_orphans(args.remove_orphans);
     let options = Options {
         services: args.services.clone(),
         volumes: args.volumes,
         purges: args.purge,
+        remove_orphans: args.remove_orphans,
         images: args.rmi.map(|rmi| match rmi {
             Rmi::All => Images::All,
             Rmi::Local => Images::Local,
@@ -74,12 +74,6 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         false => "still stopping in the background",
     };
-    let removal = async {
-        down(site, scope.clone(), &options, output).await?;
-        if args.remove_orphans && !args.services.is_empty() {
-            remove_orphans(site, &scope, &options, output).await?;
-        }
-        Ok(())
-    };
+    let removal = down(site, scope, &options, output);
     super::lifecycle::until_interrupt(removal, rest, global, output).await
 }

@@ -77,6 +77,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         stdin: !args.detach,
         privileged: args.privileged,
         detached: args.detach,
+        outlives_client: true,
         ..ExecStart::default()
     };
     let session = Session::open(&client.at(task).await?, Kind::Exec, start).await?;

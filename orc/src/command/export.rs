@@ -26,7 +26,7 @@ pub(crate) struct Args {
 
 /// Writes the archive, without the volumes and other mounts of the container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    if args.output.is_none() && std::io::stdout().is_terminal() {
+    if args.output.is_none() && !global.dry_run && std::io::stdout().is_terminal() {
         return Err(Failure::new("refusing to write an archive to the terminal")
             .hint("write it to a file with `--output`"));
     }
@@ -34,6 +34,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
     let task = pick::container(&stack, view.as_ref(), &args.service, args.index)?;
+    if global.dry_run {
+        output.line(&format!("export  {}", task.container_name));
+        return Ok(());
+    }
     let id = task.task.id.to_string();
     let mut stream = client.at(task).await?.export(&id).await?;
     let mut file = match &args.output {

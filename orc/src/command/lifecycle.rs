@@ -18,9 +18,6 @@ pub(crate) struct StartArgs {
     /// Maximum number of seconds to wait; implies `--wait`
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
-    /// Start no service after the command has failed
-    #[arg(skip)]
-    pub(crate) is_all_or_nothing: bool,
     /// Services, or replicas such as `web-2` [default: all]
     services: Vec<String>,
 }
@@ -95,7 +92,6 @@ pub(crate) async fn start(args: &StartArgs, global: &Global, output: &Output) ->
     let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
     let result = target.start(goal, timeout, output).await;
     if result.is_err()
-        && args.is_all_or_nothing
         && let Err(problem) = target.cancel_start().await
     {
         output.failure(&problem);
@@ -123,14 +119,8 @@ pub(super) async fn until_interrupt(
 /// Stops services. Then calls the providers.
 pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> Outcome {
     let (site, scope) = (global.site()?, existing_scope(global, output).await?);
-    let mut target = Target::find(
-        site,
-        scope,
-        &args.services,
-        OneOffs::Included,
-        global.dry_run,
-    )
-    .await?;
+    let mut target =
+        Target::find(site, scope, &args.services, OneOffs::Named, global.dry_run).await?;
     let hooks = PreStopHooks::of(target.tasks());
     let stopping = target.stop(grace(args.timeout), output);
     until_interrupt(stopping, "still stopping in the background", global, output).await?;
@@ -160,15 +150,11 @@ pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outco
     };
     target.remove_stopped(args.stop, confirm, output).await?;
     if args.volumes {
-        let (slots, stack) = (
-            target.slots(),
-            client::cluster::StackName(target.stack.name.clone()),
-        );
+        let stack = client::cluster::StackName(target.stack.name.clone());
         let deletion = client::ops::trash::Deletion::begin(&mut target.client).await?;
         let volumes = deletion
             .volumes(|view| view.volume.belongs_to(&stack) || view.volume.spec.name.is_random());
-        target.remove_anonymous(slots.clone()).await?;
-        target.warn_of_kept_volumes(&slots, output).await?;
+        target.remove_anonymous(output).await?;
         deletion
             .finish(&mut target.client, &volumes, false, output)
             .await?;

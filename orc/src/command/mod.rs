@@ -45,6 +45,7 @@ pub(crate) mod node;
 pub(crate) mod notify;
 pub(crate) mod pause;
 pub(crate) mod port;
+pub(crate) mod prune;
 pub(crate) mod ps;
 pub(crate) mod publish;
 pub(crate) mod pull;
@@ -188,6 +189,7 @@ pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Ou
         Command::Login(args) => run_async(login::log_in(&args, global, output)),
         Command::Logout(args) => run_async(login::log_out(&args, global, output)),
         Command::Stats(args) => run_async(stats::run(&args, global, output)),
+        Command::Prune(args) => run_async(prune::run(&args, global, output)),
         Command::Df(args) => run_async(df::run(&args, global, output)),
         Command::Status(args) => run_async(status::run(&args, global, output)),
         Command::Doctor(args) => run_async(doctor::run(&args, global, output)),
@@ -258,10 +260,7 @@ mod tests {
             ("--dry-run audit", ""),
             ("node inspect --dry-run n1", ""),
             ("--dry-run git add .", ""),
-            (
-                "--dry-run volume rm a",
-                "`publish`, `git add`, `image build`",
-            ),
+            ("--dry-run volume rm a", "`push`, `git add`, `image build`"),
             ("--dry-run volume export a", "it works with `up`"),
             ("--dry-run wait --down-project a", "it works with `up`"),
             ("--override stop", ""),

@@ -140,19 +140,24 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             if !force {
                 global.confirm("Remove all networks that no service uses?")?;
             }
-            let mut unused = client.resources().await?.networks;
-            unused.retain(|view| view.users.is_empty() && !view.network.removing);
-            unused.retain(|view| resource::passes(filter, &as_resource(view)));
-            let names: Vec<String> = unused
-                .into_iter()
-                .map(|view| view.network.spec.name.0)
-                .collect();
-            if names.is_empty() {
-                output.note("no unused networks");
-            }
-            remove(&mut client, &names, output).await
+            prune(&mut client, filter, output).await
         }
     }
+}
+
+/// Removes the networks that no service uses.
+pub(super) async fn prune(client: &mut Client, filter: &[Filter], output: &Output) -> Outcome {
+    let mut unused = client.resources().await?.networks;
+    unused.retain(|view| view.users.is_empty() && !view.network.removing);
+    unused.retain(|view| resource::passes(filter, &as_resource(view)));
+    let names: Vec<String> = unused
+        .into_iter()
+        .map(|view| view.network.spec.name.0)
+        .collect();
+    if names.is_empty() {
+        output.note("no unused networks");
+    }
+    remove(client, &names, output).await
 }
 
 async fn create(

@@ -24,7 +24,7 @@ pub(crate) use client::docker::{ago, time};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  orc ps                    List the stack's containers
+  orc ps                    List the stack's containers, or outside a project all
   orc ps -a web             List the containers of `web`, even stopped ones
   orc ps --status exited    List only the containers that have exited")]
 pub(crate) struct Args {
@@ -79,8 +79,8 @@ fn parse_filter(text: &str) -> Result<String, String> {
     }
 }
 
-/// A replica that waits for a container: service, number and reason.
-type Pending<'a> = (&'a String, u32, &'a Wait);
+/// A replica that waits for a container: stack, service, number and reason.
+type Pending<'a> = (&'a String, &'a String, u32, &'a Wait);
 
 /// What another front end lists differently.
 pub(crate) struct Variant {
@@ -98,16 +98,24 @@ pub(crate) async fn list(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let stack = project::existing_stack(global, output).await?;
+    let stack = match variant.is_none() && args.names.is_empty() {
+        true => project::optional_stack(global, output).await?,
+        false => Some(project::existing_stack(global, output).await?),
+    };
     let mut client = global.connect().await?;
-    let view = client.project(&stack.name).await?;
+    let views = project::views(stack.as_ref(), &mut client).await?;
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let now = Timestamp(now_ms());
     let format = (args.format.0.clone()).unwrap_or_else(|| configured_format(output));
     // Scripts expect one container per replica; only the table also shows successors that wait.
     let for_users = !args.quiet && !args.services && variant.is_none() && format.is_table();
-    let (mut rows, pending) = select(args, for_users, &stack, view.as_ref(), &pulls, now)?;
+    let (mut rows, mut pending) = (Vec::new(), Vec::new());
+    for (stack, view) in &views {
+        let found = select(args, for_users, stack, view.as_ref(), &pulls, now)?;
+        rows.extend(found.0);
+        pending.extend(found.1);
+    }
     let asks_for_more = args.all || !args.status.is_empty() || !args.filter.is_empty();
     rows.retain(|row| variant.is_none_or(|variant| (variant.is_listed)(row, asks_for_more)));
     let id = |row: &Row<'_>| match variant {
@@ -127,14 +135,15 @@ pub(crate) async fn list(
         Form::Table if variant.is_none() => BTreeMap::new(),
         _ => images_of(&mut client, &rows).await?,
     };
-    let about = About {
-        stack: view.as_ref(),
+    let about = |row: &Row<'_>| About {
+        stack: (views.iter().flat_map(|(_, view)| view))
+            .find(|view| view.name == row.task.task.service.stack),
         now,
         images: &images,
         whole: args.no_trunc,
     };
     let object = |row| {
-        let mut object = about.object(row);
+        let mut object = about(row).object(row);
         object["ID"] = id(row).into();
         object
     };
@@ -143,14 +152,14 @@ pub(crate) async fn list(
         Some(variant) => (variant.table)(&objects()).render(),
         None => {
             let width = output.width().filter(|_| !args.no_trunc);
-            let table = table(&rows, &pending, now).without_empty_columns();
+            let table = table(&rows, &pending, stack.is_none(), now).without_empty_columns();
             table.render_within(width)
         }
     };
     match &format {
         Form::Table => output.data(&as_table()),
         Form::Template(template) => {
-            let labels = Vec::from_iter(rows.iter().map(|row| about.labels(row)));
+            let labels = Vec::from_iter(rows.iter().map(|row| about(row).labels(row)));
             match template.render(&objects(), &labels) {
                 Err(_) if args.format.0.is_none() => {
                     output.warning("ignoring `psFormat` in Docker's `config.json`: it uses a field that orc lacks");
@@ -179,7 +188,7 @@ fn configured_format(output: &Output) -> Form {
 fn select<'a>(
     args: &Args,
     for_users: bool,
-    stack: &Stack,
+    stack: &'a Stack,
     view: Option<&'a StackView>,
     pulls: &Pulls,
     now: Timestamp,
@@ -225,7 +234,7 @@ fn select<'a>(
                 view.pending
                     .iter()
                     .filter(|(slot, _)| selection.includes(name, **slot))
-                    .map(|(slot, wait)| (service, *slot, wait)),
+                    .map(|(slot, wait)| (&stack.name, service, *slot, wait)),
             );
         }
     }
@@ -233,7 +242,7 @@ fn select<'a>(
         let task = (row.task.task.slot, !row.task.current);
         (by_numbers(row.service), row.service, row.name, task)
     });
-    pending.sort_by_cached_key(|(service, ..)| by_numbers(service));
+    pending.sort_by_cached_key(|(_, service, ..)| by_numbers(service));
     Ok((rows, pending))
 }
 
@@ -252,23 +261,31 @@ fn by_numbers(name: &str) -> String {
 }
 
 /// Returns the table: containers, and replicas that wait for one.
-fn table(rows: &[Row<'_>], pending: &[Pending<'_>], now: Timestamp) -> Table {
-    let mut table = Table::new(&["SERVICE", "REPLICA", "NODE", "STATE", "PORTS", "DETAIL"]);
+fn table(rows: &[Row<'_>], pending: &[Pending<'_>], has_stacks: bool, now: Timestamp) -> Table {
+    let first = usize::from(!has_stacks);
+    let mut table = Table::new(
+        &[
+            "STACK", "SERVICE", "REPLICA", "NODE", "STATE", "PORTS", "DETAIL",
+        ][first..],
+    );
+    let mut add = |cells: [String; 7]| table.row(cells.into_iter().skip(first));
     for row in rows {
         let task = pick::replica_name(row.name, row.task.task.slot);
         let (state, detail) = (row.words.status.clone(), row.words.detail.clone());
         let (service, node) = (row.service.to_owned(), row.task.node.clone());
-        table.row([service, task, node, state, ports(row), detail]);
+        let stack = row.task.task.service.stack.0.clone();
+        add([stack, service, task, node, state, ports(row), detail]);
     }
-    for (service, slot, wait) in pending {
+    for &(stack, service, slot, wait) in pending {
         let state = format!("pending for {}", task_text::span(now, wait.since));
-        let task = pick::replica_name(service, *slot);
-        table.row([
-            (*service).clone(),
+        let (task, none) = (pick::replica_name(service, slot), String::new);
+        add([
+            stack.clone(),
+            service.clone(),
             task,
-            String::new(),
+            none(),
             state,
-            String::new(),
+            none(),
             wait.reason.clone(),
         ]);
     }

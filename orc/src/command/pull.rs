@@ -6,7 +6,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::project;
 use client::Client;
-use client::build::image_name;
 use client::failure::{Failure, Outcome};
 use client::ops::transfer;
 use client::report::Report;
@@ -60,7 +59,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             *images.entry(image).or_insert(false) |= always;
         }
         // The image of a hook cannot be built, unless it is the service's own.
-        let built = image_name(&project.name, name);
+        let built = project.image_name(name);
         let policy = policy.map(|policy| if policy == "build" { "missing" } else { policy });
         for image in service.pre_start.iter().flat_map(|hook| &hook.image) {
             if image != service.image.as_ref().unwrap_or(&built)

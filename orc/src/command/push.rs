@@ -55,6 +55,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             _ => {}
         }
     }
+    if global.dry_run {
+        images
+            .iter()
+            .for_each(|image| output.line(&format!("push  {image}")));
+        return Ok(());
+    }
     let quiet = Output::new(ProgressMode::Quiet, global.ansi);
     let output = if args.quiet { &quiet } else { output };
     let mut client = global.connect().await?;

@@ -80,12 +80,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     }
     let completed = view.as_ref().map(|view| completed_services(view, &names));
-    let others = view.map(|view| scope.sizes_of_dependencies(&view, &names));
-    let sizes = [args.services.clone(), others.unwrap_or_default()].concat();
     up::run(
         &up::Args::of_scale(
             names,
-            sizes,
+            args.services.clone(),
             completed.unwrap_or_default(),
             args.no_deps,
             keeps_rollback,

@@ -40,24 +40,27 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a line for each container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::existing_stack(global, output).await?;
+    let stack = match args.service {
+        None => project::optional_stack(global, output).await?,
+        Some(_) => Some(project::existing_stack(global, output).await?),
+    };
     let mut client = global.connect().await?;
     let names: Vec<String> = args.service.iter().cloned().collect();
     let live = !args.no_stream && args.format.is_table() && output.redraws();
     let mut before = BTreeMap::new();
     let mut checked = None;
     loop {
-        let view = client.project(&stack.name).await?;
+        let views = project::views(stack.as_ref(), &mut client).await?;
         let mut tasks: Vec<&TaskView> = Vec::new();
-        let selection = Selection::new(view.as_ref(), &names);
-        for (name, service) in pick::with_one_offs(&stack, view.as_ref(), &selection.services)? {
-            tasks.extend(
-                service
+        for (stack, view) in &views {
+            let selection = Selection::new(view.as_ref(), &names);
+            for (name, service) in pick::with_one_offs(stack, view.as_ref(), &selection.services)? {
+                let shown = service
                     .tasks
                     .values()
-                    .filter(|task| args.all || task.task.is_alive())
-                    .filter(|task| selection.includes(name, task.task.slot)),
-            );
+                    .filter(|task| args.all || task.task.is_alive());
+                tasks.extend(shown.filter(|task| selection.includes(name, task.task.slot)));
+            }
         }
         let nodes = match checked.take() {
             Some(nodes) => nodes,
@@ -156,9 +159,10 @@ impl Row {
 }
 
 fn print(rows: &[Row], form: &Form, live: bool, output: &Output) -> Outcome {
+    let table = || table(rows).fitting(output.width(), &["CONTAINER ID", "MEM %", "BLOCK I/O"]);
     match form {
-        Form::Table if live => output.redraw(&table(rows).render_within(output.width())),
-        Form::Table => output.table(&table(rows)),
+        Form::Table if live => output.redraw(&table().render_within(output.width())),
+        Form::Table => output.table(&table()),
         _ => form.objects(&Vec::from_iter(rows.iter().map(Row::object)), output)?,
     }
     Ok(())

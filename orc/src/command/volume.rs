@@ -206,7 +206,7 @@ async fn create(
 }
 
 /// Returns the names of the volumes that `prune` removes.
-async fn unused(
+pub(super) async fn unused(
     client: &mut Client,
     all: bool,
     filter: &[Filter],
@@ -236,7 +236,12 @@ async fn unused(
     Ok(names)
 }
 
-async fn remove(client: &mut Client, names: &[String], purges: bool, output: &Output) -> Outcome {
+pub(super) async fn remove(
+    client: &mut Client,
+    names: &[String],
+    purges: bool,
+    output: &Output,
+) -> Outcome {
     let action = |name: &str| ResourceAction::RemoveVolume(VolumeName(name.to_owned()));
     let is_there = |watch: &StackWatch, name: &str| {
         watch

@@ -93,8 +93,9 @@ pub(super) async fn follow(
     output: &Output,
 ) -> Outcome {
     let width = watched.services().map(str::len).max().unwrap_or_default();
-    output.note(&format!(
-        "watching the files of {}",
+    // Scripts wait for these words of Docker Compose.
+    output.line(&format!(
+        "Watch enabled for {}",
         Vec::from_iter(watched.services()).join(", ")
     ));
     let show = |event: &Event<'_>| {

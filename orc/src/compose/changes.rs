@@ -213,7 +213,15 @@ fn awaited_dependencies(task: &Task, stack: Option<&StackView>) -> Vec<Event> {
         let tasks = service.into_iter().flat_map(|found| found.tasks.values());
         for view in tasks.filter(|view| view.current && has_started(&view.task)) {
             let is_met = task.gate == Gate::Open && view.task.is_ready_or_completed();
-            events.push(container_event(view, action, is_met));
+            let failure = view.failed_condition(dependency.condition);
+            events.push(
+                match failure.filter(|_| dependency.required && task.gate == Gate::Held) {
+                    Some(failure) => Object::Container
+                        .event(&view.container_name, action, Status::Failed)
+                        .with_details(&format!("dependency {name} {failure}")),
+                    None => container_event(view, action, is_met),
+                },
+            );
         }
     }
     events

@@ -1,6 +1,7 @@
 //! The ids, tables and versions that Compose prints.
 
 use client::cluster::{Phase, TaskId, Timestamp};
+use client::docker::COMPOSE_VERSION as VERSION;
 use client::docker::container::Row;
 use client::failure::Outcome;
 use serde_json::{Value, json};
@@ -10,9 +11,6 @@ use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
-
-/// The version of Compose that the commands and flags correspond to. Scripts compare it without the part after the plus.
-const VERSION: &str = concat!("5.5.0+orc-", env!("CARGO_PKG_VERSION"));
 
 /// The digits of an id in a table.
 const SHORT_ID: usize = 12;

@@ -96,17 +96,11 @@ fn dispatch(mut command: Command, global: &Global, output: &Output) -> Outcome {
         Command::Version(args) => return listings::version(args, output),
         Command::Ps(args) => return run_async(ps::list(args, Some(&listings::PS), global, output)),
         Command::Images(args) => return run_async(listings::images(args, global, output)),
-        Command::Cp(args) => args.sends_owners = true,
         Command::Ls(args) => args.omits_stopped = true,
         // `orc push -q` still prints the digests.
         Command::Push(args) if args.quiet => raw::close_stdout(),
         Command::Run(args) => args.prints_id = true,
-        Command::Start(args) => args.is_all_or_nothing = true,
-        Command::Up(args) => {
-            args.is_all_or_nothing = true;
-            // `orc up -V` spares the containers that have not changed.
-            args.force_recreate |= args.renew_anon_volumes;
-        }
+        Command::Up(args) => args.pulls_first = true,
         _ => {}
     }
     command::dispatch(command, global, output)

@@ -36,7 +36,7 @@ If standard input or standard error is not a terminal, as in CI, cron or a pipel
 commands go ahead without asking. A script that you start from a terminal inherits that terminal, so
 add `-y` to its commands.
 
-A few commands never go ahead without an answer: `rm`, `volume prune`, `network prune`,
+A few commands never go ahead without an answer: `rm`, `prune`, `volume prune`, `network prune`,
 `cluster recover` and `rollback --with-data`. Without a terminal, they fail unless you add `-y`.
 
 ### Output formats

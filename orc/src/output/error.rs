@@ -94,11 +94,11 @@ mod tests {
 
     #[test]
     fn a_warning_breaks_between_words_only_on_a_terminal() {
-        let text = "all replicas of this service write to one volume";
+        let text = "this service has a problem; run `orc -p shop why web` to see it";
         assert_eq!(wrap_warning(text, None), text);
         assert_eq!(
             wrap_warning(text, Some(36)),
-            "all replicas of this\n    service write to one volume"
+            "this service has a problem;\n    run `orc -p shop why web`\n    to see it"
         );
     }
 }

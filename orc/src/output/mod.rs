@@ -77,6 +77,7 @@ pub(crate) struct Output {
     color_out: bool,
     color_err: bool,
     live: bool,
+    has_steps_as_result: bool,
     reporter: Option<Arc<dyn Reporter>>,
 }
 
@@ -96,6 +97,7 @@ impl Output {
             color_out: color(std::io::stdout().is_terminal()),
             color_err: color(terminal),
             live: terminal && !dumb && ansi != Ansi::Never,
+            has_steps_as_result: false,
             reporter: None,
         }
     }
@@ -103,6 +105,15 @@ impl Output {
     pub(crate) fn with_reporter(self, reporter: Arc<dyn Reporter>) -> Self {
         let reporter = Some(reporter);
         Self { reporter, ..self }
+    }
+
+    /// Returns an output that writes the lines of its progress to standard output, so that they can be redirected.
+    pub(crate) fn with_steps_as_result(self) -> Self {
+        Self {
+            live: self.live && std::io::stdout().is_terminal(),
+            has_steps_as_result: true,
+            ..self
+        }
     }
 
     /// Returns whether the reporter has printed a message.
@@ -278,7 +289,10 @@ impl Output {
         match self.mode {
             _ if self.is_live() => Box::new(Live::new(self.color_err)),
             ProgressMode::Auto | ProgressMode::Tty | ProgressMode::Plain => {
-                Box::new(Plain::new(self.color_err))
+                Box::new(match self.has_steps_as_result {
+                    true => Plain::new(self.color_out, |text| raw::stdout(text.as_bytes())),
+                    false => Plain::new(self.color_err, raw::status),
+                })
             }
             // A reader of the reporter's JSON would not know these objects.
             ProgressMode::Json if self.reporter.is_some() => Box::new(Quiet),

@@ -17,7 +17,7 @@ pub(crate) fn stdout(bytes: &[u8]) {
     write_or_exit(bytes, 0);
 }
 
-/// Writes the output of a command in a container. A closed pipe ends that command, so it is not a success.
+/// Writes the output of a command in a container. If the pipe is closed, its exit code stays unknown, so that is not a success.
 pub(crate) fn command_stdout(bytes: &[u8]) {
     write_or_exit(bytes, KILLED_BY_SIGPIPE);
 }

@@ -54,6 +54,27 @@ impl Table {
         self
     }
 
+    /// Removes the `optional` columns in their order, until the table fits into a terminal with `limit` columns.
+    pub(crate) fn fitting(mut self, limit: Option<usize>, optional: &[&str]) -> Self {
+        for heading in optional {
+            let fits = |limit| {
+                self.render()
+                    .lines()
+                    .all(|line| line.chars().count() <= limit)
+            };
+            let column = self
+                .rows
+                .first()
+                .and_then(|row| row.iter().position(|own| own == heading));
+            if let Some(column) = column.filter(|_| !limit.is_none_or(fits)) {
+                self.rows
+                    .iter_mut()
+                    .for_each(|row| drop(row.remove(column)));
+            }
+        }
+        self
+    }
+
     /// Returns the text, one line per row.
     pub(crate) fn render(&self) -> String {
         self.render_within(None)
@@ -143,16 +164,23 @@ fn pack(texts: impl Iterator<Item = String>, width: usize) -> Vec<String> {
     lines
 }
 
-/// Splits a text into lines of at most `width` characters. Longer words are not split.
+/// Splits a text into lines of at most `width` characters. Longer words are not split, and neither are commands to copy.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
+    let mut words = text.split_whitespace();
+    while let Some(mut word) = words.next().map(str::to_owned) {
+        while word.starts_with("`orc")
+            && word.matches('`').count() == 1
+            && let Some(next) = words.next()
+        {
+            word = format!("{word} {next}");
+        }
         match lines.last_mut() {
             Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
                 line.push(' ');
-                line.push_str(word);
+                line.push_str(&word);
             }
-            _ => lines.push(word.to_owned()),
+            _ => lines.push(word),
         }
     }
     lines

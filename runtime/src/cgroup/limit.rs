@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use super::Cgroup;
 use crate::config::Resources;
-use crate::limits::{DEFAULT_CPU_PERIOD_US, DEFAULT_PIDS};
+use crate::limits::DEFAULT_CPU_PERIOD_US;
 
 impl Cgroup {
     /// Writes the limits that libcgroups gets wrong on cgroup v2. It skips a swap limit of 0, which leaves swap
@@ -88,11 +88,9 @@ fn files(limits: &Resources, is_unified: bool) -> Vec<(&'static str, String)> {
     let text =
         |value: Option<u64>, none: &str| value.map_or(none.to_owned(), |value| value.to_string());
     let memory = limits.memory_bytes;
-    let with_swap = memory.and(
-        limits
-            .memory_swap_bytes
-            .map_or(memory, |sum| sum.try_into().ok()),
-    );
+    let with_swap = limits
+        .memory_and_swap()
+        .and_then(|sum| u64::try_from(sum).ok());
     let period = limits.cpu_period_us.unwrap_or(DEFAULT_CPU_PERIOD_US);
     let quota = limits
         .cpu_nanos
@@ -128,7 +126,7 @@ fn files(limits: &Resources, is_unified: bool) -> Vec<(&'static str, String)> {
     };
     all.push((
         "pids.max",
-        text(limits.pids.unwrap_or(DEFAULT_PIDS).try_into().ok(), "max"),
+        text(limits.pids_or_default().try_into().ok(), "max"),
     ));
     all.extend(limits.cpuset.clone().map(|cpus| ("cpuset.cpus", cpus)));
     all
@@ -167,7 +165,7 @@ mod tests {
     #[test]
     fn a_memory_limit_allows_only_the_requested_swap_on_version_2() {
         for (sum, expected) in [
-            (None, "0"),
+            (None, "10"),
             (Some(10), "0"),
             (Some(30), "20"),
             (Some(-1), "max"),

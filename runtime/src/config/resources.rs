@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Resource limits. `None` means no limit, except for `pids`, whose default is [`crate::limits::DEFAULT_PIDS`].
+use crate::limits::{DEFAULT_PIDS_PERCENT, LEAST_DEFAULT_PIDS};
+
+/// Resource limits. `None` means no limit, except for `pids` and `memory_swap_bytes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
@@ -35,6 +37,26 @@ pub struct Resources {
     /// The period for `realtime_us`, in microseconds; the kernel's default is one second.
     pub realtime_period_us: Option<u64>,
     pub block_io: BlockIo,
+}
+
+impl Resources {
+    /// Returns the limit for processes and threads. The default keeps a fork bomb from using up those of the host.
+    pub(crate) fn pids_or_default(&self) -> i64 {
+        let read = |name: &&str| {
+            let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
+            text.trim().parse::<i64>().ok()
+        };
+        self.pids.unwrap_or_else(|| {
+            let of_host = ["pid_max", "threads-max"].iter().filter_map(read).min();
+            (of_host.unwrap_or(0) * DEFAULT_PIDS_PERCENT / 100).max(LEAST_DEFAULT_PIDS)
+        })
+    }
+
+    /// Returns the limit for memory and swap together; `-1` means none. As in Docker, the default is twice the memory.
+    pub(crate) fn memory_and_swap(&self) -> Option<i64> {
+        let twice = i64::try_from(self.memory_bytes?.saturating_mul(2)).unwrap_or(-1);
+        Some(self.memory_swap_bytes.unwrap_or(twice))
+    }
 }
 
 /// Limits for the use of block devices.

@@ -18,6 +18,9 @@ use crate::container_dirs;
 use crate::error::Result;
 use crate::status::{LogLine, Stream};
 
+/// The link that [`keep_unsent`] creates.
+const CURSOR: &str = "sent";
+
 /// Number of bytes per read.
 const CHUNK: usize = 64 << 10;
 
@@ -43,6 +46,22 @@ pub(crate) fn last_written(directory: &Path) -> Result<u64> {
     let newest_file = files(directory)?.pop();
     let before = newest_file.map_or(0, |(first, _)| first.saturating_sub(1));
     Ok(tail::last_number(directory)?.max(before))
+}
+
+/// Makes rotation keep the records after a cursor: a file with numbers of records, of which the lowest counts.
+pub(crate) fn keep_unsent(directory: &Path, cursor: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    let _ = std::fs::remove_file(directory.join(CURSOR));
+    std::os::unix::fs::symlink(cursor, directory.join(CURSOR))
+}
+
+/// Returns the last record that a collector has, if rotation must wait for it.
+fn last_sent(directory: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(directory.join(CURSOR)).ok()?;
+    let numbers = text
+        .split_whitespace()
+        .map(|number| number.parse().unwrap_or(0));
+    Some(numbers.min().unwrap_or(0))
 }
 
 fn file(directory: &Path, first: u64) -> PathBuf {

@@ -42,6 +42,8 @@ struct Reader {
     ready: VecDeque<LogLine>,
     /// Number of the last line that was returned or skipped.
     last: u64,
+    /// Number of the last record that was read.
+    seen: u64,
     /// Number of the last line when reading began, or `None` with `follow`. Without it, a container that writes as
     /// fast as the reader reads would keep it busy forever.
     end: Option<u64>,
@@ -63,6 +65,7 @@ impl Reader {
             partial,
             ready,
             last,
+            seen: 0,
             end: None,
             is_positioned: false,
             reads: 0,
@@ -172,16 +175,46 @@ impl Reader {
             let records = self.partial[..end].split(|byte| *byte == b'\n');
             let newest = records.clone().rev().find_map(parse);
             self.is_complete = newest.as_ref().is_some_and(|line| self.is_too_new(line));
+            let mut seen = self.seen.max(self.last);
+            self.seen = newest.as_ref().map_or(seen, |line| line.seq);
             if newest.is_some_and(|line| !self.is_too_old(&line)) {
+                let mut records = records.filter_map(parse);
+                let mut gap = |next: &LogLine| {
+                    let before = std::mem::replace(&mut seen, next.seq).max(self.last);
+                    gap_between(before, next).filter(|_| self.query.marks_gaps)
+                };
                 match &mut self.search {
-                    Some(search) => search.scan(&self.partial[..=end], &mut self.ready),
-                    None => self.ready.extend(records.filter_map(parse)),
+                    Some(search) => {
+                        self.ready.extend(records.next().as_ref().and_then(gap));
+                        search.scan(&self.partial[..=end], &mut self.ready);
+                    }
+                    None => self
+                        .ready
+                        .extend(records.flat_map(|line| gap(&line).into_iter().chain([line]))),
                 }
             }
             self.partial.drain(..=end);
         }
         Ok(count > 0)
     }
+}
+
+/// Returns a line in place of the records that are missing between two others.
+fn gap_between(before: u64, next: &LogLine) -> Option<LogLine> {
+    let lines = match next.seq.checked_sub(before + 1)? {
+        0 => return None,
+        1 => "1 line is".to_owned(),
+        count => format!("{count} lines are"),
+    };
+    let text =
+        format!("orc: {lines} missing here, because the log was rotated or the disk was full");
+    Some(LogLine {
+        at_ms: next.at_ms,
+        stream: crate::status::Stream::Stderr,
+        bytes: text.into_bytes(),
+        seq: next.seq - 1,
+        partial: false,
+    })
 }
 
 #[cfg(test)]
@@ -268,6 +301,31 @@ mod tests {
         }
         let missing = directory.path().join("missing");
         assert_eq!(numbers(&missing, all).await, Vec::<u64>::new());
+    }
+
+    #[tokio::test]
+    async fn a_gap_is_marked_only_if_the_query_reaches_it() {
+        let directory = tempfile::tempdir().unwrap();
+        write(&mut writer(directory.path()), 1..=50);
+        let all = files(directory.path()).unwrap();
+        let texts = async |tail| -> Vec<String> {
+            let query = LogQuery {
+                tail,
+                marks_gaps: true,
+                ..LogQuery::default()
+            };
+            let lines = lines(directory.path().to_owned(), query, None);
+            lines
+                .map(|line| String::from_utf8(line.unwrap().bytes).unwrap())
+                .collect()
+                .await
+        };
+        assert_eq!(texts(None).await.len(), 50);
+        std::fs::remove_file(&all[0].1).unwrap();
+        let (found, first) = (texts(None).await, all[1].0);
+        assert!(found[0].starts_with(&format!("orc: {} lines are missing", first - 1)));
+        assert_eq!(found[1], format!("line {first}"));
+        assert_eq!(texts(Some(2)).await, ["line 49", "line 50"]);
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::{PREFIX_BYTES, file, files, head, parse};
+use super::{PREFIX_BYTES, file, files, head, last_sent, parse};
 use crate::config::LogConfig;
 use crate::error::{Error, Result};
 use crate::limits;
@@ -21,6 +21,7 @@ pub(crate) struct Writer {
     next: u64,
     /// Output after the last line feed, by stream.
     pending: [Vec<u8>; 2],
+    is_blocked: bool,
 }
 
 impl Writer {
@@ -46,6 +47,7 @@ impl Writer {
             length,
             next,
             pending,
+            is_blocked: false,
         })
     }
 
@@ -129,12 +131,28 @@ impl Writer {
         let path = file(&self.directory, self.next);
         self.file = OpenOptions::new().create(true).append(true).open(path)?;
         self.length = 0;
-        let mut kept = files(&self.directory).map_err(io::Error::other)?;
-        let surplus = kept.len().saturating_sub(self.limits.files.max(1) as usize);
-        for (_, old) in kept.drain(..surplus) {
-            let _ = fs::remove_file(old);
-        }
+        self.remove_surplus();
         Ok(())
+    }
+
+    /// Removes the files beyond the limit, except those with lines that a collector must still get.
+    pub(crate) fn remove_surplus(&mut self) {
+        let all = files(&self.directory).unwrap_or_default();
+        let surplus = all.len().saturating_sub(self.limits.files.max(1) as usize);
+        let (sent, mut unsent_bytes) = (last_sent(&self.directory), 0);
+        for ((_, old), (next, _)) in all.iter().zip(all.iter().skip(1)).take(surplus) {
+            match sent.is_some_and(|sent| sent + 1 < *next) {
+                true => unsent_bytes += old.metadata().map_or(0, |file| file.len()),
+                false => drop(fs::remove_file(old)),
+            }
+        }
+        self.is_blocked = unsent_bytes >= limits::UNSENT_LOG_BYTES
+            || unsent_bytes > 0 && host_ops::space::is_full(&self.directory);
+    }
+
+    /// Returns whether the container must wait until the collector has more of the log.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_blocked
     }
 }
 
@@ -235,6 +253,23 @@ mod tests {
             .map(|(_, p)| fs::metadata(p).unwrap().len())
             .sum();
         assert!(bytes <= 400 + 64, "{bytes}");
+    }
+
+    #[test]
+    fn rotation_keeps_the_lines_that_a_collector_lacks() {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, cursor) = (
+            directory.path().join("log"),
+            directory.path().join("cursor"),
+        );
+        fs::write(&cursor, "50 30\n").unwrap();
+        crate::log::keep_unsent(&log, &cursor).unwrap();
+        let mut writer = Writer::open(&log, &small()).unwrap();
+        (0..100).for_each(|_| writer.write(Stream::Stdout, b"line\n").unwrap());
+        assert!((20..=31).contains(&all(&log)[0].seq));
+        fs::write(&cursor, "100 100\n").unwrap();
+        writer.remove_surplus();
+        assert_eq!(files(&log).unwrap().len(), 2);
     }
 
     #[test]

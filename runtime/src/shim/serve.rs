@@ -1,5 +1,6 @@
 //! Serves one container while it runs: a single loop around poll(2) that handles all events.
 
+mod early_signal;
 mod exit;
 mod freeze;
 mod requests;
@@ -39,6 +40,10 @@ pub(super) struct Running {
     cgroup: Cgroup,
     log: Writer,
     has_lost_output: bool,
+    /// When to check again whether the log has room for more output.
+    log_check: Option<Instant>,
+    /// A stop signal that the main process has ignored, and when to look for its handler again.
+    early_signal: Option<(i32, Instant)>,
     stdout: Option<OwnedFd>,
     stderr: Option<OwnedFd>,
     stdin: Option<BufferedPipe>,
@@ -103,6 +108,8 @@ impl Running {
             cgroup,
             log,
             has_lost_output: false,
+            log_check: None,
+            early_signal: None,
             stdout: ends.stdout,
             stderr: ends.stderr,
             stdin: stdin.map_err(Error::system("cannot set up a pipe"))?,
@@ -175,7 +182,8 @@ impl Running {
         if self.connections.len() < limits::CONNECTIONS {
             all.push((Source::Listener, self.listener.as_fd(), read));
         }
-        if !self.attached.iter().any(Attachment::blocks_container) {
+        let awaits_collector = self.log_check.is_some() && self.main_exit.is_none();
+        if !awaits_collector && !self.attached.iter().any(Attachment::blocks_container) {
             for (stream, end) in [
                 (Stream::Stdout, &self.stdout),
                 (Stream::Stderr, &self.stderr),
@@ -266,6 +274,14 @@ impl Running {
             Read::Request(request, fds) => self.request(id, request, fds),
             Read::Gone => {
                 self.connections.remove(&id);
+                let ends_input = |attachment: &Attachment| {
+                    attachment.connection == id
+                        && attachment.stdin.is_some()
+                        && !attachment.keeps_stdin
+                };
+                if !self.terminal && self.attached.iter().any(ends_input) {
+                    self.stdin = None;
+                }
                 self.attached
                     .retain(|attachment| attachment.connection != id);
                 self.kill_execs_of(id);
@@ -297,9 +313,16 @@ impl Running {
             // A full disk must not stop the container. The shim's log is in memory, so it mentions the loss only once.
             tracing::error!("output was lost: {error}");
         }
+        self.await_log();
         self.attached
             .retain_mut(|attachment| attachment.write(stream, &chunk[..count]).is_ok());
         true
+    }
+
+    /// Stops reading output while the log has no room for more unsent lines.
+    fn await_log(&mut self) {
+        let next = || Instant::now() + Duration::from_millis(limits::BLOCKED_LOG_CHECK_MS);
+        self.log_check = self.log.is_blocked().then(next);
     }
 
     /// Forwards input of an attached client. When the client closes its input, the container's input also ends,

@@ -10,17 +10,13 @@ use crate::limits;
 pub(super) fn resources(config: &ContainerConfig, devices: &Devices) -> Value {
     let Resources {
         memory_bytes,
-        memory_swap_bytes,
         memory_reservation_bytes,
         ..
     } = config.resources;
     let mut memory = json!({});
     if let Some(limit) = memory_bytes {
         memory["limit"] = json!(limit);
-        // By default the kernel and Docker allow the same amount of swap in addition, which silently doubles the limit.
-        // Like Compose's `memswap_limit`, this value is the sum of memory and swap.
-        memory["swap"] =
-            json!(memory_swap_bytes.unwrap_or_else(|| i64::try_from(limit).unwrap_or(i64::MAX)));
+        memory["swap"] = json!(config.resources.memory_and_swap());
     }
     if let Some(reservation) = memory_reservation_bytes {
         memory["reservation"] = json!(reservation);
@@ -54,7 +50,7 @@ pub(super) fn resources(config: &ContainerConfig, devices: &Devices) -> Value {
     let mut all = json!({
         "memory": memory,
         "cpu": cpu,
-        "pids": { "limit": config.resources.pids.unwrap_or(limits::DEFAULT_PIDS) },
+        "pids": { "limit": config.resources.pids_or_default() },
         "devices": device_rules(config.privileged, devices),
     });
     if !devices.block_io.is_null() {

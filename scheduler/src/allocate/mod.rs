@@ -41,9 +41,7 @@ pub(crate) fn networks(round: &mut Round<'_>, stack: &StackName) {
         // Another stack may have created a shared network in this round.
         let found = round.allocations.network(&spec.name);
         let shared = found.is_some_and(|found| found.stack != *stack && !found.removing);
-        if shared
-            || found.is_some_and(|found| found.spec == *spec)
-            || state.tasks_in(&spec.name).next().is_some()
+        if shared || found.is_some_and(|found| found.spec == *spec) || !state.is_vacant(&spec.name)
         {
             continue;
         }
@@ -229,7 +227,7 @@ fn may_visit(state: &cluster::State, key: &ServiceKey, name: &NetworkName) -> bo
 }
 
 /// Returns a network that the service's tasks can join: it exists and matches its spec.
-fn usable_network(
+pub(crate) fn usable_network(
     round: &mut Round<'_>,
     key: &ServiceKey,
     name: &NetworkName,
@@ -239,10 +237,12 @@ fn usable_network(
     let may_join = spec.is_some() || may_visit(round.state, key, name);
     match (round.allocations.network(name).filter(|_| may_join), spec) {
         (Some(network), _) if round.state.is_as_declared(network) => Ok(network.clone()),
-        (Some(_), _) => Err(WaitReason::transient(format!(
-            "waiting to recreate network `{name}`: containers still use it"
-        ))),
-        (None, Some(spec)) if !spec.compose.external => {
+        (Some(_), _) if spec.is_none() || !round.state.is_vacant(name) => {
+            Err(WaitReason::transient(format!(
+                "waiting to recreate network `{name}`: containers still use it"
+            )))
+        }
+        (_, Some(spec)) if !spec.compose.external => {
             match subnet::choose(round, &key.stack, spec) {
                 Err(reason) => Err(reason),
                 Ok(_) => Err(WaitReason::transient(format!(

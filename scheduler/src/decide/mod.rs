@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::{Blocked, Wait};
 use cluster::{ChangeKind, NetworkName, ServiceKey, Stack, State, TaskId, Timestamp, Touched};
@@ -87,7 +87,11 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
         let network = state.networks.get(*name);
         network.is_none_or(|network| network.removing || !state.is_as_declared(network))
     };
-    for name in touched.networks.iter().filter(due) {
+    let joined = services.iter().filter_map(|key| state.service(key));
+    let joined = joined.flat_map(|service| service.spec.networks.keys());
+    let stopped_in = joined.filter(|name| state.networks.contains_key(*name));
+    let names = BTreeSet::from_iter(touched.networks.iter().chain(stopped_in));
+    for name in names.into_iter().filter(due) {
         let declares = |stack: &Stack| stack.networks.values().any(|spec| spec.name == *name);
         stacks.extend(
             state

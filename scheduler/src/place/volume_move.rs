@@ -88,7 +88,7 @@ fn tied_to<'a>(
         check_volume(state, &volume.spec)?;
         volumes.push(volume);
         if let Some(owner) = &volume.tracking.owner {
-            let of_slot = state.anonymous_volumes(&owner.service, Some(owner.slot));
+            let of_slot = state.attached_volumes(&owner.service, Some(owner.slot));
             open.extend(of_slot.map(|(_, volume)| volume.spec.name.clone()));
         }
         for key in state.users_of_volume(&name) {
@@ -129,7 +129,7 @@ fn tied_to<'a>(
                 // Replicas that share nothing move one by one.
                 let count = if pins.is_empty() { 1 } else { here(&key) };
                 let own = state
-                    .anonymous_volumes(&key, None)
+                    .attached_volumes(&key, None)
                     .filter(|_| !pins.is_empty());
                 open.extend(own.map(|(_, volume)| volume.spec.name.clone()));
                 users.insert(key, (member, count));

@@ -170,7 +170,7 @@ impl ServicePass<'_> {
         if round.is_lost(task.node) && must_reschedule(round, run, task) {
             return self.reschedule(round, task);
         }
-        if self.connect(round, task) {
+        if self.await_networks(round, task) || self.connect(round, task) {
             return false;
         }
         match run {
@@ -196,12 +196,10 @@ impl ServicePass<'_> {
         false
     }
 
-    /// Allocates the addresses of a container in networks that Docker's API has connected it to. Returns whether
-    /// everything else must wait: that changes the task, and a container does not start without its addresses.
+    /// Allocates the addresses of a container in networks that were recreated, or that Docker's API has connected it to.
+    /// Returns whether everything else must wait: that changes the task, and a container does not start without its addresses.
     fn connect(&mut self, round: &mut Round<'_>, task: &Task) -> bool {
-        let can_change =
-            task.spec.standalone().is_some() || self.service.connections.contains_key(&task.id);
-        if !can_change || task.endpoints.len() == task.spec.networks.len() {
+        if !task.lacks_interface() || task.is_successor() {
             return false;
         }
         let connected = Service {

@@ -26,7 +26,7 @@ impl ServicePass<'_> {
         if !self.service.is_current(task) {
             return false;
         }
-        if leaves_network
+        if leaves_network && !round.state.reconnects(task)
             || leaves_node && task.final_exit().is_none() && self.can_leave_node(round, task)
         {
             set_outdated(round, task, true);

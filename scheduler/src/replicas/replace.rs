@@ -3,7 +3,7 @@
 use cluster::jobs::{BACKUP, JobKey};
 use cluster::{ContainerStatus, DesiredState, Gate, NetworkName, RunState, Service, Task};
 
-use super::{ServicePass, Vacancy};
+use super::{ServicePass, Vacancy, set_desired};
 use crate::decide::Round;
 use crate::gate::Blocker;
 use crate::update::{self, Replacement};
@@ -16,7 +16,6 @@ impl ServicePass<'_> {
         if !must_keep_running(self.service, task) {
             return self.remove(round, task);
         }
-        let state = round.state;
         let Some(other) = self.other_in_slot(round, task) else {
             self.create_task(round, task.slot, Vacancy::Replacing(task));
             return;
@@ -25,22 +24,37 @@ impl ServicePass<'_> {
             let reason = WaitReason::transient(update::SLOT_IN_USE);
             return self.add_task_wait(round, task, reason);
         }
-        let mut tasks = outdated_networks(round, task).flat_map(|name| state.tasks_in(name));
-        let Some(unprepared) = tasks.find(|other| !can_leave(round, other)) else {
-            return self.remove(round, task);
+        match obstacle_to_leaving(round, task) {
+            Some(reason) => self.add_task_wait(round, task, reason),
+            None => self.remove(round, task),
+        }
+    }
+
+    /// Keeps a current task stopped while its networks are recreated. Returns whether it does.
+    pub(super) fn await_networks(&self, round: &mut Round<'_>, task: &Task) -> bool {
+        let is_started = *self.service.run_of(task.slot) == RunState::Started;
+        let Some(network) = outdated_networks(round, task)
+            .next()
+            .filter(|_| is_started)
+            .cloned()
+        else {
+            return false;
         };
-        let text = format!(
-            "running until the new container of `{}` is prepared",
-            unprepared.service.service
-        );
-        let successor = state
-            .tasks_in_slot(&unprepared.service, unprepared.slot)
-            .find(|other| other.replaces == Some(unprepared.id));
-        let reason = match successor.and_then(Task::problem) {
-            Some(problem) => WaitReason::permanent(format!("{text}: {}", problem.message)),
-            None => WaitReason::transient(text),
-        };
-        self.add_task_wait(round, task, reason);
+        match obstacle_to_leaving(round, task) {
+            Some(reason) => self.add_task_wait(round, task, reason),
+            None if task.is_at_rest() => {
+                if let Err(reason) = crate::allocate::usable_network(round, &task.service, &network)
+                {
+                    self.add_task_wait(round, task, reason);
+                }
+            }
+            None => set_desired(
+                round,
+                task,
+                DesiredState::Stop(self.service.stop_options.clone()),
+            ),
+        }
+        true
     }
 
     /// Removes a task. If its whole service is being removed, its dependents stop first.
@@ -180,13 +194,32 @@ pub(super) fn must_keep_running(service: &Service, task: &Task) -> bool {
         && update::has_started(task)
 }
 
-/// Returns whether a task can be removed now: its successor is prepared, or it needs none.
+/// Returns why a task cannot leave its outdated networks yet.
+fn obstacle_to_leaving(round: &Round<'_>, task: &Task) -> Option<WaitReason> {
+    let state = round.state;
+    let mut tasks = outdated_networks(round, task).flat_map(|name| state.tasks_in(name));
+    let unprepared = tasks.find(|other| !can_leave(round, other))?;
+    let text = format!(
+        "running until the new container of `{}` is prepared",
+        unprepared.service.service
+    );
+    let successor = state
+        .tasks_in_slot(&unprepared.service, unprepared.slot)
+        .find(|other| other.replaces == Some(unprepared.id));
+    Some(match successor.and_then(Task::problem) {
+        Some(problem) => WaitReason::permanent(format!("{text}: {}", problem.message)),
+        None => WaitReason::transient(text),
+    })
+}
+
+/// Returns whether a task can be stopped now: its successor is prepared, or it needs none.
 fn can_leave(round: &Round<'_>, task: &Task) -> bool {
     let Some(service) = round.state.service(&task.service) else {
         return true;
     };
     let mut others = round.state.tasks_in_slot(&task.service, task.slot);
     !must_keep_running(service, task)
+        || round.state.reconnects(task)
         || others.any(|other| {
             other.replaces == Some(task.id) && service.is_current(other) && other.is_prepared()
         })

@@ -13,7 +13,7 @@ fn only_changes_that_reach_the_image_count() {
         .compose(&format!("services:\n{services}"))
         .file("Dockerfile", dockerfile)
         .file("page", "");
-    assert_eq!(machine.orc(&["build"]).stderr.matches("RUN").count(), 1);
+    assert_eq!(machine.orc(&["build"]).stdout.matches("RUN").count(), 1);
     machine.orc(&["logs", "--build", "s9"]).says("RUN");
     machine.shell("touch page && chmod 600 page").ok();
     machine.file(
@@ -23,7 +23,7 @@ fn only_changes_that_reach_the_image_count() {
     assert_eq!(
         machine
             .orc(&["build"])
-            .stderr
+            .stdout
             .matches("all unchanged")
             .count(),
         10
@@ -54,15 +54,12 @@ fn an_edit_affects_only_the_service_that_copies_the_file() {
     let ids = || ["a", "b"].map(|name| machine.container(name)["ID"].clone());
     let first = ids();
     machine.file("a/page", "new").file("a/log", "");
-    machine
-        .orc(&["up", "-d"])
-        .says("`a`: 1 file is newer")
-        .never_says("`b`");
+    machine.orc(&["up", "-d"]).ok();
+    assert_eq!(ids(), first);
     machine.orc(&["up", "-d", "--build"]).ok();
     let second = ids();
     assert!(first[0] != second[0] && first[1] == second[1]);
     machine.orc(&["up", "-d", "--build"]).ok();
-    machine.orc(&["up", "-d"]).never_says("newer").ok();
     assert_eq!(ids(), second);
     machine.leaves_nothing();
 }

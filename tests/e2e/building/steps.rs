@@ -106,7 +106,7 @@ fn all_output_of_a_failed_step_is_kept() {
     let machine = Machine::with_images("build-output");
     machine.compose("services: {web: {build: .}}");
     machine.file("Dockerfile", "FROM redis:7\nRUN echo a; echo a; printf a\n");
-    assert_eq!(machine.orc(&["build"]).stderr.matches("| a\n").count(), 3);
+    assert_eq!(machine.orc(&["build"]).stdout.matches("| a\n").count(), 3);
     machine.file(
         "Dockerfile",
         "FROM redis:7\nRUN head -c 50M /dev/zero | tr '\\0' '#'; echo; echo the end; false\n",

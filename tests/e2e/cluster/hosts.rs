@@ -33,7 +33,7 @@ fn tasks_run_where_their_devices_and_paths_are() {
         ("cpuset: '4000'", "CPUs `4000`"),
         ("runtime: youki", "runtime `youki`"),
         (
-            "volumes: [{type: bind, source: /run/late, target: /late}]",
+            "volumes: [{type: bind, source: /run/late, target: /late, bind: {create_host_path: false}}]",
             "path `/run/late`",
         ),
     ] {

@@ -159,12 +159,14 @@ fn anonymous_volumes_are_deleted_only_on_request() {
     compose(&machine, "up -d").ok();
     compose(&machine, "cp marker web:/data").ok();
     let down = || _ = compose(&machine, "down").ok();
-    assert!(keeps_cache(&down));
-    assert!(keeps_cache(&|| _ = machine.run("up -d -V").ok()));
-    assert!(keeps_cache(&|| remove("")));
+    let count = || machine.run("volume ls -q").ok().lines().count();
+    let in_use = count();
     assert!(keeps_cache(&|| prune("volumes", "")));
     assert!(!keeps_cache(&|| _ = compose(&machine, "up -d -V").ok()));
     assert!(!keeps_cache(&|| remove("&v=1")));
+    eventually("the old volumes are deleted", || count() == in_use);
+    assert!(!keeps_cache(&|| remove("")));
+    assert_eq!(count(), in_use + 1);
     let all = r#""all":["true"]"#;
     assert!(!keeps_cache(&|| {
         down();
@@ -214,8 +216,8 @@ services:
     }
     compose(&machine, "down").ok();
     compose(&machine, "up -d").ok();
-    compose(&machine, "ps").says("shop-web-4");
-    compose(&machine, "exec web demo cat /cache/marker").ok();
+    compose(&machine, "ps").says("shop-web-1");
+    compose(&machine, "exec web demo cat /cache/marker").exits(1);
     add(4, "demo cat /missing");
     eventually("the crashed replica is unhealthy", || {
         let details = api("GET", &format!("{}/json", ids()[1])).json();
@@ -265,8 +267,10 @@ services:
     machine
         .run("up -d")
         .exits(1)
-        .says("`migrate` will still start");
+        .says("`migrate` will not start");
     eventually("the database is healthy", recover);
+    assert_eq!(machine.container("migrate")["State"], "created");
+    machine.run("up -d").ok();
     eventually("the migration has run", || {
         machine.run("logs migrate").ok().contains("migrated")
     });
@@ -380,7 +384,7 @@ fn a_label_names_the_env_file_with_which_a_container_was_created() {
 }
 
 #[test]
-fn only_compose_keeps_the_owner_of_a_file_that_it_copies_into_a_container() {
+fn cp_keeps_the_owner_of_a_file_that_it_copies_into_a_container() {
     let machine = Machine::new("compose-cp");
     machine
         .compose(STACK)
@@ -391,23 +395,22 @@ fn only_compose_keeps_the_owner_of_a_file_that_it_copies_into_a_container() {
         .shell("tar -cf key.tar --owner 1000 --group 1000 key")
         .ok();
     let orc = machine.orc_path();
-    for (command, owner) in [("cp", " 0:0 "), ("compose cp", " 1000:1000 ")] {
-        machine
-            .shell(&format!("{orc} {command} - web:/data <key.tar"))
-            .ok();
-        machine.run("exec web demo stat /data/key").says(owner);
-    }
+    machine
+        .shell(&format!("{orc} cp - web:/data <key.tar"))
+        .ok();
+    machine
+        .run("exec web demo stat /data/key")
+        .says(" 1000:1000 ");
     machine.run("down -v").ok();
     machine.leaves_nothing();
 }
 
 #[test]
-fn containers_get_the_proxies_of_docker_and_restart_names_a_changed_secret() {
+fn containers_get_the_proxies_of_docker() {
     let machine = Machine::new("compose-inputs");
     let file = "services:
-  web: {image: orc/demo, command: demo sleep, init: true, environment: [NO_PROXY=db], secrets: [key]}
-secrets: {key: {file: key.pem}}";
-    machine.compose(file).file("key.pem", "old");
+  web: {image: orc/demo, command: demo sleep, init: true, environment: [NO_PROXY=db]}";
+    machine.compose(file);
     let up = |flags: &str| {
         let orc = machine.orc_path();
         machine.shell(&format!("DOCKER_CONFIG=docker {orc} compose up -d {flags}"))
@@ -425,16 +428,6 @@ secrets: {key: {file: key.pem}}";
         .says("HTTP_PROXY=http://proxy.invalid:3128")
         .says("NO_PROXY=db");
 
-    compose(&machine, "restart").exits(0).never_says("warning");
-    machine.file("key.pem", "new");
-    compose(&machine, "restart")
-        .exits(0)
-        .says("key.pem, which has changed");
-    compose(&machine, "up -d web").ok();
-    assert_eq!(
-        machine.run("exec web demo cat /run/secrets/key").ok(),
-        "new"
-    );
     machine.run("down -v").ok();
     machine.leaves_nothing();
 }

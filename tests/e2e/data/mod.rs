@@ -72,27 +72,27 @@ fn only_commands_that_say_so_delete_an_anonymous_volume() {
         .compose(&stack(&[("app", "volumes: [/data]")]))
         .run("up -d")
         .ok();
-    for (commands, expect) in [
-        ("down", "f"),
-        ("rm -sf", "f"),
-        ("scale app=0", "f"),
-        ("volume prune -f; run --rm app demo exit 0", "f"),
-        ("up -d --force-recreate -V", ""),
-        ("down", "f"),
-        ("down; up -d -V", ""),
-        ("rm -sfv", ""),
-        ("down -v app", ""),
-        ("down; volume prune -f", ""),
-        ("down; down -v", ""),
+    for (commands, expect, volumes) in [
+        ("volume prune -f; run --rm app demo exit 0", "f", 1),
+        ("up -d --force-recreate", "f", 1),
+        ("down", "", 2),
+        ("rm -sf", "", 2),
+        ("scale app=0", "", 2),
+        ("down; down -v", "", 2),
+        ("up -d -V", "", 1),
+        ("rm -sfv", "", 1),
+        ("down -v app", "", 1),
+        ("down; volume prune -f", "", 1),
     ] {
         demo(&machine, "app", "write /data/f x").ok();
         for command in commands.split("; ").chain(["up -d"]) {
             machine.run(command).ok();
         }
         assert_eq!(files(&machine, "app", "/data"), expect, "{commands}");
-        crate::support::eventually("one volume is left", || {
-            machine.run("volume ls -q").ok().lines().count() == 1
+        crate::support::eventually(&format!("`{commands}` leaves {volumes} volumes"), || {
+            machine.run("volume ls -q").ok().lines().count() == volumes
         });
+        machine.run("volume prune -f").ok();
     }
     machine.leaves_nothing();
 }

@@ -35,14 +35,17 @@ const STEPS: [(&str, Step); 18] = [
         s.run(UP).exits(1);
         s.up();
     }),
-    ("down", |s| s.all(&["-p shop down", UP])),
+    ("down", |s| {
+        s.all(&["-p shop down"]);
+        s.up_with_old_data();
+    }),
     ("rollback", |s| {
         s.up();
         s.all(&["-p shop rollback"]);
     }),
     ("scale", |s| {
         s.all(&[
-            "-p shop scale named=2 anonymous=0 relative=2",
+            "-p shop scale named=2 anonymous=2 relative=2",
             "rebalance",
             UP,
         ])
@@ -70,8 +73,8 @@ const STEPS: [(&str, Step); 18] = [
             &format!("volume export shop_data -o {file}"),
             "volume rm shop_data",
             &format!("volume import shop_data {file}"),
-            UP,
         ]);
+        s.up_with_old_data();
     }),
     ("mistyped volume, and a rollback", |s| {
         s.up();
@@ -246,6 +249,12 @@ impl Scenario<'_> {
             drained.says("has its own copy of volume `git.infra`");
         }
         self.all(&[&format!("node activate n{node}")]);
+    }
+
+    /// Starts `shop` after `down`, and runs the command that brings back its anonymous volume.
+    fn up_with_old_data(&mut self) {
+        let restore = self.run(UP).suggestion();
+        self.all(&[&restore]);
     }
 
     /// Checks the markers of the last step, and writes the next ones.

@@ -96,7 +96,7 @@ fn a_database_gets_no_second_container_unless_a_label_allows_it() {
             ("db", &db),
             (
                 "web",
-                "image: orc/demo, command: [demo, sleep], volumes: ['more:/uploads']",
+                "image: orc/demo, command: [demo, sleep], ports: ['8080:80'], volumes: ['more:/uploads']",
             ),
         ]))
     };

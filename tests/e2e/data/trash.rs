@@ -25,9 +25,6 @@ fn each_command_that_deletes_data_says_how_to_get_it_back() {
     ];
     machine.compose(&stack(&services)).run("up -d").ok();
     machine.run("volume export shop_data -o empty.tar").ok();
-    for directory in ["/data", "/anonymous"] {
-        demo(&machine, "app", &format!("write {directory}/old x")).ok();
-    }
     for (before, command, directory, starts_empty) in [
         ("ps", "down -v", "/data", false),
         ("ps", "down -v", "/anonymous", true),
@@ -42,6 +39,7 @@ fn each_command_that_deletes_data_says_how_to_get_it_back() {
             true,
         ),
     ] {
+        demo(&machine, "app", &format!("write {directory}/old x")).ok();
         machine.run(before).ok();
         let undo = undo(&machine.run(command));
         if starts_empty {
@@ -53,7 +51,7 @@ fn each_command_that_deletes_data_says_how_to_get_it_back() {
             machine.run(&undo).exits(0).never_says("to undo");
             machine.run("up -d").ok();
         }
-        for directory in ["/data", "/anonymous"] {
+        for directory in ["/data", directory] {
             assert_eq!(files(&machine, "app", directory), "old", "{command}");
         }
     }
@@ -139,7 +137,9 @@ fn the_trash_gives_up_its_oldest_entries_before_the_disk_is_full() {
         .shell("fallocate -l 36MiB $ORC_DATA_DIR/volumes/shop_data/_data/grown")
         .ok();
     eventually("the oldest entry is gone", || trashed(&machine) == "second");
-    machine.run("status").exits(0).never_says("full");
+    eventually("the disk has room", || {
+        !machine.run("status").ok().contains("full")
+    });
 }
 
 #[test]

@@ -233,10 +233,9 @@ services:
     }
 
     fn start_again(&self) {
-        self.machine
-            .run(self.choose("up -d", "git resume infra"))
-            .exits(0)
-            .never_says("has its data");
+        let started = self.machine.run(self.choose("up -d", "git resume infra"));
+        started.exits(0).never_says("has its data");
+        self.follow(&started, "the earlier data,");
     }
 
     /// Runs the commands that a message names after these words.

@@ -56,7 +56,9 @@ fn orc_takes_over_the_containers_of_compose_with_their_data() {
     machine
         .docker("docker-compose up -d; docker-compose run -d cache")
         .ok();
-    machine.run("down -v").ok();
+    machine
+        .docker("orc down -v --remove-orphans; docker volume prune -f")
+        .ok();
     let left = "docker ps -aq; docker volume ls -q; docker network ls -qf type=custom";
     assert_eq!(machine.docker(left).ok(), "");
     machine.run("engine stop").ok();

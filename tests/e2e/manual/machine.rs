@@ -75,7 +75,7 @@ pub(super) fn a_change_is_planned_rolled_back_and_watched(section: &mut Section)
     shell.through("orc rollback").exits(0).says("restores r1");
     runs(&shell, "notes", "web", 1);
     shell.interrupt("orc watch", |output| {
-        eventually("it watches", || output().contains("watching the files"));
+        eventually("it watches", || output().contains("Watch enabled"));
         machine.file("examples/stacks/notes/pages/new.txt", "saved");
         eventually("the saved file is served", || {
             machine

@@ -76,8 +76,7 @@ services:
     );
     browser.open(&format!("{}stacks/shop", dashboard.link));
     browser.shows(".problem.bad pre", "timeout 100% WARN slow");
-    browser.shows(".problem.busy code", "app");
-    browser.shows("[data-service=web] .badge.busy", "waiting");
+    browser.shows("[data-service=web] .badge", "stopped");
     browser.click(".tabs a[href$=logs]");
     browser.shows("#log .text .ansi1", "out");
     browser.shows("#log .warn", "app-1 WARN slow");

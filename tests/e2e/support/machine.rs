@@ -433,6 +433,8 @@ impl Machine {
             config["name"].as_str().expect("a stack has a name"),
             "down",
             "-v",
+            "--remove-orphans",
+            "-t1",
         ])
         .ok();
         self.orc(&["engine", "stop"]).ok();

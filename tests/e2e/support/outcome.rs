@@ -58,6 +58,15 @@ impl Outcome {
         self
     }
 
+    /// Returns the first command that a successful one suggests, without `orc`.
+    pub(crate) fn suggestion(&self) -> String {
+        let rest = self.exits(0).stderr.split("`orc ").nth(1);
+        let command = rest.and_then(|rest| rest.split('`').next());
+        command
+            .unwrap_or_else(|| panic!("no command in: {self}"))
+            .to_owned()
+    }
+
     /// Parses the standard output as JSON: one value, or one per line.
     #[track_caller]
     pub(crate) fn json(&self) -> Vec<serde_json::Value> {

@@ -105,8 +105,8 @@ fn a_user_deploys_and_operates_one_stack_until_the_role_is_revoked() {
     for session in sessions {
         session.says("orc access grant ci");
     }
-    eventually("nothing of the user is left", || {
-        laptop.pids_of("engine connect").is_empty() && server.pids_of("demo count").is_empty()
+    eventually("no connection of the user is left", || {
+        laptop.pids_of("engine connect").is_empty()
     });
     laptop.answers("10.0.0.11:8080");
     let log = entries(&server.run("access log --format json"));

@@ -227,16 +227,14 @@ impl Mixed<'_> {
 
     fn nothing_is_left(&self, command: &Command, state: &State) -> Check {
         let meant = self.file.meant(command);
-        let by_orc = is_by_orc(command);
-        let removes_orphans =
-            command.is_whole_down() && (by_orc || command.has("--remove-orphans"));
+        let removes_orphans = command.has("--remove-orphans");
         let left = state.names(|container| {
             let is_orphan = !self.file.services[container.service].is_present;
             match (meant.contains(&container.service), container.is_one_off) {
                 (true, false) => true,
-                (true, true) => by_orc || removes_orphans,
+                (true, true) => removes_orphans,
                 (false, false) => is_orphan && removes_orphans,
-                (false, true) => is_orphan && removes_orphans && by_orc,
+                (false, true) => removes_orphans && container.state == "exited" && is_orphan,
             }
         });
         check(left.is_empty(), || format!("`down` has left {left:?}"))?;
@@ -248,7 +246,7 @@ impl Mixed<'_> {
             let network = network_of(&config);
             let has_network = network.starts_with("work_") && state.networks.contains_key(network);
             // Compose finds a network by its key in the file, which orc can only tell from a default name.
-            let is_unknown = !by_orc && network.ends_with("_b");
+            let is_unknown = !is_by_orc(command) && network.ends_with("_b");
             check(!has_network || is_unknown, || {
                 format!("`down` has left the network {network}")
             })?;

@@ -34,7 +34,7 @@ pub(super) struct Pair<'a> {
     restarts: [bool; 3],
     /// How often Compose had to be made to replace each service's containers.
     renewals: [usize; 3],
-    /// The replicas whose anonymous volume only orc has kept, and that have not run since.
+    /// The replicas whose anonymous volume only orc has kept in a replacement, and that have not run since.
     vacated: BTreeSet<String>,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Pair<'a> {
 
     /// Removes all containers and volumes, and restores the first file.
     pub(super) fn reset(&mut self) {
-        self.orc.run("-p work down -v").ok();
+        self.orc.run("-p work down -v --remove-orphans").ok();
         let state = self.docker.state();
         self.docker.each("remove", &state.names(|_| true));
         self.orc.delete_data();
@@ -97,7 +97,6 @@ impl<'a> Pair<'a> {
         self.adapt_flags(&mut command);
         self.renew_stopped_containers(&command);
         self.write_file();
-        let of_orphans = self.volumes_of_orphans(&command);
         let mut outcomes = self.run(&command);
         let mut report = format!("{}\n{}", outcomes[0], outcomes[1]);
         if outcomes[1]
@@ -115,9 +114,18 @@ impl<'a> Pair<'a> {
             self.docker
                 .each("unpause", &self.docker.state().names(Container::is_paused));
             outcomes = self.run(&command);
+            // The failure may have left a replacement with its temporary name, such as `1f0c_work-db-1`.
+            for name in self.docker.state().names(|_| true) {
+                if let Some((_, rest)) = name.split_once("_work-") {
+                    self.docker.each(
+                        &format!("rename?name=work-{rest}"),
+                        std::slice::from_ref(&name),
+                    );
+                }
+            }
             report += &format!("\nafter `unpause`:\n{}\n{}", outcomes[0], outcomes[1]);
         }
-        let succeeds = outcomes[1].code == 0 && !self.starts_nothing(&command);
+        let succeeds = outcomes[1].code == 0;
         if (outcomes[0].code == 0) != succeeds || outcomes[0].code == 124 {
             return Err(format!("only one side succeeds\n{report}"));
         }
@@ -128,10 +136,6 @@ impl<'a> Pair<'a> {
         if command.has("-T") && outcomes[0].stdout != outcomes[1].stdout {
             return Err(format!("`run` sees different variables\n{report}"));
         }
-        if !of_orphans.is_subset(&self.volumes_of_orphans(&command)) {
-            return Err(format!("an orphan has lost its anonymous volume\n{report}"));
-        }
-        self.remove_exited_one_offs(&command);
         self.restart_dependents(&command);
         if ["scale", "run"].contains(&command.verb) {
             tolerate("`scale` and `run` keep the anonymous volumes");
@@ -143,51 +147,20 @@ impl<'a> Pair<'a> {
             .map_err(|text| format!("{text}\n{report}"))
     }
 
-    /// Returns whether a command must keep the anonymous volumes of a service, although it has `-v`. Docker Compose would
-    /// leave its containers alone.
-    fn spares(&self, command: &Command, service: usize) -> bool {
-        let deletes_all = command.is_whole_down() && command.has("--remove-orphans");
-        !self.file.services[service].is_present && !deletes_all
-    }
-
-    /// Returns orc's anonymous volumes that a command with `-v` must keep.
-    fn volumes_of_orphans(&self, command: &Command) -> BTreeSet<String> {
-        let spared =
-            (0..SERVICES.len()).filter(|index| command.has("-v") && self.spares(command, *index));
-        let mut names = BTreeSet::new();
-        for index in spared {
-            let prefix = format!("work.{}.", SERVICES[index]);
-            let listed = self.orc.run("volume ls -q");
-            let own = listed.ok().lines().filter(|name| name.starts_with(&prefix));
-            names.extend(own.map(str::to_owned));
-        }
-        names
-    }
-
-    /// Avoids the uses of flags with which only Docker Compose would remove containers.
+    /// Avoids replicas that could not work beside the existing ones.
     fn adapt_flags(&self, command: &mut Command) {
-        if command.has("-V") {
-            tolerate("`orc up -V` renews only");
-            command.flags.push("--force-recreate".to_owned());
-        }
         let differs = |index: usize| {
             let existing = self.before[1].replicas(index);
-            let (size, config) = (
-                self.file.scale(index, command),
-                self.file.config(index, command),
-            );
-            let is_given = command.scale(index).is_some();
-            let is_outdated = existing.iter().any(|replica| replica.config != config);
-            existing.len() > size && !is_given || existing.len() < size && is_outdated
+            let config = self.file.config(index, command);
+            let is_apart = |replica: &&Container| {
+                (&replica.config.volume, &replica.config.network)
+                    != (&config.volume, &config.network)
+            };
+            existing.len() < self.file.scale(index, command) && existing.iter().any(is_apart)
         };
         if command.has("--no-recreate") && self.file.needed(command).into_iter().any(differs) {
-            tolerate("`--no-recreate` never removes replicas");
+            tolerate("`--no-recreate` refuses to add replicas");
             command.flags.retain(|flag| flag != "--no-recreate");
-        }
-        let mut names = self.before[1].containers.keys();
-        if names.any(|name| command.has(&format!("--name={name}"))) {
-            tolerate("`--remove-orphans` keeps");
-            command.flags.retain(|flag| flag != "--remove-orphans");
         }
     }
 
@@ -206,92 +179,28 @@ impl<'a> Pair<'a> {
         }
     }
 
-    fn starts_nothing(&self, command: &Command) -> bool {
-        let mut meant = self.file.meant(command).into_iter();
-        command.verb == "start" && meant.all(|index| self.before[1].replicas(index).is_empty())
-    }
-
     fn run(&self, command: &Command) -> [Outcome; 2] {
         let orc = &self.orc;
         std::thread::scope(|threads| {
             let own = threads.spawn(|| orc.execute(command));
-            let other = self.run_compose(command.clone());
+            let other = self.run_compose(command);
             [own.join().expect("orc runs"), other]
         })
     }
 
     /// Runs the commands that do in Docker what this one should do in orc.
-    fn run_compose(&self, mut command: Command) -> Outcome {
-        let (docker, before) = (&self.docker, &self.before[1]);
-        let meant = self.file.meant(&command);
-        let one_offs = before.names(|it| it.is_one_off && meant.contains(&it.service));
-        match command.verb {
-            "start" if self.starts_nothing(&command) => {
-                tolerate("`start` fails if none");
-                command.verb = "ps";
-            }
-            "stop" => {
-                tolerate("`stop` and `down SERVICE` also stop");
-                docker.each("stop", &one_offs);
-            }
-            "down" if command.names.is_empty() => {
-                tolerate("`down` always removes orphans");
-                if command.has("-v") && !command.has("--remove-orphans") {
-                    // The volumes that orphans mount must stay, so the orphans go last.
-                    let is_removed = |it: &Container| {
-                        it.is_one_off
-                            && self.file.services[it.service].is_present
-                            && (meant.contains(&it.service) || it.pid.is_none())
-                    };
-                    docker.each("remove", &before.names(is_removed));
-                    docker.execute(&command);
-                    command.flags.retain(|flag| flag != "-v");
-                }
-                command.flags.push("--remove-orphans".to_owned());
-                let is_of_orphan =
-                    |it: &Container| it.is_one_off && !self.file.services[it.service].is_present;
-                docker.each("remove", &before.names(is_of_orphan));
-            }
-            "down" => {
-                docker.each("remove", &one_offs);
-                if command.has("-v") {
-                    tolerate("`down -v SERVICE` deletes only anonymous volumes");
-                    docker.run(&format!("rm -sfv {}", SERVICES[command.names[0]]));
-                    command.flags.retain(|flag| flag != "-v");
-                }
-            }
-            "scale" => {
-                tolerate("`scale` leaves the replica count of dependencies");
-                for index in self.file.needed(&command) {
-                    let size = before.replicas(index).len();
-                    if size > 0 && !meant.contains(&index) {
-                        command.tail += &format!(" {}={size}", SERVICES[index]);
-                    }
-                }
-            }
-            "pause" | "unpause" => {
-                tolerate("`pause` and `unpause` skip");
-                let pauses = command.verb == "pause";
-                let done = before.names(|it| it.pid.is_some() && it.is_paused() == pauses);
-                docker.each(if pauses { "unpause" } else { "pause" }, &done);
-                let outcome = docker.execute(&command);
-                docker.each(command.verb, &done);
-                return outcome;
-            }
-            _ => {}
+    fn run_compose(&self, command: &Command) -> Outcome {
+        if !["pause", "unpause"].contains(&command.verb) {
+            return self.docker.execute(command);
         }
-        docker.execute(&command)
-    }
-
-    fn remove_exited_one_offs(&self, command: &Command) {
-        if command.has("--remove-orphans") && command.verb != "kill" && !command.is_whole_down() {
-            tolerate("`--remove-orphans` keeps");
-            let exited = self.before[0].names(|it| it.is_one_off && it.state == "exited");
-            let own = self.orc.state().containers;
-            for name in exited.iter().filter(|name| own.contains_key(*name)) {
-                self.orc.run(&format!("down {name}")).ok();
-            }
-        }
+        tolerate("`pause` and `unpause` skip");
+        let pauses = command.verb == "pause";
+        let done = self.before[1].names(|it| it.pid.is_some() && it.is_paused() == pauses);
+        self.docker
+            .each(if pauses { "unpause" } else { "pause" }, &done);
+        let outcome = self.docker.execute(command);
+        self.docker.each(command.verb, &done);
+        outcome
     }
 
     /// Restarts in Docker the dependents of replaced services that the command was not about.
@@ -345,27 +254,35 @@ impl<'a> Pair<'a> {
         if texts[0] != texts[1] {
             return Err(format!("orc has:\n{}Docker has:\n{}", texts[0], texts[1]));
         }
-        for (name, old) in &self.before[0].containers {
-            match states[0].containers.contains_key(name) {
-                false if command.has("-v") && !self.spares(command, old.service) => {
-                    _ = self.vacated.remove(name)
-                }
-                false => _ = self.vacated.insert(name.clone()),
-                true => {}
-            }
+        let deleted = [0, 1].map(|side| {
+            self.before[side]
+                .anonymous
+                .difference(&states[side].anonymous)
+                .count()
+        });
+        let is_removed = |old: &Container| states[1].containers.values().all(|it| it.id != old.id);
+        let inherited = self.before[1]
+            .names(|old| command.has("-v") && old.is_replacement && is_removed(old))
+            .len();
+        if command.has("-V") || deleted[0] > deleted[1] && deleted[0] <= deleted[1] + inherited {
+            tolerate("`-v` and `up -V` also move inherited ones to the trash");
+        } else if deleted[0] != deleted[1] {
+            return Err(format!(
+                "orc and Docker have deleted {deleted:?} anonymous volumes"
+            ));
         }
-        let runs = |name: &String| {
+        let waits = |name: &String| {
             states[0]
                 .containers
                 .get(name)
-                .is_some_and(|it| it.pid.is_some())
+                .is_some_and(|it| it.pid.is_none())
         };
-        self.vacated.retain(|name| !runs(name));
+        self.vacated.retain(waits);
         self.before = states;
         Ok(())
     }
 
-    /// Deletes the files that new containers of orc have inherited from removed ones.
+    /// Deletes the files that only the new containers of orc have inherited.
     fn drop_inherited_files(&self, [own, other]: &mut [State; 2]) {
         for name in &self.vacated {
             let both = own.containers.get_mut(name).zip(other.containers.get(name));
@@ -374,7 +291,6 @@ impl<'a> Pair<'a> {
             else {
                 continue;
             };
-            tolerate("Anonymous volumes survive");
             for (pid, file) in own.pid.into_iter().cycle().zip(&own.own - &other.own) {
                 let _ = std::fs::remove_file(self.orc.own_volume(pid).join(&file));
                 own.own.remove(&file);

@@ -30,6 +30,8 @@ pub(super) struct Container {
     pub(super) state: String,
     /// What its process sees, or without a process, what the API reports.
     pub(super) config: Config,
+    /// Whether Compose has created it in place of another container.
+    pub(super) is_replacement: bool,
     /// The process, if it runs or is paused.
     pub(super) pid: Option<u64>,
     /// The files in its anonymous volume, if it has a process.
@@ -51,6 +53,8 @@ pub(super) struct State {
     pub(super) duplicates: Vec<String>,
     /// The files in each named volume.
     pub(super) volumes: BTreeMap<String, BTreeSet<String>>,
+    /// The names of the anonymous volumes.
+    pub(super) anonymous: BTreeSet<String>,
     /// The directory of each named volume.
     directories: BTreeMap<String, PathBuf>,
     /// The gateway of each network.
@@ -188,8 +192,9 @@ impl<'a> Side<'a> {
             .ok();
     }
 
-    /// Deletes the project's named volumes, and the files in the external ones.
+    /// Deletes the project's volumes, and the files in the external ones.
     pub(super) fn delete_data(&self) {
+        self.ask("POST /v1.44/volumes/prune");
         for (name, directory) in self.state().directories {
             if name.starts_with("work_") {
                 self.ask(&format!("DELETE /volumes/{name}"));
@@ -262,6 +267,8 @@ impl<'a> Side<'a> {
                 if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
                     let directory = self.path(text(&volume["Mountpoint"]));
                     state.directories.insert(name, directory);
+                } else {
+                    state.anonymous.insert(name);
                 }
             }
             for network in list(&self.ask("GET /networks")) {
@@ -296,6 +303,7 @@ impl<'a> Side<'a> {
             service: SERVICES.iter().position(|name| *name == service)?,
             number: label("com.docker.compose.container-number"),
             is_one_off: label("com.docker.compose.oneoff") == "True",
+            is_replacement: !label("com.docker.compose.replace").is_empty(),
             state: text(&found["State"]),
             config: Config {
                 version: label("version"),

@@ -267,7 +267,8 @@ impl LocalTask {
         let mut config = state.config.clone();
         if context.sharing.complete(&mut config) && config != state.config {
             state.config = config.clone();
-            self.preparation.stale_config = Some(Box::new(config));
+            self.preparation.config = Some(Box::new(config));
+            self.preparation.stale_from = Some(0);
         }
     }
 

@@ -70,10 +70,17 @@ impl LocalTask {
         let recorded = self.starts.record.generation;
         let unanswered = self.starts.is_next_recorded && self.starts.record.restarts == 0;
         self.starts.generation = recorded.saturating_sub(u64::from(unanswered));
-        if !matches!(self.container, Container::Running { .. }) {
-            self.preparation.stale_config = Some(Box::new(found.config));
+        let is_standalone = origin
+            .as_ref()
+            .is_some_and(|origin| origin.service.stack.is_standalone());
+        if matches!(self.container, Container::Running { .. }) {
+            // Its files may have changed while it was running.
+            self.preparation.stale_from = (!is_standalone).then_some(recorded + 1);
+        } else {
+            self.preparation.stale_from = Some(0);
             self.starts.found_stopped_at = Some(now);
         }
+        self.preparation.config = Some(Box::new(found.config));
         self.origin = origin;
     }
 
@@ -120,6 +127,12 @@ impl LocalTask {
             self.origin
                 .iter_mut()
                 .for_each(|origin| origin.networks = crate::core::translate::networks(new));
+        }
+        if let Some((old, new)) = self.task.as_ref().zip(task.as_ref())
+            && (&old.endpoints, &old.spec.files) != (&new.endpoints, &new.spec.files)
+            && new.spec.standalone().is_none()
+        {
+            self.preparation.stale_from = Some(0);
         }
         self.task = task;
     }

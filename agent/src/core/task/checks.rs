@@ -2,7 +2,7 @@
 
 use ::core::net::{IpAddr, Ipv4Addr};
 use cluster::compose_spec::Hook;
-use cluster::{Health, PreStopReport, Timestamp};
+use cluster::{Health, OnUnhealthy, PreStopReport, Task, Timestamp};
 
 use super::LocalTask;
 use super::health::Due;
@@ -127,14 +127,28 @@ impl LocalTask {
         monitor.record(&result, began, now);
         let unhealthy = matches!(monitor.state(), Health::Unhealthy { .. });
         let was_healthy = monitor.was_healthy();
-        let restarts = self.origin.as_ref().is_some_and(|origin| {
-            origin.restarts_unhealthy && (was_healthy || origin.restarts_never_healthy)
-        }) && self
-            .task
+        let is_database = self
+            .origin
             .as_ref()
-            .is_some_and(|task| Policy::of(&task.spec).ever_restarts());
+            .is_some_and(|origin| origin.database.is_some());
+        let restarts = self.task.as_ref().is_some_and(|task| {
+            let is_asked = match task.spec.on_unhealthy() {
+                Ok(OnUnhealthy::Restart) => true,
+                Ok(OnUnhealthy::Nothing) | Err(_) => false,
+                // A check that has never passed may be wrong itself. A database that fails its checks is usually
+                // overloaded, and a kill would add a recovery to its work.
+                Ok(OnUnhealthy::Default) => was_healthy && !is_database && heals_by_default(task),
+            };
+            is_asked && Policy::of(&task.spec).ever_restarts()
+        });
         self.health.is_restarting = unhealthy && restarts;
     }
+}
+
+/// Returns whether a task restarts when it is unhealthy, as in Swarm. In Docker Compose, `restart` only acts on exits.
+fn heals_by_default(task: &Task) -> bool {
+    let deploy = task.spec.compose.deploy.as_ref();
+    deploy.is_some_and(|deploy| deploy.restart_policy.is_some()) || task.service.stack.is_system()
 }
 
 fn failed_probe(output: String) -> CheckOutput {

@@ -70,7 +70,7 @@ impl LocalTask {
                 self.preparation.checked_generation =
                     self.task.as_ref().map_or(0, |task| task.generation)
             }
-            (Step::Refresh, _) => self.preparation.stale_config = None,
+            (Step::Refresh, _) => self.preparation.stale_from = None,
             (Step::SaveRecord(record), _) => {
                 self.starts.record = *record;
                 (self.starts.is_saved, self.starts.is_next_recorded) = (true, true);
@@ -206,7 +206,7 @@ impl LocalTask {
         self.stop = None;
         self.health.monitor = None;
         self.health.is_restarting = false;
-        (self.preparation.stale_config, self.join_state) = (None, None);
+        (self.preparation.stale_from, self.join_state) = (None, None);
     }
 
     /// Notes that the main process exited, so that the container gets no new connections. The exit

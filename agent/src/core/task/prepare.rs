@@ -163,7 +163,7 @@ impl LocalTask {
             return Ok(());
         };
         let isolated = translate::is_isolated(task);
-        if task.endpoints.is_empty() && !isolated {
+        if task.endpoints.is_empty() && !isolated && !matches!(self.netns, NetnsState::Made(_)) {
             return Ok(());
         }
         match &self.netns {
@@ -208,12 +208,31 @@ impl LocalTask {
         let config = self
             .join_owners(config, context)
             .ok_or(Pending::OtherTask)?;
+        self.preparation.stale_from = None;
+        self.preparation.config = Some(Box::new(runtime::ContainerConfig {
+            files: Vec::new(),
+            ..config.clone()
+        }));
         Step::Create.with(Action::CreateContainer(Box::new(config)))
     }
 
-    /// Restores the files of a container from an earlier boot that were only in memory.
+    /// Updates the injected files of a container. They may have changed, or were lost in a reboot.
     fn refresh(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
-        let Some(mut config) = self.preparation.stale_config.clone() else {
+        let is_stale = self
+            .preparation
+            .stale_from
+            .is_some_and(|from| from <= task.generation);
+        // The addresses in a recreated network are part of these files.
+        let is_reconnecting = task.lacks_interface()
+            && task.spec.compose.network_mode.is_none()
+            && task.spec.standalone().is_none()
+            && !task.is_successor();
+        let config = self
+            .preparation
+            .config
+            .as_ref()
+            .filter(|_| is_stale && !is_reconnecting);
+        let Some(mut config) = config.cloned() else {
             return Ok(());
         };
         self.fetch(task)?;

@@ -31,9 +31,11 @@ pub(crate) struct Preparation {
     /// The task's own volumes that were removed already.
     pub(crate) removed_volumes: Vec<String>,
     pub(crate) files: Files,
-    /// Set if the container must be updated before its next start. After a reboot, for example, its secrets are
+    /// The configuration of the container, without its injected files.
+    pub(crate) config: Option<Box<ContainerConfig>>,
+    /// The first generation that must update the container before it starts. After a reboot, for example, its secrets are
     /// lost, because they were only in memory.
-    pub(crate) stale_config: Option<Box<ContainerConfig>>,
+    pub(crate) stale_from: Option<u64>,
     /// The generation for which the host was found to have everything that a start needs.
     pub(crate) checked_generation: u64,
     /// The last requested start for which the tracked files were checked.

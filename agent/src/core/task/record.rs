@@ -57,12 +57,6 @@ pub struct Origin {
     pub image: String,
     /// Its health check, including defaults from the image.
     pub check: Option<Check>,
-    /// Whether to restart it if it becomes unhealthy after it was healthy.
-    #[serde(default)]
-    pub restarts_unhealthy: bool,
-    /// Whether to restart it if it never becomes healthy.
-    #[serde(default)]
-    pub restarts_never_healthy: bool,
     /// The hooks that run after each start.
     #[serde(default)]
     pub post_start: Vec<Hook>,

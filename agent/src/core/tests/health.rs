@@ -185,17 +185,19 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
         bench
     };
     let database = json!([{"type": "bind", "source": "/srv/db", "target": "/var/lib/mysql"}]);
+    let swarm = |condition| json!({"restart_policy": {"condition": condition}});
     let on_request = json!({"restart": "always", "volumes": database, "x-on-unhealthy": "restart"});
     assert!(sick(on_request, true).has_seen("do signal"));
     for more in [
         json!({}),
-        json!({"restart": "always", "volumes": database, "command": ["mysqld"]}),
-        json!({"restart": "always", "x-on-unhealthy": "none"}),
+        json!({"restart": "always"}),
+        json!({"deploy": swarm("any"), "volumes": database, "command": ["mysqld"]}),
+        json!({"deploy": swarm("any"), "x-on-unhealthy": "none"}),
     ] {
         assert!(!sick(more.clone(), true).has_seen("do signal"), "{more}");
     }
     // A check that never succeeded may be wrong itself.
-    assert!(!sick(json!({"restart": "always"}), false).has_seen("do signal"));
+    assert!(!sick(json!({"deploy": swarm("any")}), false).has_seen("do signal"));
     assert!(
         sick(
             json!({"restart": "always", "x-on-unhealthy": "restart"}),
@@ -203,8 +205,8 @@ fn an_unhealthy_container_is_restarted_if_its_policy_allows_it() {
         )
         .has_seen("do signal")
     );
-    for policy in ["always", "on-failure"] {
-        let mut bench = sick(json!({"restart": policy}), true);
+    for policy in ["any", "on-failure"] {
+        let mut bench = sick(json!({"deploy": swarm(policy)}), true);
         assert!(bench.has_seen("do signal 1 15"), "{policy}");
         // An exit with code 0 is a failure, too.
         bench.exit(1, 0);

@@ -157,7 +157,7 @@ fn all_kinds_of_mounts_are_translated() {
     check_mounts(
         json!({"volumes": volumes, "tmpfs": ["/run:size=10%,noexec,mode=755,uid=7", "/cache"]}),
         json!({}),
-        "/a bind /srv create=false
+        "/a bind /srv create=true
          /b bind /srv create=true
          /cache tmpfs None None None
          /data volume /volumes/shop_data copy=true
@@ -293,6 +293,7 @@ fn user_files_replace_injected_files() {
         uid: Some(0),
         gid: Some(0),
         mode: 0o444,
+        path: None,
     };
     std::sync::Arc::make_mut(&mut task.spec).files = vec![file];
     let files = translate(&task, &ImageConfig::default()).unwrap().files;
@@ -349,6 +350,7 @@ fn secrets_have_owner_and_mode() {
         uid: Some(7),
         gid: None,
         mode: 0o400,
+        path: None,
     };
     spec.files = vec![mount.clone()];
     let config = translate(&task, &ImageConfig::default()).unwrap();

@@ -68,6 +68,7 @@ pub(crate) fn resources(compose: &Service) -> Result<Resources, String> {
 pub(super) fn resources_of_task(task: &Task) -> Result<Resources, String> {
     let mut resources = resources(&task.spec.compose)?;
     if task.spec.is_confined() {
+        resources.pids = resources.pids.or(Some(cluster::limits::CONFINED_PIDS));
         resources.oom_score_adj = resources
             .oom_score_adj
             .map(|score| score.max(DEFAULT_OOM_SCORE_ADJ));

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use ::core::net::IpAddr;
 use cluster::compose_spec::{Hook, PullPolicy, signal_number};
-use cluster::{NetworkName, OnUnhealthy, Task};
+use cluster::{NetworkName, Task};
 use images::ImageConfig;
 use runtime::{ContainerConfig, ExecConfig, HostNamespaces, Joined, PreStartCommand};
 
@@ -135,20 +135,12 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
             signal_number(text).ok_or_else(|| format!("`{text}` is not the name of a signal"))?
         }
     };
-    // A database that fails its checks is usually overloaded, and a kill would add a recovery to its work.
-    let database = database::of_task(task, config);
-    let on_unhealthy = match task.spec.on_unhealthy()? {
-        OnUnhealthy::RestartIfWasHealthy if database.is_some() => OnUnhealthy::Nothing,
-        declared => declared,
-    };
     Ok(Origin {
         service: task.service.clone(),
         slot: task.slot,
         generation: task.generation,
         image: image.to_owned(),
         check: Check::of(&task.spec, config.healthcheck.as_ref()),
-        restarts_unhealthy: on_unhealthy != OnUnhealthy::Nothing,
-        restarts_never_healthy: on_unhealthy == OnUnhealthy::Restart,
         post_start: compose.post_start.clone(),
         pre_stop: compose.pre_stop.clone(),
         stop_signal,
@@ -161,7 +153,7 @@ pub(super) fn origin(task: &Task, image: &str, config: &ImageConfig) -> Result<O
         networks: networks(task),
         exposed: config.exposed_ports.clone(),
         author: LogAuthor::of(task),
-        database,
+        database: database::of_task(task, config),
     })
 }
 

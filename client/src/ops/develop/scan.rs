@@ -115,7 +115,16 @@ impl Scanner {
 
     /// Waits for changes. Returns the paths that were written, created or removed.
     pub(super) fn next(&mut self) -> Outcome<BTreeSet<PathBuf>> {
-        while self.changed.is_empty() {
+        let mut held_until = None;
+        loop {
+            // A removal that may be a save comes before the changes that followed it, unless removals never end.
+            let last_doubt = self.doubtful.values().max().copied();
+            if !self.changed.is_empty() {
+                held_until = held_until.or(last_doubt);
+                if self.doubtful.values().all(|due| Some(*due) > held_until) {
+                    break;
+                }
+            }
             let first = self.events.try_recv().or_else(|_| self.wait());
             if first == Err(RecvTimeoutError::Disconnected) {
                 return Err(Failure::new(

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use cluster::view::StackView;
-use compose_spec::Service;
+use compose_spec::{Project, Service};
 
 use super::{Images, Options};
 use crate::Client;
-use crate::build::image_name;
 use crate::failure::Failure;
 use crate::ops::scope::{Scope, declared_name};
 use crate::report::Report;
@@ -27,7 +26,7 @@ pub(super) fn select(
     let stored = view.into_iter().flat_map(|view| &view.services);
     let stored =
         stored.map(|(name, service)| (declared_name(name, service), &service.spec.compose));
-    let kept = super::part::kept(scope, view);
+    let kept = super::part::kept(scope, options, view);
     let is_removed = |name: &str, is_stored: bool| match options.services.as_slice() {
         [] if is_stored => !kept.contains(name),
         [] => scope.includes(name),
@@ -37,11 +36,13 @@ pub(super) fn select(
     let declared = scope
         .declared_services()
         .filter(|(name, _)| is_removed(name, false));
+    let stored_project = Project {
+        name: scope.stack.name.clone(),
+        ..Project::default()
+    };
+    let project = scope.project().unwrap_or(&stored_project);
     let image = |(name, service): (&str, &Service)| {
-        let built = service
-            .build
-            .as_ref()
-            .map(|_| image_name(&scope.stack.name, name));
+        let built = service.build.as_ref().map(|_| project.image_name(name));
         let image = service.image.as_ref().or(built.as_ref())?;
         // A built image goes with all its platforms.
         let platform = service.platform.as_deref().filter(|_| built.is_none());

@@ -1,4 +1,4 @@
-//! Removes a part of a stack: all but its disabled profiles, or only its orphans.
+//! Removes a part of a stack: all but its orphans and disabled profiles, or only its orphans.
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,35 @@ use cluster::{
     ApplyStack, ResourceAction, RevisionOrigin, RunAction, StackName, StopOptions, VolumeName,
 };
 
-use super::{
-    Options, OrphanVolumes, STALL, check_nodes, show, volumes_to_remove, warn_of_down_nodes,
-};
+use super::volumes::Selection;
+use super::{Options, STALL, check_nodes, show, warn_of_down_nodes};
 use crate::failure::{Failure, Outcome};
 use crate::ops::lifecycle::{OneOffs, Target};
-use crate::ops::scope::{Scope, declared_name, has_containers};
+use crate::ops::scope::{Scope, declared_name, has_containers, is_exited_run, is_run};
 use crate::ops::wait_steps::check_not_stuck;
 use crate::ops::{up, wait};
 use crate::report::Report;
 use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
-/// Returns the stored services that `down` keeps: those of disabled profiles with containers, and their one-offs that run.
-pub(super) fn kept(scope: &Scope, view: Option<&StackView>) -> BTreeSet<String> {
-    let stays = |service: &ServiceView| {
-        let runs = service.tasks.values().any(|view| view.task.is_alive());
-        has_containers(service) && (runs || service.spec.one_off.is_none())
+/// Returns the stored services that `down` keeps. As in Docker Compose, these are the ones of disabled profiles, and
+/// without `--remove-orphans` also orphans and the containers of `orc run`.
+pub(super) fn kept(scope: &Scope, options: &Options, view: Option<&StackView>) -> BTreeSet<String> {
+    let Some(view) = view else {
+        return BTreeSet::new();
     };
-    let services = view.into_iter().flat_map(|view| &view.services);
-    services
-        .filter(|(name, service)| scope.is_disabled(declared_name(name, service)) && stays(service))
-        .map(|(name, _)| name.clone())
-        .collect()
+    let stays = |(name, service): &(&String, &ServiceView)| {
+        let declared = declared_name(name, service);
+        let is_kept = match (is_run(view, service), options.remove_orphans) {
+            (true, false) => true,
+            (true, true) => !scope.includes(declared) && !is_exited_run(view, service),
+            (false, false) => !scope.includes(declared),
+            (false, true) => scope.is_disabled(declared),
+        };
+        is_kept && has_containers(service)
+    };
+    let services = view.services.iter().filter(stays);
+    services.map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns a stack without some services and their networks.
@@ -54,8 +60,12 @@ pub(super) async fn remove_compose_containers(
 ) -> Outcome {
     let containers = watch.compose_containers();
     let services = BTreeSet::from_iter(containers.iter().map(|found| found.service().to_owned()));
-    let (with_volumes, others): (Vec<_>, Vec<_>) = (services.difference(kept).cloned())
-        .partition(|name| options.volumes && scope.deletes_volumes_of(name));
+    let is_of_file = |name: &String| {
+        let mut own = containers.iter().filter(|found| found.service() == name);
+        own.any(|found| scope.includes(&found.labels.service.service))
+    };
+    let (with_volumes, others): (Vec<_>, Vec<_>) =
+        (services.difference(kept).cloned()).partition(|name| options.volumes && is_of_file(name));
     for (names, deletes_volumes) in [(others, false), (with_volumes, true)] {
         if names.is_empty() || options.dry_run {
             continue;
@@ -64,7 +74,7 @@ pub(super) async fn remove_compose_containers(
             Target::find(site, scope.clone(), &names, OneOffs::Excluded, false).await?;
         target.remove(options.stop.clone(), output).await?;
         if deletes_volumes {
-            target.remove_anonymous(Vec::new()).await?;
+            target.remove_anonymous(output).await?;
         }
         *watch = StackWatch::open_project(&mut target.client, &scope.stack.name).await?;
     }
@@ -74,26 +84,35 @@ pub(super) async fn remove_compose_containers(
 /// Removes everything of a stack except what [`kept`] returns.
 pub(super) async fn remove(
     options: &Options,
-    scope: &Scope,
-    of_orphans: &OrphanVolumes,
+    selection: &Selection<'_>,
     mut client: Client,
     mut watch: StackWatch,
     output: &dyn Report,
 ) -> Outcome {
-    let kept = kept(scope, watch.view());
-    let removed = remove_services(&kept, &options.stop, &mut client, &mut watch, output).await?;
-    let volumes = volumes_to_remove(options, scope, &kept, of_orphans, &mut client, output).await?;
+    let kept = &selection.kept;
+    let removed = remove_services(kept, &options.stop, &mut client, &mut watch, output).await?;
+    let volumes = selection.volumes(options, &mut client, output).await?;
     remove_volumes(&volumes, &mut client, output).await?;
     warn_of_down_nodes(removed.as_ref(), output);
-    output.note(&format!(
-        "kept `{}` of disabled profiles; `orc --profile '*' down` removes everything",
-        Vec::from_iter(kept).join("`, `")
-    ));
+    let is_disabled = |name: &String| selection.scope.is_disabled(name);
+    let (disabled, others): (Vec<_>, Vec<_>) = kept.iter().cloned().partition(is_disabled);
+    for (names, flag) in [(disabled, "--profile '*'"), (others, "--remove-orphans")] {
+        let rest = match options.volumes {
+            true => ", and the stack's logs, secrets and history",
+            false => "",
+        };
+        if !names.is_empty() {
+            let names = names.join("`, `");
+            output.note(&format!(
+                "kept `{names}`{rest}; add `{flag}` to remove these too"
+            ));
+        }
+    }
     Ok(())
 }
 
-/// Removes the services that the file no longer has.
-pub async fn remove_orphans(
+/// Removes the services that the file no longer has, and the containers of `orc run` that have exited.
+pub(super) async fn remove_orphans(
     site: &Site,
     scope: &Scope,
     options: &Options,
@@ -101,10 +120,16 @@ pub async fn remove_orphans(
 ) -> Outcome {
     let mut client = site.connect().await?;
     let mut watch = StackWatch::open_project(&mut client, &scope.stack.name).await?;
-    let services = watch.view().into_iter().flat_map(|view| &view.services);
-    let (kept, orphans): (Vec<_>, Vec<_>) = services.partition(|(name, service)| {
-        service.spec.one_off.is_some() || scope.includes(name) || scope.is_disabled(name)
-    });
+    let Some(view) = watch.view() else {
+        return Ok(());
+    };
+    let (kept, orphans): (Vec<_>, Vec<_>) =
+        view.services
+            .iter()
+            .partition(|(name, service)| match service.spec.one_off {
+                Some(_) => !is_exited_run(view, service),
+                None => scope.includes(name) || scope.is_disabled(name),
+            });
     if orphans.is_empty() {
         return Ok(());
     }
@@ -185,7 +210,11 @@ async fn has_leaving_network(view: &StackView, client: &mut Client) -> Outcome<b
     Ok(unused.any(|found| found.network.stack == view.name && found.network.removing))
 }
 
-async fn remove_volumes(names: &[VolumeName], client: &mut Client, output: &dyn Report) -> Outcome {
+pub(super) async fn remove_volumes(
+    names: &[VolumeName],
+    client: &mut Client,
+    output: &dyn Report,
+) -> Outcome {
     for name in names {
         let action = ResourceAction::RemoveVolume(name.clone());
         let doing = format!("cannot remove volume `{name}`");

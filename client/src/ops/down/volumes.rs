@@ -1,6 +1,6 @@
 //! Decides which volumes `down -v` deletes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use cluster::view::{StackView, VolumeView};
 use cluster::{ServiceKey, StackName, Volume, VolumeName};
@@ -22,97 +22,94 @@ pub(super) fn concerned(deletion: &Deletion, scope: &Scope, watch: &StackWatch) 
         user.stack.is_standalone() && containers.iter().any(|found| *found.handle == user.service)
     };
     deletion.volumes(|VolumeView { volume, users }| {
-        volume.belongs_to(&stack)
-            || is_selected(volume, false, scope)
-            || users.iter().any(is_container)
+        volume.belongs_to(&stack) || is_declared(volume, scope) || users.iter().any(is_container)
     })
 }
 
-/// Named volumes, each with a service that mounts it and is not in the file.
-pub(super) type OrphanVolumes = BTreeMap<VolumeName, String>;
-
-/// Returns the volumes that only `--remove-orphans` deletes. `down` removes the orphans first, so this needs the stack as it
-/// was before.
-pub(super) fn of_orphans(scope: &Scope, view: Option<&StackView>) -> OrphanVolumes {
-    let mut volumes = OrphanVolumes::new();
-    for (name, service) in view.into_iter().flat_map(|view| &view.services) {
-        let name = declared_name(name, service);
-        if scope.deletes_volumes_of(name) || scope.is_disabled(name) {
-            continue;
-        }
-        let tasks = service.tasks.values();
-        let mounted = tasks.flat_map(|view| view.task.spec.volumes.values());
-        volumes.extend(mounted.map(|volume| (volume.clone(), name.to_owned())));
-    }
-    volumes
+/// The part of a stack that a command removes, as it was at the beginning.
+pub(super) struct Selection<'a> {
+    pub(super) scope: &'a Scope,
+    /// The stored services whose containers stay.
+    pub(super) kept: BTreeSet<String>,
+    /// The services and slots of the removed containers, except those of orphans.
+    slots: BTreeSet<(String, u32)>,
 }
 
-/// Returns the volumes to remove with the stack: those that the enabled services of the file use; without a file, those
-/// that the stack created. As in Docker Compose, a volume that another stack, an orphan or a `kept` service uses stays.
-pub(super) async fn volumes_to_remove(
-    options: &Options,
-    scope: &Scope,
-    kept: &BTreeSet<String>,
-    of_orphans: &OrphanVolumes,
-    client: &mut Client,
-    output: &dyn Report,
-) -> Outcome<Vec<VolumeName>> {
-    if !options.volumes {
-        return Ok(Vec::new());
-    }
-    let (stack, mut to_remove) = (StackName(scope.stack.name.clone()), Vec::new());
-    // These are still there in a dry run.
-    let standalone = client.standalone().await?;
-    let containers = compose_containers::of_project(standalone.as_ref(), &stack.0);
-    let is_removed = |user: &ServiceKey| match user.stack.is_standalone() {
-        true => containers
-            .iter()
-            .any(|found| *found.handle == user.service && !kept.contains(found.service())),
-        false => user.stack == stack && !kept.contains(&user.service),
-    };
-    for VolumeView { volume, users } in client.resources().await?.volumes {
-        let (name, is_of_stack) = (&volume.spec.name, volume.belongs_to(&stack));
-        let owner = volume.tracking.owner.as_ref();
-        let service = owner.map(|owner| &owner.service.service);
-        if service.is_some_and(|service| kept.contains(service) || scope.is_disabled(service)) {
-            continue;
-        }
-        let orphan = of_orphans.get(name);
-        let is_selected = is_selected(&volume, is_of_stack, scope);
-        if is_selected && orphan.is_none() {
-            match users.iter().find(|user| !is_removed(user)) {
-                Some(user) => {
-                    output.warning(&format!(
-                        "volume `{name}` is kept: {} uses it",
-                        user.describe()
-                    ));
-                }
-                None => to_remove.push(name.clone()),
+impl<'a> Selection<'a> {
+    pub(super) fn new(scope: &'a Scope, kept: BTreeSet<String>, view: Option<&StackView>) -> Self {
+        let mut slots = BTreeSet::new();
+        for (name, service) in view.into_iter().flat_map(|view| &view.services) {
+            if !kept.contains(name) && scope.includes(declared_name(name, service)) {
+                let tasks = service.tasks.values();
+                slots.extend(tasks.map(|view| (name.clone(), view.task.slot)));
             }
-        } else if (is_selected || is_of_stack) && !volume.removing {
-            let reason = match service.or(orphan.filter(|_| is_selected)) {
-                Some(service) => format!(
-                    "the file has no service `{service}`; add `--remove-orphans` to delete it"
-                ),
-                None => "no enabled service of the file uses it".to_owned(),
-            };
-            output.note(&format!("volume `{name}` is kept: {reason}"));
+        }
+        Self { scope, kept, slots }
+    }
+
+    /// Returns the volumes to remove: the named ones of the file, and the anonymous ones of the removed containers. Without a
+    /// file, these are all that the stack created. A volume that another container uses stays.
+    pub(super) async fn volumes(
+        &self,
+        options: &Options,
+        client: &mut Client,
+        output: &dyn Report,
+    ) -> Outcome<Vec<VolumeName>> {
+        if !options.volumes {
+            return Ok(Vec::new());
+        }
+        let (stack, mut to_remove) = (StackName(self.scope.stack.name.clone()), Vec::new());
+        // These are still there in a dry run.
+        let standalone = client.standalone().await?;
+        let containers = compose_containers::of_project(standalone.as_ref(), &stack.0);
+        let is_removed = |user: &ServiceKey| match user.stack.is_standalone() {
+            true => (containers.iter())
+                .any(|found| *found.handle == user.service && !self.kept.contains(found.service())),
+            false => user.stack == stack && !self.kept.contains(&user.service),
+        };
+        for VolumeView { volume, users } in client.resources().await?.volumes {
+            let name = &volume.spec.name;
+            let user = users.iter().find(|user| !is_removed(user));
+            let is_left = options.services.is_empty()
+                && self.kept.is_empty()
+                && volume.belongs_to(&stack)
+                && volume.tracking.owner.is_none()
+                && !volume.removing;
+            match (self.has(&volume, &stack), user) {
+                (true, None) => to_remove.push(name.clone()),
+                (true, Some(user)) => {
+                    let user = user.describe();
+                    output.warning(&format!("volume `{name}` is kept: {user} uses it"));
+                }
+                (false, None) if is_left => output.note(&format!(
+                    "volume `{name}` is kept: no enabled service of the file uses it"
+                )),
+                (false, _) => {}
+            }
+        }
+        Ok(to_remove)
+    }
+
+    fn has(&self, volume: &Volume, stack: &StackName) -> bool {
+        match &volume.tracking.owner {
+            Some(owner) if self.kept.contains(&owner.service.service) => false,
+            _ if self.scope.stack.volumes.is_none() => volume.belongs_to(stack),
+            Some(owner) => {
+                let slot = (owner.service.service.clone(), owner.slot);
+                volume.belongs_to(stack) && owner.detached.is_none() && self.slots.contains(&slot)
+            }
+            None => is_declared(volume, self.scope),
         }
     }
-    Ok(to_remove)
 }
 
-/// Returns whether the command is about a volume. As in Docker Compose, it does not matter who created a declared one.
-fn is_selected(volume: &Volume, is_of_stack: bool, scope: &Scope) -> bool {
-    match (&volume.tracking.owner, &scope.stack.volumes) {
-        (Some(owner), _) => is_of_stack && scope.deletes_volumes_of(&owner.service.service),
-        (None, Some(declared)) => {
-            let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
-            let is_of_template =
-                template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
-            declared.contains(&volume.spec.name) && !volume.spec.is_working_directory()
-                || is_of_template && is_of_stack
-        }
-        (None, None) => is_of_stack,
-    }
+/// Returns whether the file declares a volume. As in Docker Compose, it does not matter who created it.
+fn is_declared(volume: &Volume, scope: &Scope) -> bool {
+    let Some(declared) = &scope.stack.volumes else {
+        return false;
+    };
+    let template = volume.spec.compose.labels.get(cluster::TEMPLATE_LABEL);
+    let is_of_template = template.is_some_and(|name| declared.contains(&VolumeName(name.clone())));
+    declared.contains(&volume.spec.name) && !volume.spec.is_working_directory()
+        || is_of_template && volume.belongs_to(&StackName(scope.stack.name.clone()))
 }

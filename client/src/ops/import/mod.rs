@@ -5,7 +5,7 @@ mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{StopOptions, VolumeName};
+use cluster::VolumeName;
 use compose_spec::{LoadRequest, Loaded};
 
 use super::images::{NeededImages, copy_from_docker};
@@ -212,12 +212,8 @@ impl Import<'_> {
                 ..Default::default()
             };
             let options = down::Options {
-                services: Vec::new(),
-                volumes: false,
-                purges: false,
-                images: None,
-                stop: StopOptions::default(),
-                dry_run: false,
+                remove_orphans: true,
+                ..Default::default()
             };
             if let Err(second) = down::down(&self.client.site, found, &options, self.output).await {
                 // Two copies of a database must not share a bind mount.

@@ -47,8 +47,10 @@ pub async fn scale(
         before,
         ..WaitCondition::new(names, Goal::Started)
     };
-    let version = client.scale(&stack.name, replicas).await?;
+    let (earlier, version) = (watch.version(), client.scale(&stack.name, replicas).await?);
     watch.wait_for_version(version).await?;
+    let views = (condition.before.as_ref(), watch.view());
+    crate::ops::volume::mention_detached(client, views, earlier, output).await;
     wait::until_converged(&mut watch, &condition, output, "cannot start all replicas").await?;
     Ok(true)
 }

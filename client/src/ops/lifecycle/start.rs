@@ -27,14 +27,19 @@ impl Target {
         output: &dyn Report,
     ) -> Outcome {
         const DOING: &str = "cannot start all services";
-        let exists = |view: &&StackView| self.services.iter().any(|name| self.exists(view, name));
+        let exists = |view: &&StackView| {
+            let mut services = view.services.values();
+            services.any(|service| has_containers(service) && service.spec.one_off.is_none())
+        };
         let Some(view) = self.watch.view().filter(exists) else {
             let message = self.lack_of_containers();
             return Err(Failure::new(message).hint("run `orc up -d` to create them"));
         };
         let mut names = BTreeSet::from_iter(self.services.iter().cloned());
         for name in self.services.iter().chain(&self.names) {
-            let direct = self.scope.dependencies(view, service_of(&self.watch, name));
+            let direct = self
+                .scope
+                .dependencies(Some(view), service_of(&self.watch, name));
             let direct = Vec::from_iter(direct.into_keys());
             names.extend(self.scope.with_dependencies(view, &direct));
         }
@@ -46,7 +51,10 @@ impl Target {
         let engine_knows_order =
             is_stored(view, &graph) && self.watch.compose_containers().is_empty();
         self.services = graph.keys().cloned().collect();
-        self.warn_of_changed_files(output);
+        if self.report_if_empty(output) {
+            return Ok(());
+        }
+        self.reload_files(false, output).await?;
         if self.dry_run {
             return self.plan("start", |task| !task.task.is_alive(), output);
         }
@@ -107,7 +115,7 @@ impl Target {
             graph = self.graph(view, names, |dependency| dependency.restart);
         }
         self.services = graph.keys().cloned().collect();
-        self.warn_of_changed_files(output);
+        self.reload_files(true, output).await?;
         if self.report_if_empty(output) {
             return Ok(());
         }
@@ -145,6 +153,7 @@ impl Target {
         if self.dry_run {
             return self.plan("restart", |_| true, output);
         }
+        self.reload_files(true, output).await?;
         self.apply_action(&RunAction::Restart(how)).await?;
         if let Some(view) = self.watch.view() {
             self.services = pick::with_restarting_dependents(view, &self.services);
@@ -168,7 +177,9 @@ impl Target {
     ) -> Graph {
         names.retain(|name| self.exists(view, name));
         let with_dependencies = |name: &String| {
-            let mut dependencies = self.scope.dependencies(view, service_of(&self.watch, name));
+            let mut dependencies = self
+                .scope
+                .dependencies(Some(view), service_of(&self.watch, name));
             dependencies.retain(|name, dependency| names.contains(name) && counts(dependency));
             (name.clone(), dependencies)
         };
@@ -177,7 +188,10 @@ impl Target {
 
     /// Fails if a service needs a healthy or completed dependency whose containers were removed.
     fn refuse_missing_dependency(&self, view: &StackView, name: &str) -> Outcome {
-        for (needed, dependency) in self.scope.dependencies(view, service_of(&self.watch, name)) {
+        for (needed, dependency) in self
+            .scope
+            .dependencies(Some(view), service_of(&self.watch, name))
+        {
             let service = view.services.get(&needed);
             if dependency.required
                 && dependency.condition != Condition::Started

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::node::ImageTagRequest;
-use compose_spec::{LoadRequest, Loaded, MountKind, Project};
+use compose_spec::{LoadRequest, Loaded, MountKind};
 use serde_json::json;
 
 use super::contents::Contents;
@@ -115,11 +115,8 @@ async fn get_images(
     options: &Options,
     output: &dyn Report,
 ) -> Outcome<(BTreeMap<String, String>, BTreeSet<String>)> {
-    let Project {
-        name: stack,
-        services,
-        ..
-    } = project::project(loaded)?;
+    let project = project::project(loaded)?;
+    let services = &project.services;
     let build = if options.no_build {
         BuildPolicy::Never
     } else {
@@ -143,7 +140,7 @@ async fn get_images(
         let image = service
             .image
             .clone()
-            .unwrap_or_else(|| crate::build::image_name(stack, name));
+            .unwrap_or_else(|| project.image_name(name));
         let image = units::variant(&image, service.platform.as_deref());
         let policy = service.pull_policy.as_deref();
         if service.build.is_none() && policy != Some("never") {

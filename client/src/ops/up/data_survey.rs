@@ -47,7 +47,8 @@ impl Nodes<'_> {
     pub(super) fn anonymous_volumes(&self, key: &ServiceKey) -> Vec<&Volume> {
         let volumes = self.resources.volumes.iter().map(|view| &view.volume);
         let is_own = |volume: &&Volume| {
-            (volume.tracking.owner.as_ref()).is_some_and(|owner| owner.service == *key)
+            (volume.tracking.owner.as_ref())
+                .is_some_and(|owner| owner.service == *key && owner.detached.is_none())
         };
         volumes.filter(is_own).collect()
     }

@@ -6,6 +6,7 @@
 mod backups;
 mod beside_docker;
 mod cautions;
+mod changed_volumes;
 mod data_survey;
 mod deployed_images;
 mod events;
@@ -32,7 +33,7 @@ use compose_spec::Loaded;
 
 use super::images::{BuildPolicy, BuiltImages, NeededImages, Platforms};
 use super::wait::{self, WaitCondition};
-use super::wait_dependencies::with_dependencies;
+use super::wait_dependencies::{warn_of_optional, with_dependencies};
 use crate::convergence::Goal;
 use crate::failure::Outcome;
 use crate::project::stack_request::StackRequest;
@@ -41,8 +42,8 @@ use crate::status::watch::StackWatch;
 use crate::{Client, Kind, Reply, Site};
 
 pub use one_off::RunImages;
-pub use orphans::remove as remove_orphans;
 pub(crate) use orphans::request_without;
+pub use orphans::{remove as remove_orphans, remove_exited_runs};
 pub use request::{Options, load};
 pub(crate) use routes::wait as await_routes;
 pub use several_nodes::warn_of_ports;
@@ -71,6 +72,7 @@ pub struct Up {
     routes: Option<routes::Checked>,
     data: left_data::Findings,
     built: BuiltImages,
+    ignores_orphans: bool,
 }
 
 impl Up {
@@ -88,6 +90,7 @@ impl Up {
             beside_docker::check_running_project(dirs, &request.put, output).await?;
         }
         let mut up = Self::check(client, request, output).await?;
+        up.ignores_orphans = loaded.is_enabled("COMPOSE_IGNORE_ORPHANS");
         up.check_variables(request).await?;
         if up.client.check_jobs(&request.put, output).await {
             backups::mention_earlier(&mut up.client, &request.put, output).await;
@@ -155,6 +158,7 @@ impl Up {
             revision: None,
             routes,
             built: BuiltImages::new(),
+            ignores_orphans: false,
             data: left_data::Findings::default(),
         };
         up.data_check()
@@ -227,8 +231,21 @@ impl Up {
             self.undo_take_over(prepared, output).await;
         }
         let reply = reply.or_refused(&format!("cannot apply stack `{}`", put.spec.name))?;
+        let is_typed = put.note.origin == cluster::RevisionOrigin::Up;
+        if let Some(view) = self
+            .before
+            .as_ref()
+            .filter(|_| is_typed && put.remove_orphans)
+        {
+            remove_exited_runs(&mut self.client, view).await?;
+        }
+        let earlier = self.watch.version();
         self.watch.wait_for_version(reply.version).await?;
-        orphans::warn(self.watch.view(), output);
+        if !self.ignores_orphans {
+            orphans::warn(self.watch.view(), output);
+        }
+        let views = (self.before.as_ref(), self.watch.view());
+        super::volume::mention_detached(&mut self.client, views, earlier, output).await;
         cautions::warn_of_host_access(&mut self.client, &put, output).await;
         cautions::warn_of_skipped_backups(&mut self.client, &put, output).await;
         Ok(())
@@ -277,6 +294,7 @@ impl Up {
         let result = wait::until_each_converged(watch, &conditions, output, doing).await;
         warn_of_ports(&mut self.client, watch.view(), output).await?;
         result?;
+        warn_of_optional(condition, watch.view(), output);
         events::report_outcome(watch.view(), condition, output);
         routes::wait(&mut self.client, watch.view(), condition, output).await?;
         if let Some(view) = watch.view().filter(|_| condition.goal == Goal::Healthy) {

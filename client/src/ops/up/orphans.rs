@@ -3,31 +3,44 @@
 use std::collections::BTreeSet;
 
 use cluster::view::{ServiceView, StackView};
-use cluster::{ApplyStack, StackSpec, Timestamp};
+use cluster::{ApplyStack, RunAction, StackSpec, StopOptions, Timestamp};
 use compose_spec::Loaded;
 
 use crate::Client;
 use crate::convergence::Goal;
 use crate::failure::Outcome;
 use crate::now_ms;
+use crate::ops::scope::is_exited_run;
 use crate::ops::wait::{self, WaitCondition};
-use crate::project;
 use crate::report::Report;
 use crate::status::task_text;
 use crate::status::watch::StackWatch;
 
-/// Warns about orphans, unless `COMPOSE_IGNORE_ORPHANS` is set.
+/// Warns about orphans that have containers.
 pub(super) fn warn(view: Option<&StackView>, output: &dyn Report) {
-    let ignored = project::variable("COMPOSE_IGNORE_ORPHANS");
-    if ignored
-        .is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes"))
-    {
-        return;
-    }
-    let Some(view) = view else { return };
-    if let Some(text) = warning(view, Timestamp(now_ms())) {
+    if let Some(text) = view.and_then(|view| warning(view, Timestamp(now_ms()))) {
         output.warning(&text);
     }
+}
+
+/// Removes the containers of `orc run` that have exited. Returns their services.
+pub async fn remove_exited_runs(client: &mut Client, view: &StackView) -> Outcome<Vec<String>> {
+    // The engine removes those of `run --rm`.
+    let is_left = |service: &ServiceView| {
+        let stays = service
+            .spec
+            .one_off
+            .as_ref()
+            .is_some_and(|own| !own.auto_remove);
+        stays && !service.removing && is_exited_run(view, service)
+    };
+    let left = view.services.iter().filter(|(_, service)| is_left(service));
+    let names = Vec::from_iter(left.map(|(name, _)| name.clone()));
+    if !names.is_empty() {
+        let remove = RunAction::Remove(StopOptions::default());
+        client.set_run(&view.name.0, &names, &remove).await?;
+    }
+    Ok(names)
 }
 
 /// Returns the orphans that are being removed.
@@ -52,10 +65,9 @@ pub async fn remove(
     let Some(view) = watch.view() else {
         return Ok(());
     };
-    if !view
-        .services
-        .iter()
-        .any(|(name, service)| orphan(name, service))
+    let mut services = view.services.iter();
+    if remove_exited_runs(client, view).await?.is_empty()
+        && !services.any(|(name, service)| orphan(name, service))
     {
         return Ok(());
     }
@@ -89,7 +101,7 @@ fn warning(view: &StackView, now: Timestamp) -> Option<String> {
     let orphans = view
         .services
         .iter()
-        .filter(|(_, service)| service.orphan && !service.removing);
+        .filter(|(_, service)| service.orphan && !service.removing && !service.tasks.is_empty());
     let names: Vec<String> = orphans
         .map(|(name, service)| format!("`{name}` ({})", states(service, now)))
         .collect();
@@ -109,9 +121,6 @@ fn states(service: &ServiceView, now: Timestamp) -> String {
         .values()
         .map(|task| task_text::describe(task, now).state)
         .collect();
-    if states.is_empty() {
-        return "no container".to_owned();
-    }
     states.into_iter().collect::<Vec<_>>().join(", ")
 }
 
@@ -166,9 +175,6 @@ mod tests {
             add("old", true, false, Some(ContainerState::Exited)).0,
             expect("`old` (exited)")
         );
-        assert_eq!(
-            add("new", true, false, None).0,
-            expect("`new` (no container), `old` (exited)")
-        );
+        assert_eq!(add("new", true, false, None).0, expect("`old` (exited)"));
     }
 }

@@ -46,7 +46,7 @@ impl Options {
         let named = |name: &String| self.services.is_empty() || self.services.contains(name);
         let forced = |name: &&String| {
             if named(name) {
-                self.force_recreate
+                self.force_recreate || self.renew_anon_volumes
             } else {
                 self.always_recreate_deps
             }
@@ -196,7 +196,9 @@ pub async fn load(
         return Ok((request, loaded));
     }
     // This is needed with `--no-deps`, too: without the variables, the services would seem changed.
-    let request = build_request(site, options, &loaded, &providers.up(output).await?)?;
+    let provided = providers.up(output).await?;
+    provided.warn_of_overrides(project::project(&loaded)?, output);
+    let request = build_request(site, options, &loaded, &provided)?;
     Ok((request, loaded))
 }
 
@@ -219,7 +221,6 @@ fn build_request(
         }
     }
     let mut request = StackRequest::new(site, loaded, &project, &DiskFiles::default())?;
-    request.apply_compatibility(loaded);
     let services = match (options.services.is_empty(), options.no_deps) {
         (true, _) => Vec::new(),
         (false, true) => options

@@ -1,7 +1,9 @@
 //! Exports, imports and moves volumes. The data passes through this process, so nodes need no access to each other's volumes.
 
+mod detached;
 mod relocate;
 mod stream;
+mod users;
 
 use api::limits::CHUNK_BYTES;
 use api::node::{VolumePart, VolumePath, VolumeSendRequest};
@@ -17,8 +19,11 @@ use crate::report::Report;
 use crate::report::progress::Board;
 use crate::requests::membership::find_node;
 
+pub use detached::restore;
+pub(crate) use detached::{mention_detached, mention_replaced};
 pub use relocate::{move_all, move_volume};
 use stream::{Download, Meter, Upload};
+pub(crate) use users::without_users;
 
 impl Client {
     /// Returns the id of the engine's own node.
@@ -216,7 +221,7 @@ pub async fn export(
         .map_err(|failure: Failure| failure.while_doing(&format!("cannot export volume `{name}`")))
 }
 
-/// Copies a volume to a new one on the same node. Returns false if no container has used it, so that it has no data.
+/// Copies a volume in place of another one, or to a new one on the same node. Returns false if no container has used it, so that it has no data.
 pub(crate) async fn copy(
     client: &mut Client,
     source: &VolumeName,
@@ -228,18 +233,24 @@ pub(crate) async fn copy(
         return Ok(false);
     };
     let holder = client.with_data(&resources, node).await?;
+    let existing = find(&resources, &target.0)
+        .ok()
+        .and_then(|view| view.volume.node);
+    let node = existing.unwrap_or(node);
+    let receiver = client.with_data(&resources, node).await?;
     let board = Board::new(output.progress(), [target.0.as_str()].into_iter());
     let mut meter = Meter::new(&board, &target.0);
     let transfer = async {
         let part = VolumePart {
             name: target.0.clone(),
+            replace: existing.is_some(),
             ..Default::default()
         };
         let request = VolumeSendRequest {
             name: source.0.clone(),
             ..Default::default()
         };
-        let mut upload = Upload::open(holder.clone(), part).await?;
+        let mut upload = Upload::open(receiver, part).await?;
         let mut download = Download::open(holder).await?;
         download.request(request).await;
         while let Some(data) = download.next().await? {

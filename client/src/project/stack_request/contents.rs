@@ -69,6 +69,10 @@ impl Contents<'_> {
             let content = self.content(&format!("config `{key}`"), file, variable, content);
             digests.configs.insert(key.clone(), self.add(content));
         }
+        let access = |path: &String| self.files.access(&self.loaded.project_directory.join(path));
+        digests.access = (project.secret_and_config_files())
+            .filter_map(|path| Some((path.clone(), access(path)?)))
+            .collect();
         digests
     }
 

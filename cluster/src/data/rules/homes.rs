@@ -312,7 +312,7 @@ impl Step<'_> {
             .volumes
             .values()
             .filter_map(|name| state.volumes.get(name));
-        let volumes = named.chain(state.anonymous_volumes(key, None).map(|(_, volume)| volume));
+        let volumes = named.chain(state.attached_volumes(key, None).map(|(_, volume)| volume));
         let mut nodes = volumes
             .filter(|volume| volume.spec.has_one_home())
             .filter_map(|volume| volume.node);

@@ -26,7 +26,7 @@ struct Adaptation {
 
 impl State {
     fn existing_anonymous(&self, key: &ServiceKey) -> Vec<&Volume> {
-        let volumes = self.anonymous_volumes(key, None);
+        let volumes = self.attached_volumes(key, None);
         volumes.map(|(_, volume)| volume).collect()
     }
 

@@ -34,6 +34,7 @@ impl Step<'_> {
         self.add_found(node, &found);
         self.change_volume(name, |volume| volume.add_node(node));
         self.record_filled(&Place::Volume(name.clone()));
+        self.keep_for_next_container(name);
         if let Some(lost) = lost {
             self.switch_node(name, lost, node);
             // A node that has left reports its copy if it joins again.

@@ -202,9 +202,10 @@ fn without_stopped_slots(service: &ServiceView) -> ServiceView {
     service.replicas = service.replicas.saturating_sub(count);
     let runs = |slot: u32| !stopped.contains_key(&slot);
     // Scaling down is not done before the container in a new gap is gone.
+    let is_gap = |slot: u32| stopped.get(&slot) == Some(&RunState::Absent);
     service
         .tasks
-        .retain(|_, view| runs(view.task.slot) || !view.task.is_wanted());
+        .retain(|_, view| runs(view.task.slot) || is_gap(view.task.slot) || !view.task.is_wanted());
     service.pending.retain(|slot, _| runs(*slot));
     service
 }

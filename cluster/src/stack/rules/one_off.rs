@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::up::new_service;
 use crate::access::Deployer;
 use crate::apply::{Step, conflict};
-use crate::{ApplyStack, Refusal, RunState, Service, ServiceKey, ServiceSpec, StopOptions};
+use crate::{ApplyStack, DesiredState, Gate, Phase, Refusal, Service, ServiceKey, ServiceSpec};
 
 impl Step<'_> {
     pub(crate) fn create_one_off(
@@ -39,40 +39,26 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Handles the exit of `orc run` before that of its container, for example because its terminal was closed. The
-    /// container is stopped, and removed if it was never started or has `--rm`.
-    pub(crate) fn release_one_off(&mut self, key: &ServiceKey) -> Result<(), Refusal> {
-        let Some(service) = self
-            .state
-            .service(key)
-            .filter(|service| !service.removing)
-            .cloned()
-        else {
-            return Ok(());
-        };
-        let Some(one_off) = &service.spec.one_off else {
-            return Ok(());
-        };
-        let started = self
+    /// Handles the exit of `orc run` before that of its container, for example because its terminal was closed. As in Docker
+    /// Compose, the container keeps running. One that was never started is removed.
+    pub(crate) fn release_one_off(&mut self, key: &ServiceKey) {
+        let is_left = |service: &&Service| !service.removing && service.spec.one_off.is_some();
+        let service = self.state.service(key).filter(is_left).cloned();
+        let has_started = self
             .state
             .tasks_of(key)
-            .any(|task| task.status.phase >= crate::Phase::Started);
-        let finished = self
-            .state
-            .tasks_of(key)
-            .any(|task| task.final_exit().is_some());
-        if one_off.auto_remove || !started {
-            self.store_service(
-                key,
-                Service {
-                    removing: true,
-                    ..service
-                },
-            );
-        } else if !finished {
-            self.set_service_run(key, RunState::Stopped(StopOptions::default()));
+            .any(|task| task.status.phase >= Phase::Started);
+        // The report of a start may still be on its way.
+        let is_starting = self.state.tasks_of(key).any(|task| {
+            task.desired == DesiredState::Run && task.gate == Gate::Open && task.problem().is_none()
+        });
+        if let Some(service) = service.filter(|_| !has_started && !is_starting) {
+            let removed = Service {
+                removing: true,
+                ..service
+            };
+            self.store_service(key, removed);
         }
-        Ok(())
     }
 
     /// Removes a one-off with `--rm` whose container has exited.

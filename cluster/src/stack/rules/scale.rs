@@ -33,6 +33,7 @@ impl Step<'_> {
                 has_migrated: false,
                 ..old.clone()
             };
+            self.detach_anonymous(key, &new, None);
             new.stopped_slots = self.keep_existing_slots(key, &mut new, false);
             if new != old {
                 self.store_service(key, new);

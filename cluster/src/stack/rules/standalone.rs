@@ -154,8 +154,8 @@ impl Step<'_> {
         self.update_container_task(key);
     }
 
-    /// Gives the tasks that Docker's API changes in place an interface for each of their addresses. The task of a
-    /// standalone container also gets the spec of its service.
+    /// Gives the tasks that change in place an interface for each of their addresses. The task of a standalone container
+    /// also gets the spec of its service.
     pub(crate) fn update_container_task(&mut self, key: &ServiceKey) {
         let Some(service) = self.state.service(key) else {
             return;
@@ -165,8 +165,10 @@ impl Step<'_> {
             let task = self.state.tasks_of(key).next();
             changed.extend(task.map(|task| (task.id, service.spec.clone())));
         }
-        let connected = service.connections.keys();
-        let connected = connected.filter_map(|id| self.state.tasks.get(id));
+        let connected = self.state.tasks_of(key).filter(|task| {
+            service.connections.contains_key(&task.id)
+                || task.spec.standalone().is_none() && task.lacks_interface() && task.has_run()
+        });
         changed.extend(connected.map(|task| (task.id, task.spec.clone())));
         for (id, spec) in changed {
             self.update_interfaces(id, spec);

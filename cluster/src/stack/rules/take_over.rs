@@ -17,6 +17,19 @@ impl State {
             .collect()
     }
 
+    /// Returns whether a container that a request replaces mounts a volume.
+    pub(crate) fn is_taken_over(&self, volume: &crate::VolumeName, request: &ApplyStack) -> bool {
+        let mut containers = self.displaced(request).into_iter();
+        containers.any(|found| {
+            found
+                .service
+                .spec
+                .volumes
+                .values()
+                .any(|name| name == volume)
+        })
+    }
+
     /// Refuses a request that cannot replace the project's standalone containers, or needs the name of another one.
     pub(crate) fn check_take_over(&self, request: &ApplyStack) -> Result<(), Refusal> {
         for container in self.displaced(request) {
@@ -147,7 +160,7 @@ impl Step<'_> {
         for name in Vec::from_iter(copies.map(|(_, volume)| volume.spec.name.clone())) {
             self.change_volume(&name, |volume| {
                 if let Some(owner) = &mut volume.tracking.owner {
-                    owner.released = version;
+                    (owner.released, owner.detached) = (version, None);
                 }
             });
         }
@@ -177,28 +190,10 @@ impl Step<'_> {
             network.stack = stack.clone();
             network.version = self.version;
             // Any difference would recreate the network, and with it the containers that have not changed.
-            if let Some(spec) = declared.filter(|spec| works_alike(spec, &network.spec)) {
+            if let Some(spec) = declared.filter(|spec| spec.works_like(&network.spec)) {
                 network.spec = spec.clone();
             }
         }
         self.touch_network(name);
     }
-}
-
-/// Returns whether two specs of a network differ only in their labels, or in how they spell a default.
-fn works_alike(first: &NetworkSpec, second: &NetworkSpec) -> bool {
-    let settings = |spec: &NetworkSpec| {
-        let compose = spec.compose.clone();
-        let driver = compose.driver.filter(|driver| driver != "bridge");
-        let pools = compose.ipam.map(|ipam| ipam.config).unwrap_or_default();
-        let families = (spec.has_ipv4(), spec.has_ipv6());
-        (
-            driver,
-            compose.driver_opts,
-            compose.internal,
-            families,
-            pools,
-        )
-    };
-    settings(first) == settings(second)
 }

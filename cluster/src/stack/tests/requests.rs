@@ -144,8 +144,8 @@ fn stacks_share_external_networks_and_volumes() {
                 json!({"driver_opts": {"type": "tmpfs", "device": "tmpfs"}})
             )
         ),
-        "volume `shop_v` exists with a different driver or driver options; set another `name` for it, which \
-         creates a new volume and keeps this one"
+        "volume `shop_v` exists with a different driver or driver options; recreate it with `orc up -y`, \
+         or set another `name`, which keeps this volume"
     );
     for volume in [json!({"name": "shop_v"}), external("shop_v")] {
         up(&mut state, project("blog", json!({}), volume)).unwrap();

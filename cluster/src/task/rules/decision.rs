@@ -3,7 +3,8 @@
 
 use crate::apply::{Step, check_version, conflict};
 use crate::{
-    DesiredState, Gate, Network, Phase, Refusal, Service, ServiceKey, State, Task, TaskId, Version,
+    DesiredState, Gate, Network, NetworkName, Phase, Refusal, Service, ServiceKey, State, Task,
+    TaskId, Version,
 };
 
 impl Step<'_> {
@@ -23,7 +24,7 @@ impl Step<'_> {
             network.version,
             old.map_or(Version(0), |old| old.version),
         )?;
-        if self.state.tasks_in(&name).next().is_some() {
+        if !self.state.is_vacant(&name) {
             return Err(conflict(format!("network `{name}` is in use")));
         }
         let others = self
@@ -46,11 +47,32 @@ impl Step<'_> {
         network.created_at = self.at;
         network.nodes = old.map(|old| old.nodes.clone()).unwrap_or_default();
         self.release_addresses_outside(&network);
+        self.disconnect_tasks(&name);
         self.state.networks.insert(name.clone(), network);
         let services: Vec<ServiceKey> = self.state.services_in(&name).cloned().collect();
         self.state.touched.services.extend(services);
         self.touch_network(&name);
         Ok(())
+    }
+
+    /// Takes the interfaces and addresses in a network from its tasks. The scheduler gives them new ones.
+    fn disconnect_tasks(&mut self, name: &NetworkName) {
+        for old in Vec::from_iter(self.state.tasks_in(name).cloned()) {
+            let mut task = Task {
+                version: self.version,
+                ..old.clone()
+            };
+            task.endpoints.retain(|endpoint| endpoint.network != *name);
+            self.state.lookup.remove_task(&old, false);
+            self.state.lookup.add_task(&task);
+            self.state.tasks.insert(task.id, task);
+            let service = service_mut(self.state, &old.service);
+            let slot = service.and_then(|service| service.slots.get_mut(&old.slot));
+            if let Some(addresses) = slot.and_then(|slot| slot.addresses.remove(name)) {
+                self.state.lookup.remove_addresses(name, addresses.each());
+            }
+            self.touch_task(old.id, &old.service, old.node);
+        }
     }
 
     /// Releases the addresses of slots that are outside the network's new subnets. The scheduler reserves new ones.

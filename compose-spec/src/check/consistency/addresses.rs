@@ -128,7 +128,7 @@ fn check_network(fixed: &Fixed<'_>, network: &Network) -> Option<Diagnostic> {
 fn address_problem(address: IpAddr, network: &Network) -> Option<String> {
     let (family, is_enabled) = match address {
         IpAddr::V4(_) => ("IPv4", network.enable_ipv4 != Some(false)),
-        IpAddr::V6(_) => ("IPv6", network.enable_ipv6 == Some(true)),
+        IpAddr::V6(_) => ("IPv6", network.has_ipv6()),
     };
     if !is_enabled {
         return Some(format!("the network has no {family}"));

@@ -93,7 +93,6 @@ pub(crate) fn check(
     if !damaged {
         check_secrets(project, tree, report);
     }
-    check_container_names(project, tree, report);
     check_cycle(project, tree, report);
     check_build_cycle(project, tree, report);
 }
@@ -119,8 +118,9 @@ fn check_secrets(project: &Project, tree: &Node, report: &mut Report) {
     }
 }
 
-/// Reports services with the same container name, which must be unique on a host.
-fn check_container_names(project: &Project, tree: &Node, report: &mut Report) {
+/// Returns an error for services with the same container name, which must be unique on a host.
+pub(crate) fn shared_container_names(project: &Project, tree: &Node) -> Vec<Diagnostic> {
+    let mut findings = Vec::new();
     let mut taken: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, service) in &project.services {
         let Some(container) = service.container_name.as_deref() else {
@@ -135,12 +135,13 @@ fn check_container_names(project: &Project, tree: &Node, report: &mut Report) {
                 "services `{first}` and `{name}` have the same `container_name` `{container}`"
             );
             let finding = Diagnostic::error(Code::Consistency, place(name), message);
-            report.add(match place(first) {
+            findings.push(match place(first) {
                 Some(span) => finding.related(span, "the other one"),
                 None => finding,
             });
         }
     }
+    findings
 }
 
 fn check_cycle(project: &Project, tree: &Node, report: &mut Report) {

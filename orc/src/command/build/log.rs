@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use client::Client;
-use client::build::image_name;
 use client::cluster::{FollowedView, StackName, has_source_tag};
 use client::failure::{Failure, Outcome};
 use client::status::nodes::Nodes;
@@ -72,7 +71,7 @@ async fn of_file(services: &[String], global: &Global, output: &Output) -> Outco
         let image = service
             .image
             .clone()
-            .unwrap_or_else(|| image_name(&project.name, name));
+            .unwrap_or_else(|| project.image_name(name));
         (
             name.clone(),
             site.private_image_name(&image).unwrap_or(image),

@@ -31,6 +31,19 @@ pub(crate) struct PruneArgs {
     force: bool,
 }
 
+impl PruneArgs {
+    /// Returns the flags of a confirmed command that also removes the whole build cache.
+    pub(crate) fn with_cache(all: bool, on_all_nodes: bool) -> Self {
+        Self {
+            all,
+            cache: true,
+            keep: 0,
+            node: on_all_nodes.then(|| "all".to_owned()),
+            force: true,
+        }
+    }
+}
+
 /// Removes cached build steps and images, unless a container, a failover or the rollback of a stack that is up needs them.
 pub(crate) async fn prune(
     args: &PruneArgs,

@@ -52,10 +52,8 @@ pub(super) async fn followed(
         (watch.view()).and_then(|view| Some((view, view.services.get(service)?)))
     else {
         if has_only_name {
-            return Err(
-                Failure::new(format!("stack `{name}` has no service `{service}`"))
-                    .hint("to run a service of another profile, name its Compose file with `-f`"),
-            );
+            return Err(Failure::new(format!("no such service: {service}"))
+                .hint("to run a service of another profile, name its Compose file with `-f`"));
         }
         output.note(&format!(
             "using the Compose file, because `{service}` is not deployed from Git"

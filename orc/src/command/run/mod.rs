@@ -203,8 +203,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     )?;
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
-    let mut local = StackRequest::new(site, &loaded, project::project(&loaded)?, &files)?;
-    local.apply_compatibility(&loaded);
+    let local = StackRequest::new(site, &loaded, project::project(&loaded)?, &files)?;
     let in_project = LoadRequest {
         project_directory: Some(loaded.project_directory.clone()),
         ..to_load
@@ -288,7 +287,7 @@ async fn start(
         Err(Failure::Exit(code)) => Err(Failure::Exit(code)),
         Err(failure) => {
             one_off.release(global).await;
-            if args.rm {
+            if args.rm && !one_off.task().is_some_and(|view| view.task.is_alive()) {
                 // The first failure is more useful than a failure to wait for the removal.
                 let _ = one_off.wait_removed().await;
             }

@@ -41,28 +41,28 @@ pub(crate) struct Args {
     pub(super) scale: Vec<(String, u32)>,
     /// Recreate containers even if their configuration has not changed
     #[arg(long, conflicts_with = "no_recreate")]
-    pub(crate) force_recreate: bool,
+    pub(super) force_recreate: bool,
     /// Also recreate dependencies, even if their configuration has not changed
     #[arg(long, conflicts_with = "no_recreate")]
     pub(super) always_recreate_deps: bool,
     /// Keep existing containers, even if their configuration has changed
     #[arg(long)]
     pub(super) no_recreate: bool,
-    /// Recreate anonymous volumes instead of keeping their data
+    /// Recreate containers with new anonymous volumes
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
-    pub(crate) renew_anon_volumes: bool,
+    pub(super) renew_anon_volumes: bool,
     /// Do not start dependencies
     #[arg(long)]
     pub(super) no_deps: bool,
     /// Services whose exited containers do not start again
     #[arg(skip)]
     pub(super) not_started: BTreeSet<String>,
-    /// Keep the images that existing services run
+    /// Keep the images that existing services run, and with `--no-recreate` their sizes
     #[arg(skip)]
-    pub(super) keeps_images: bool,
-    /// Start no service unless all images are there, and none after the command has failed
+    pub(super) is_scale: bool,
+    /// Start no service unless all images are there
     #[arg(skip)]
-    pub(crate) is_all_or_nothing: bool,
+    pub(crate) pulls_first: bool,
     /// Create containers without starting them
     #[arg(long)]
     pub(super) no_start: bool,
@@ -191,7 +191,7 @@ impl Args {
             no_recreate,
             scale,
             not_started,
-            keeps_images: true,
+            is_scale: true,
             no_deps,
             services,
             ..Self::default()
@@ -223,10 +223,7 @@ impl Args {
                     name,
                     known.iter().map(String::as_str),
                 );
-                return Err(Failure::new(format!(
-                    "`{flag} {name}`: the file has no service `{name}`"
-                ))
-                .hint(hint));
+                return Err(Failure::new(format!("`{flag}`: no such service: {name}")).hint(hint));
             }
         }
         Ok(())
@@ -314,6 +311,7 @@ mod tests {
         check("", "");
         check("--force-recreate", "db web");
         check("--force-recreate web", "web");
+        check("-V web", "web");
         check("--always-recreate-deps web", "db");
         check("--force-recreate --always-recreate-deps web", "db web");
     }
@@ -344,13 +342,10 @@ mod tests {
         check("--build", Ok(()));
         check("-w", Ok(()));
         check("-dw", Err("`--watch` needs the foreground"));
-        check(
-            "--scale wbe=2",
-            Err("`--scale wbe`: the file has no service `wbe`"),
-        );
+        check("--scale wbe=2", Err("`--scale`: no such service: wbe"));
         check(
             "--exit-code-from cache",
-            Err("`--exit-code-from cache`: the file has no service `cache`"),
+            Err("`--exit-code-from`: no such service: cache"),
         );
     }
 }

@@ -57,10 +57,18 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     up.refuse_paused(&request.put)?;
     up.pull_for_create(&request.put, output).await?;
-    if args.is_all_or_nothing {
+    if args.pulls_first {
         up.pull_before_start(&request.put, output).await?;
     }
+    let confirm = |name: &str| {
+        let question =
+            format!("The options of volume `{name}` have changed. Recreate it without its data?");
+        global.ask(&question).unwrap_or(false)
+    };
+    up.remove_changed_volumes(&request.put, confirm, output)
+        .await?;
     let since_ms = client::now_ms();
+    let renewal = up.begin_renewal(&request.put).await?;
     up.apply(&request, output).await?;
     let condition = up.condition(&request.put, &options);
     if up.wait_for_rollout(&condition, output).await? {
@@ -76,14 +84,19 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     );
     if args.detach || args.wait || args.no_start {
         let result = first_result(start_in_background(&mut up, &condition, output), timeout).await;
-        return waiting::finish(result, args, &mut up, &condition, output).await;
+        if let Some((deletion, volumes)) = renewal.filter(|_| result.is_ok()) {
+            deletion
+                .finish(&mut up.client, &volumes, false, output)
+                .await?;
+        }
+        return waiting::finish(result, &mut up, &condition, output).await;
     }
     let shown = attach_options(args, &request.put, &condition.names, output, since_ms);
     let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
     let attached = first_result(attached, timeout);
     let Some(watched) = watched else {
         let result = attached.await;
-        return waiting::finish(result, args, &mut up, &condition, output).await;
+        return waiting::finish(result, &mut up, &condition, output).await;
     };
     let to_load = project::request(global, &args.services)?;
     let options = develop::Options {
@@ -167,11 +180,22 @@ async fn load(
     )
     .await?;
     request.put.not_started.clone_from(&args.not_started);
-    if args.keeps_images {
+    if args.is_scale {
         let mut client = global.connect().await?;
         client.keep_deployed_images(&mut request.put).await?;
+    } else if args.no_recreate {
+        scale_to_file(&mut request.put);
     }
     Ok((request, loaded))
+}
+
+/// Asks for the file's number of replicas. The engine would keep that of the existing containers.
+fn scale_to_file(put: &mut ApplyStack) {
+    for (name, spec) in &put.spec.services {
+        if put.selects(name) && !spec.is_global() && spec.autoscale().is_none() {
+            put.scale.entry(name.clone()).or_insert(spec.replicas());
+        }
+    }
 }
 
 /// Returns whose logs to show, and when to stop.

@@ -4,13 +4,11 @@ use client::failure::{Failure, Outcome};
 use client::ops::up::Up;
 use client::ops::wait::WaitCondition;
 
-use super::Args;
 use crate::output::Output;
 
 /// Returns the result of `up`. After a failure, it stops the waiting services, or says that they can still start.
 pub(super) async fn finish(
     result: Outcome,
-    args: &Args,
     up: &mut Up,
     condition: &WaitCondition,
     output: &Output,
@@ -29,7 +27,8 @@ pub(super) async fn finish(
         return Err(failure);
     };
     let names = services.join("`, `");
-    if !args.is_all_or_nothing {
+    // A node that is down or full is no failure of the stack, which starts when the node is ready.
+    if condition.is_stalled(up.watch.view()) {
         output.note(&format!(
             "`{names}` will still start if the dependencies become ready; `orc stop {}` prevents that",
             services.join(" ")

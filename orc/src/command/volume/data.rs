@@ -1,4 +1,4 @@
-//! `orc volume move`, `export`, `import` and `forget`: the commands for the data in volumes.
+//! `orc volume move`, `export`, `import`, `restore` and `forget`: the commands for the data in volumes.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -74,6 +74,16 @@ Examples:
         /// Archive to read; the same as `--input`
         file: Option<PathBuf>,
     },
+    /// Give a service the data of an earlier anonymous volume
+    ///
+    /// After `down` or `rm`, containers start with new anonymous volumes. This command stops the
+    /// service, copies the earlier volume to the new one, and starts the service again. The replaced
+    /// files go to the trash.
+    Restore {
+        /// Earlier volumes, as `orc up` or `orc volume ls` names them
+        #[arg(required = true)]
+        volumes: Vec<String>,
+    },
     /// Let services start without the data of a volume or bind mount
     ///
     /// orc normally refuses to start a service on empty storage while its data is missing or
@@ -143,6 +153,7 @@ pub(super) async fn run(
             let replaced = deletion.volumes(|view| *replace && view.volume.spec.name.0 == *volume);
             deletion.finish(client, &replaced, false, output).await
         }
+        Command::Restore { volumes } => volume::restore(client, volumes, output).await,
         Command::Forget { place } => {
             global.confirm_on_terminal(&format!(
                 "Let services start without the data in `{place}`?"

@@ -11,14 +11,16 @@ pub(crate) struct Plain {
     entries: BTreeMap<String, Entry>,
     widths: Widths,
     color: bool,
+    write: fn(&str),
 }
 
 impl Plain {
-    pub(crate) fn new(color: bool) -> Self {
+    pub(crate) fn new(color: bool, write: fn(&str)) -> Self {
         Self {
             entries: BTreeMap::new(),
             widths: WIDTHS,
             color,
+            write,
         }
     }
 
@@ -71,7 +73,7 @@ impl Renderer for Plain {
             .iter()
             .map(|line| format!("{start} {}\n", escape(line)))
             .collect();
-        raw::status(&text);
+        (self.write)(&text);
     }
 
     fn shows_full_texts(&self) -> bool {
@@ -84,7 +86,7 @@ impl Renderer for Plain {
 
     fn update(&mut self, key: &str, step: Step) {
         if let Some(line) = self.change(key, step) {
-            raw::status(&format!("{line}\n"));
+            (self.write)(&format!("{line}\n"));
         }
     }
 }
@@ -145,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_download_gets_a_line_for_each_quarter() {
-        let mut plain = Plain::new(false);
+        let mut plain = Plain::new(false, raw::status);
         let mut start = pulling(0);
         start.transfer = None;
         let steps = [start, pulling(3), pulling(31), pulling(40), pulling(60)];
@@ -165,7 +167,7 @@ mod tests {
 
     #[test]
     fn lines_are_aligned_for_the_longest_announced_name() {
-        let mut plain = Plain::new(false);
+        let mut plain = Plain::new(false, raw::status);
         plain.reserve(Widths::of(
             ["web", "notifications"].into_iter(),
             ["observability_default"].into_iter(),

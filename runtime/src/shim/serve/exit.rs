@@ -66,15 +66,28 @@ impl Running {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let drained = self.main_exit.as_ref().map(|exited| exited.deadline);
         let thaw = self.frozen.map(|(_, until)| until);
-        [drained, thaw, self.lease_check, self.next_exec_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        let signal = self.early_signal.map(|(_, at)| at);
+        [
+            drained,
+            thaw,
+            signal,
+            self.log_check,
+            self.lease_check,
+            self.next_exec_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub(super) fn enforce_deadlines(&mut self) {
         self.enforce_exec_deadlines(Instant::now());
         self.thaw_if(|(_, until)| until <= Instant::now());
+        self.repeat_early_signal();
+        if self.log_check.is_some_and(|at| at <= Instant::now()) {
+            self.log.remove_surplus();
+            self.await_log();
+        }
         if self
             .lease_check
             .take_if(|at| *at <= Instant::now())

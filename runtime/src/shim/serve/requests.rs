@@ -37,7 +37,9 @@ pub(super) struct Exec {
 impl Running {
     pub(super) fn request(&mut self, connection: u64, request: Request, fds: Vec<OwnedFd>) {
         let done = match request {
-            Request::Signal { signal } => self.signal(signal),
+            Request::Signal { signal } => {
+                self.signal(signal).map(|()| self.note_early_signal(signal))
+            }
             Request::Resize(size) => self.resize(size),
             Request::Freeze { ms } => self.freeze(connection, ms),
             Request::ApiSocket => api_socket::send(self.api_socket.as_ref(), fds)

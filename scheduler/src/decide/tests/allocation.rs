@@ -169,24 +169,29 @@ fn a_cluster_with_a_pool_uses_only_the_pool() {
 }
 
 #[test]
-fn a_changed_network_is_recreated_after_its_containers_left() {
-    let mut bench = Bench::with_nodes(1);
-    bench.up(one(json!({"image": "x"}))).unwrap();
-    bench.converge();
-    let other = json!({"name": "hello", "services": {"web": {"image": "x"}},
-        "networks": {"default": {"ipam": {"config": [{"subnet": "172.30.0.0/24"}]}}}});
-    bench.up(stack(other)).unwrap();
-    check(
-        &bench.converge(),
-        "prepare web-1 on a
+fn a_changed_network_is_recreated_while_its_containers_are_stopped_or_replaced() {
+    let reconnected = "stop web-1
+         network hello_default gets 172.30.0.0/24
+         web gets 1=172.30.0.2 in hello_default
+         run web-1
+         open web-1";
+    let replaced = "prepare web-1 on a
          remove web-1
          forget task web-1
          remove web-1
          network hello_default gets 172.30.0.0/24
          forget task web-1
          web gets 1=172.30.0.2 in hello_default
-         create web-1 on a",
-    );
+         create web-1 on a";
+    for (image, expected) in [("x", reconnected), ("y", replaced)] {
+        let mut bench = Bench::with_nodes(1);
+        bench.up(one(json!({"image": "x"}))).unwrap();
+        bench.converge();
+        let other = json!({"name": "hello", "services": {"web": {"image": image}},
+            "networks": {"default": {"ipam": {"config": [{"subnet": "172.30.0.0/24"}]}}}});
+        bench.up(stack(other)).unwrap();
+        check(&bench.converge(), expected);
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Which anonymous volumes survive the removal of a container, and which the next one gets.
 
 use cluster::{
-    ApplyStack, ChangeKind, DataAction, ResourceAction, RunAction, StackName, StopOptions,
-    VolumeName,
+    ApplyStack, ChangeKind, DataAction, ResourceAction, RevisionOrigin, RunAction, StackName,
+    StopOptions, VolumeName,
 };
 use serde_json::json;
 
@@ -77,15 +77,23 @@ fn slots(bench: &Bench) -> Vec<u32> {
 }
 
 #[test]
-fn a_service_returns_to_the_slots_that_it_had_last() {
+fn only_an_unattended_change_returns_a_service_to_its_last_slots_and_their_volumes() {
     let removals: [fn(&mut Bench); 2] = [down, |bench| remove(bench, "web", 2)];
     for removal in removals {
-        let mut bench = Bench::with_nodes(1);
-        up(&mut bench, web(2));
-        remove(&mut bench, "web", 1);
-        removal(&mut bench);
-        up(&mut bench, web(1));
-        assert_eq!(slots(&bench), [2]);
+        for (origin, expected) in [
+            (RevisionOrigin::Rollback, (2, 0)),
+            (RevisionOrigin::Up, (1, 1)),
+        ] {
+            let mut bench = Bench::with_nodes(1);
+            up(&mut bench, web(2));
+            remove(&mut bench, "web", 1);
+            removal(&mut bench);
+            let mut request = web(1);
+            request.note.origin = origin;
+            up(&mut bench, request);
+            assert_eq!(slots(&bench), [expected.0]);
+            assert_eq!(bench.task("web", expected.0).volume_renewals, expected.1);
+        }
     }
 }
 

@@ -86,7 +86,8 @@ fn abandoned_one_offs_are_removed_if_auto_remove_is_set() {
             "auto_remove {auto_remove}, held {held}, release {release}"
         );
     };
-    check(true, false, true, true);
+    check(true, false, true, false);
+    check(true, true, true, true);
     check(false, true, true, true);
     check(false, false, true, false);
     check(true, false, false, true);

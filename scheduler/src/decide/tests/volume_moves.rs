@@ -101,7 +101,7 @@ fn a_new_task_counts_as_a_user_of_its_slots_volumes_before_it_reports_them() {
     bench.decide();
     let task = bench.task("web", 1);
     assert_eq!(task.volumes().count(), 0);
-    for (slot, generation, expect) in [(1, 0, true), (2, 0, false), (1, 1, false)] {
+    for (slot, generation, expect) in [(1, 1, true), (2, 1, false), (1, 0, false)] {
         let name = VolumeName(anonymous_name(&key("web"), slot, generation, "/data"));
         assert_eq!(task.may_mount(&name), expect, "{name}");
     }

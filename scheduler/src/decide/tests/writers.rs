@@ -86,7 +86,7 @@ fn an_update_starts_first_only_without_a_database_to_take_over() {
         let mut bench = running(project(source, target, 1));
         let old = bench.task("db", 1).id;
         let mut update = project(source, target, 1);
-        std::sync::Arc::make_mut(update.spec.services.get_mut("db").unwrap()).hash += "2";
+        update.force_recreate.insert("db".to_owned());
         bench.up(update).unwrap();
         let decisions = bench.converge();
         assert_eq!(

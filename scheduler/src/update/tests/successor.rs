@@ -36,11 +36,11 @@ fn a_serving_task_stays_until_its_successor_may_start() {
 
 #[test]
 fn recreating_a_network_replaces_all_its_tasks_at_once() {
-    let project = |label: &str| {
+    let project = |image: &str| {
         json!({"name": "hello", "services": {"web": {
-            "image": "x",
+            "image": image,
             "deploy": {"replicas": 2, "update_config": {"parallelism": 1}}
-        }}, "networks": {"default": {"labels": {"a": label}}}})
+        }}, "networks": {"default": {"internal": image == "2"}}})
     };
     let mut bench = Bench::with_nodes(1);
     bench.up(stack(project("1"))).unwrap();
@@ -298,33 +298,17 @@ fn successors_reuse_the_host_ports_of_a_full_range() {
 
 #[test]
 fn a_network_is_recreated_only_when_all_its_services_can_be_replaced() {
-    let project = |image: &str, label: &str| {
+    let project = |image: &str, is_internal: bool| {
         stack(
             json!({"name": "hello", "services": {"db": {"image": "x"}, "web": {"image": image}},
-            "networks": {"default": {"labels": {"a": label}}}}),
+            "networks": {"default": {"internal": is_internal}}}),
         )
     };
     let mut bench = Bench::with_nodes(1);
-    bench.up(project("old", "1")).unwrap();
+    bench.up(project("old", false)).unwrap();
     bench.converge();
-    bench.up(project("new", "2")).unwrap();
-    check(&bench.decide().0, "prepare db-1 on a\nprepare web-1 on a");
-    let new = bench
-        .state
-        .tasks
-        .values()
-        .find(|task| task.is_successor() && task.service == key("db"))
-        .unwrap();
-    let (id, node, mut status) = (new.id, new.node, new.status.clone());
-    status.phase = Phase::Prepared;
-    let ended = Default::default();
-    bench
-        .apply(ChangeKind::Report {
-            node,
-            statuses: vec![(id, status)],
-            ended,
-        })
-        .unwrap();
+    bench.up(project("new", true)).unwrap();
+    check(&bench.decide().0, "prepare web-1 on a");
     fail_to_prepare(&mut bench, "new");
     check(&bench.decide().0, "");
     assert!(
@@ -334,7 +318,7 @@ fn a_network_is_recreated_only_when_all_its_services_can_be_replaced() {
         "{}",
         bench.waits()
     );
-    bench.up(project("old", "2")).unwrap();
+    bench.up(project("old", true)).unwrap();
     bench.converge();
     assert!(
         bench.state.tasks.values().all(Task::is_ready),

@@ -1,7 +1,10 @@
 //! What happens to anonymous volumes when their containers are removed or renewed.
 
 use crate::apply::Step;
-use crate::{Service, ServiceKey, SlotOwner, Task};
+use crate::{
+    ApplyStack, ClusterVersion, Detachment, RevisionOrigin, Service, ServiceKey, SlotOwner, Task,
+    Version, VolumeName,
+};
 
 impl Step<'_> {
     /// Keeps the anonymous volumes of a forgotten task for its slot, unless the user has asked for their removal.
@@ -35,6 +38,81 @@ impl Step<'_> {
         }
     }
 
+    /// Lets the containers that a user adds to a service start with new anonymous volumes, as in Docker Compose. Nobody
+    /// would notice that an unattended change has lost the old ones, so its containers inherit them.
+    pub(crate) fn detach_anonymous(
+        &mut self,
+        key: &ServiceKey,
+        new: &Service,
+        request: Option<&ApplyStack>,
+    ) {
+        let is_typed = request.is_none_or(|request| {
+            request.note.origin == RevisionOrigin::Up && !request.not_started.contains(&key.service)
+        });
+        let old = self.state.service(key);
+        let existing = old.map_or(0, Service::existing_replicas);
+        let grows = existing == 0 || !new.spec.is_global() && existing < new.replicas;
+        let is_empty = new.replicas == 0 && !new.spec.is_global();
+        if !is_typed || !grows || is_empty || !self.detaches_volumes() {
+            return;
+        }
+        let mut detached = Vec::new();
+        for (owner, volume) in self.state.attached_volumes(key, None) {
+            let marks = self.state.volume_marks.get(&volume.spec.name);
+            let is_written = !marks.is_some_and(|marks| marks.is_unused);
+            // Otherwise an import or the trash has brought the volume for the next container.
+            let was_mounted = owner.released > Version::default()
+                || !is_written
+                || self.state.tasks_in_slot(key, owner.slot).next().is_some();
+            let has_container = old.is_some_and(|old| old.wants_slot(owner.slot))
+                || request
+                    .is_some_and(|request| self.state.is_taken_over(&volume.spec.name, request));
+            if was_mounted && !volume.removing && !has_container {
+                detached.push((volume.spec.name.clone(), is_written));
+            }
+        }
+        let version = self.version;
+        for (name, is_written) in detached {
+            self.state
+                .mark_volume(&name, |marks| marks.is_of_last_slot = false);
+            self.change_volume(&name, |volume| {
+                if let Some(owner) = &mut volume.tracking.owner {
+                    owner.detached = Some(Detachment {
+                        version,
+                        is_written,
+                    });
+                }
+            });
+        }
+    }
+
+    fn detaches_volumes(&self) -> bool {
+        !self.state.predates(ClusterVersion::V0_6)
+    }
+
+    /// Keeps an anonymous volume that a user has filled for the next container of its slot, unless the current one has
+    /// another volume in its place.
+    pub(crate) fn keep_for_next_container(&mut self, name: &VolumeName) {
+        let Some(slot) = SlotOwner::parse(name).filter(|_| self.detaches_volumes()) else {
+            return;
+        };
+        let mut tasks = self.state.tasks_in_slot(&slot.service, slot.slot);
+        let is_replaced = tasks.any(|task| task.is_wanted() && !task.may_mount(name));
+        drop(tasks);
+        let detached = is_replaced.then_some(Detachment {
+            version: self.version,
+            is_written: true,
+        });
+        self.state
+            .mark_volume(name, |marks| marks.is_unused = false);
+        self.change_volume(name, |volume| {
+            if let Some(owner) = &mut volume.tracking.owner {
+                (owner.released, owner.detached) =
+                    (Version::default(), owner.detached.or(detached));
+            }
+        });
+    }
+
     /// Removes the anonymous volumes that no remaining container has.
     pub(crate) fn remove_anonymous(&mut self, key: &ServiceKey, slot: Option<u32>) {
         self.remove_unused(key, slot, |_| true);
@@ -48,7 +126,7 @@ impl Step<'_> {
     ) {
         let volumes = self
             .state
-            .anonymous_volumes(key, slot)
+            .attached_volumes(key, slot)
             .filter(|(owner, volume)| {
                 select(owner) && !self.state.has_left_data(&key.stack, &volume.spec.name)
             });
@@ -61,7 +139,7 @@ impl Step<'_> {
 
     /// Returns whether something still uses an anonymous volume of a service, so that it cannot be removed.
     pub(crate) fn has_anonymous_in_use(&self, key: &ServiceKey) -> bool {
-        let mut volumes = self.state.anonymous_volumes(key, None);
+        let mut volumes = self.state.attached_volumes(key, None);
         volumes.any(|(_, volume)| !self.state.users_of_volume(&volume.spec.name).is_empty())
     }
 
@@ -95,7 +173,7 @@ impl Step<'_> {
     }
 
     fn set_last_slot(&mut self, key: &ServiceKey, slot: Option<u32>, is_last: bool) {
-        let volumes = self.state.anonymous_volumes(key, slot);
+        let volumes = self.state.attached_volumes(key, slot);
         let volumes = volumes.filter(|(_, volume)| self.state.is_of_last_slot(volume) != is_last);
         for name in Vec::from_iter(volumes.map(|(_, volume)| volume.spec.name.clone())) {
             self.state

@@ -57,6 +57,12 @@ impl Step<'_> {
             .filter(|spec| !spec.compose.external && !is_template(spec))
         {
             let old = self.state.volumes.get(&spec.name);
+            // A user has deleted the volume of a service without containers, and this request does not need it.
+            let mut requested = request.spec.volumes.values();
+            if old.is_none_or(|old| old.removing) && requested.all(|other| other.name != spec.name)
+            {
+                continue;
+            }
             // A working directory outlives all stacks.
             let owner = if spec.is_working_directory() {
                 &StackName::standalone()

@@ -24,7 +24,7 @@ pub(crate) fn check_volumes(state: &State, request: &ApplyStack) -> Result<(), R
             {
                 return Err(conflict_with_hint(
                     format!("volume `{name}` exists with a different driver or driver options"),
-                    "set another `name` for it, which creates a new volume and keeps this one",
+                    "recreate it with `orc up -y`, or set another `name`, which keeps this volume",
                 ));
             }
             _ => {}

@@ -33,6 +33,11 @@ pub(crate) fn replicas(
     }
 }
 
+fn has_image_of(task: &Task, spec: &ServiceSpec) -> bool {
+    let images = spec.image_id.as_ref().zip(task.container());
+    images.is_some_and(|(image, own)| image.ids().any(|id| id == own.image))
+}
+
 impl Step<'_> {
     /// Returns what `--no-recreate` keeps of a service, or `None` if the new spec applies.
     pub(crate) fn kept(
@@ -142,13 +147,7 @@ impl Step<'_> {
     /// Takes back a forced replacement for the tasks that have the requested image already. A rollback finds such tasks if
     /// the failed update has not reached them.
     pub(crate) fn keep_tasks_with_image(&self, key: &ServiceKey, new: &mut Service) {
-        let Some(image) = new.spec.image_id.as_ref() else {
-            return;
-        };
-        let has_image = |task: &Task| {
-            task.container()
-                .is_some_and(|own| image.ids().any(|id| id == own.image))
-        };
+        let has_image = |task: &Task| has_image_of(task, &new.spec);
         let tasks = || {
             let all = self.state.tasks_of(key);
             all.filter(|task| task.is_wanted() && task.spec.hash == new.spec.hash)
@@ -166,6 +165,18 @@ impl Step<'_> {
         };
         if let Some(former) = new.former.take_if(is_back) {
             new.restore(crate::Former { spec, ..former });
+        }
+    }
+
+    /// Spares the tasks that have the requested image a forced replacement, although others need it.
+    pub(crate) fn adopt_tasks_with_image(&mut self, key: &ServiceKey, new: &Service) {
+        if !self.state.predates(ClusterVersion::V0_6) {
+            self.change_tasks(key, |task| {
+                task.spec.hash == new.spec.hash
+                    && has_image_of(task, &new.spec)
+                    && std::mem::replace(&mut task.force_update, new.force_update)
+                        != new.force_update
+            });
         }
     }
 

@@ -1,6 +1,7 @@
 //! `orc up`: applies a spec to the state.
 
 mod existing;
+mod in_place;
 mod networks;
 mod no_deps;
 mod redirected;
@@ -31,12 +32,14 @@ impl Step<'_> {
         super::conflict::check_stack(self.state, &request)?;
         self.check_homes(&request)?;
         self.check_added_replicas(&request)?;
+        self.check_reload(&request)?;
         self.state.check_take_over(&request)?;
         let name = request.spec.name.clone();
         self.store_rights(&name, rights);
         let is_new = !self.state.stacks.contains_key(&name);
         let before = self.before_change(&name, &request.note.origin);
         let migrations = self.state.migration_kinds(&name);
+        let is_updated = self.update_in_place(&request);
         let update = self.update_of_request(&request);
         let stack = self
             .state
@@ -54,7 +57,7 @@ impl Step<'_> {
         if let Some(fixed) = &request.fixed_addresses {
             stack.fixed_addresses.clone_from(fixed);
         }
-        let mut changed = is_new || stack.removing || files_changed;
+        let mut changed = is_new || is_updated || stack.removing || files_changed;
         stack.removing = false;
 
         let interrupted = self.dependents_to_stop(&request);
@@ -63,7 +66,8 @@ impl Step<'_> {
                 let key = ServiceKey::new(&name, service);
                 changed |= self.apply_service(&key, spec, &request);
                 changed |= self.skip_unselected_dependencies(&key, &request);
-                let is_attended = request.note.origin == crate::RevisionOrigin::Up;
+                let is_attended =
+                    request.note.origin == crate::RevisionOrigin::Up && !request.reloads_files;
                 self.set_consent(&key, is_attended.then_some(crate::Consent::Up));
             }
         }
@@ -100,7 +104,8 @@ impl Step<'_> {
             // Only the first slot can share its namespaces and mounts.
             self.forget_last_slots(key);
         }
-        let old = self.state.service(key);
+        let stored = self.state.service(key).cloned();
+        let old = stored.as_ref();
         let kept = old.and_then(|old| self.kept(key, old, spec, request));
         let is_kept = kept.is_some();
         let mut new = match old {
@@ -110,6 +115,10 @@ impl Step<'_> {
         let scaled = request.scale.get(&key.service).copied();
         new.replicas = existing::replicas(old, spec, scaled, kept);
         let adds_release = old.is_some_and(|old| self.adds_replicas(&key.service, old, request));
+        self.detach_anonymous(key, &new, Some(request));
+        if request.newer_images.contains(&key.service) {
+            self.adopt_tasks_with_image(key, &new);
+        }
         let gaps = self.keep_existing_slots(key, &mut new, adds_release);
         self.skip_migration(key, old, &mut new, request);
         if !old.is_some_and(|old| old.spec.is_global()) {

@@ -63,6 +63,11 @@ impl Step<'_> {
                     task.spec.hash != new.spec.hash && !new.kept_tasks.contains(&task.id)
                 })
         };
+        let lacks_image = |slot: &u32| {
+            let mut tasks = self.state.tasks_in_slot(key, *slot);
+            stored.is_some_and(|old| old.force_update < new.force_update)
+                && tasks.all(|task| task.force_update != new.force_update)
+        };
         let mut taken = BTreeSet::from_iter(stored.into_iter().flat_map(Service::wanted_slots));
         if taken.is_empty() {
             // After `down` or `rm`, lower slots may have the anonymous volumes of earlier releases.
@@ -72,7 +77,7 @@ impl Step<'_> {
             taken.extend(last.map(|(owner, _)| owner.slot));
         }
         let mut existing = Vec::from_iter(taken.iter().copied());
-        existing.sort_by_key(is_outdated);
+        existing.sort_by_key(|slot| (is_outdated(slot), lacks_image(slot)));
         let first = stored.filter(|_| adds_release);
         let first = first.and_then(|old| self.first_new_slot(key, old, new));
         let free = (first.unwrap_or(1)..).filter(|slot| !taken.contains(slot));

@@ -1,0 +1,73 @@
+//! Stops the services of a volume while its files are replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster::jobs::{BACKUP, JobKey, RESTORE};
+use cluster::view::TaskView;
+use cluster::{RunAction, StackName, StopOptions, VolumeName};
+
+use crate::Client;
+use crate::convergence::Goal;
+use crate::failure::Outcome;
+use crate::ops::restore::await_idle;
+use crate::ops::wait::{self, WaitCondition};
+use crate::report::Report;
+use crate::status::watch::StackWatch;
+
+/// Runs an operation while no container uses these volumes. It gets the tasks that mount them. Their services start again
+/// even if it fails.
+pub(crate) async fn without_users(
+    client: &mut Client,
+    volumes: &[VolumeName],
+    operation: impl AsyncFnOnce(&mut Client, &[TaskView]) -> Outcome,
+    output: &dyn Report,
+) -> Outcome {
+    let users = client.tasks(|task| task.volumes().any(|used| volumes.contains(used)));
+    let users = users.await?;
+    let mut running = BTreeMap::<StackName, BTreeSet<String>>::new();
+    for view in users.iter().filter(|view| !view.task.is_at_rest()) {
+        let key = view.task.service.clone();
+        running.entry(key.stack).or_default().insert(key.service);
+    }
+    for key in BTreeSet::from_iter(users.iter().map(|view| &view.task.service)) {
+        for job in [BACKUP, RESTORE] {
+            await_idle(client, &JobKey::new(key, job)).await?;
+        }
+    }
+
+    let mut stopped = Vec::new();
+    let done = async {
+        for (stack, services) in &running {
+            let stop = RunAction::Stop(StopOptions::default());
+            change_run(client, stack, services, &stop, output).await?;
+            stopped.push((stack, services));
+        }
+        operation(client, &users).await
+    };
+    let mut result = done.await;
+    for (stack, services) in stopped {
+        result = result.and(change_run(client, stack, services, &RunAction::Start, output).await);
+    }
+    result
+}
+
+async fn change_run(
+    client: &mut Client,
+    stack: &StackName,
+    services: &BTreeSet<String>,
+    action: &RunAction,
+    output: &dyn Report,
+) -> Outcome {
+    let (goal, doing) = match action {
+        RunAction::Start => (Goal::Running, "cannot start all services again"),
+        _ => (
+            Goal::Stopped,
+            "cannot stop all services that use the volume",
+        ),
+    };
+    let names = Vec::from_iter(services.iter().cloned());
+    let mut watch = StackWatch::open(client, &stack.0).await?;
+    let version = client.set_run(&stack.0, &names, action).await?;
+    watch.wait_for_version(version).await?;
+    wait::until_converged(&mut watch, &WaitCondition::new(names, goal), output, doing).await
+}
