@@ -1,7 +1,7 @@
 //! Runs random commands and edits with orc and with the real Docker Compose.
 //!
-//! One scenario gives each program its own engine and compares the results. In the other one, they take turns on one
-//! orc engine.
+//! One scenario gives each program its own engine and compares the results. In another one, they take turns on one
+//! orc engine. A third one tries each flag of each command.
 //!
 //! | variable | default | meaning |
 //! |---|---|---|
@@ -13,6 +13,7 @@
 #![allow(clippy::print_stdout, reason = "the test runner captures the output")]
 
 mod file;
+mod flags;
 mod mixed;
 mod pair;
 mod side;
@@ -101,6 +102,15 @@ fn random_commands_end_as_with_docker_compose() {
 #[ignore = "downloads Docker"]
 fn random_turns_of_orc_and_compose_never_run_a_service_twice() {
     check_seeds(steps::alternating, mixed::walk);
+}
+
+#[test]
+#[ignore = "downloads Docker"]
+fn each_flag_in_each_position_ends_as_with_docker_compose() {
+    let machines = [Machine::new("flags"), Machine::new("flags-docker")];
+    let _docker = Dockerd::start(&machines[1]);
+    let differences = flags::differences(&machines[0], &machines[1]);
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 #[test]
