@@ -65,7 +65,7 @@ pub(crate) fn restored_by(history: &History, service: &str) -> Option<u64> {
         let is_same = before
             .services
             .get(service)
-            .is_some_and(|old| old.is_same_as(new));
+            .is_some_and(|old| history.is_same_service(old, new));
         (!is_same).then_some(after)
     });
     let last_change = changes.next().filter(|_| history.removed_at.is_none())?;

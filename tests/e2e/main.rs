@@ -66,6 +66,7 @@ mod providers;
 mod published;
 mod pulling;
 mod pushing;
+mod releases;
 mod remote;
 mod replacement;
 mod resources;

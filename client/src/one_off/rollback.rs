@@ -118,13 +118,7 @@ fn classify(
             .find(|(name, ..)| *name == service);
         found.map(|(_, spec, ids)| (spec, ids))
     };
-    let has_configuration = |spec: &ServiceSpec| {
-        local.hash
-            == *spec
-                .external
-                .as_ref()
-                .map_or(&spec.hash, |external| &external.hash)
-    };
+    let has_configuration = |spec: &ServiceSpec| local.hash == spec.hash_of_file();
     let has_image = |ids: Option<&cluster::PinnedImage>| {
         let mut ids = ids.into_iter().flat_map(cluster::PinnedImage::ids);
         ids.any(|id| Some(id) == image)

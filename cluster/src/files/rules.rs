@@ -64,10 +64,10 @@ impl Step<'_> {
             let before = self
                 .state
                 .service(&key)
-                .map(|old| (old.run.clone(), old.orphan));
+                .map(|old| (old.run.clone(), old.orphan, old.has_migrated));
             self.apply_service(&key, spec, request);
             if let Some((mut new, before)) = self.state.service(&key).cloned().zip(before) {
-                (new.run, new.orphan) = before;
+                (new.run, new.orphan, new.has_migrated) = before;
                 self.store_service(&key, new);
             }
         }
@@ -221,22 +221,18 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: Option<&str>) -> Option<Arc<Se
             .filter(move |(_, file)| is_named && Some(file.digest.as_str()) == old);
         same.map(move |(index, _)| (index, key.to_owned()))
     };
-    let (hash, mut keys) = match spec.external.as_deref() {
-        Some(external) => (external.hash.clone(), external.keys.clone()),
-        None => (spec.hash.clone(), Vec::new()),
-    };
-    if keys.iter().all(|(_, own)| own != key) {
-        keys.extend(guess());
+    let external = spec.external.iter();
+    let is_known = external
+        .flat_map(|external| &external.keys)
+        .any(|(_, own)| own == key);
+    let mut unresolved = spec.unresolved();
+    if !is_known {
+        guess().next()?;
+        for (index, key) in guess() {
+            unresolved.files.get_mut(index)?.digest = key;
+        }
     }
-    keys.iter().find(|(_, own)| own == key)?;
-    let mut spec = ServiceSpec {
-        hash,
-        ..spec.clone()
-    };
-    for (index, key) in keys {
-        spec.files.get_mut(index)?.digest = key;
-    }
-    Some(Arc::new(spec))
+    Some(Arc::new(unresolved))
 }
 
 pub(crate) fn missing(key: &str) -> Refusal {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use crate::{History, Revision, Rollout, ServiceSpec, StackSpec};
 
-/// Returns a spec without the paths of the deployer's machine, and without the confinement that orc 0.4 stored in it.
-fn portable(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
-    let mut spec = spec.clone();
+/// Returns a release without the paths of the deployer's machine, and without the confinement that orc 0.4 stored in it.
+fn portable(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = Arc::new(spec.release());
     ServiceSpec::remove_confinement(&mut spec);
-    let compose = &mut Arc::make_mut(&mut spec).compose;
+    let mut spec = Arc::unwrap_or_clone(spec);
+    let compose = &mut spec.compose;
     (compose.build, compose.develop) = (None, None);
     (compose.env_file, compose.label_file) = Default::default();
     spec
@@ -42,7 +43,7 @@ impl History {
         let runs = self.removed_at.is_none();
         let mut successful = self.revisions.iter().rev().filter(|revision| {
             revision.rollout == Rollout::Succeeded
-                && !(runs && self.is_same_release(revision, newest))
+                && !(runs && self.has_same_parts(revision, newest, portable))
         });
         successful.next().or((!runs).then_some(newest))
     }
@@ -54,38 +55,14 @@ impl History {
         earlier.find(|revision| revision.number < number && revision.rollout == Rollout::Succeeded)
     }
 
-    /// Returns whether two revisions have the same content, apart from what depends on who has deployed them.
-    fn is_same_release(&self, old: &Revision, new: &Revision) -> bool {
-        let mut restored = new.clone();
-        for (name, spec, _) in self.services(new) {
-            if let Some(before) = old.services.get(name)
-                && let Some(before_spec) = self.specs.get(&before.spec)
-                && let Some(service) = restored.services.get_mut(name)
-                && super::history::is_same_spec(&portable(before_spec), &portable(spec))
-            {
-                service.spec = before.spec;
-            }
-        }
-        self.has_same_content(old, &restored)
-    }
-
     /// Returns whether a requested spec is the one that has led to a revision. External secrets count by name.
     pub(crate) fn is_spec_of(&self, revision: &Revision, requested: &StackSpec) -> bool {
         let is_requested =
             |(name, old, image): (&String, &Arc<ServiceSpec>, Option<&crate::PinnedImage>)| {
-                let mut old = ServiceSpec::clone(old);
-                if let Some(external) = old.external.take() {
-                    old.hash = external.hash;
-                    for (index, key) in external.keys {
-                        if let Some(file) = old.files.get_mut(index) {
-                            file.digest = key;
-                        }
-                    }
-                }
                 requested.services.get(name).is_some_and(|new| {
                     let images = image.zip(new.image_id.as_ref());
                     images.is_none_or(|(old, new)| old == new)
-                        && super::history::is_same_spec(&Arc::new(old), new)
+                        && super::history::is_same_spec(&Arc::new(old.unresolved()), new)
                 })
             };
         revision.services.len() == requested.services.len()
@@ -160,7 +137,7 @@ impl History {
         let pair = self.fallback().zip(self.newest());
         let has_changed = |(old, new): (&Revision, &Revision)| {
             let both = old.services.get(service).zip(new.services.get(service));
-            !both.is_some_and(|(old, new)| old.is_same_as(new))
+            !both.is_some_and(|(old, new)| self.is_same_service(old, new))
         };
         !self.assessment.excused.contains(service)
             && pair.is_some_and(|pair| may_be_victim || has_changed(pair))

@@ -141,15 +141,6 @@ impl RevisionNote {
     }
 }
 
-impl RevisionService {
-    /// Returns whether two revisions have the same spec and image for a service. An unknown image is equal to all others.
-    #[must_use]
-    pub fn is_same_as(&self, other: &Self) -> bool {
-        let images = self.image.as_ref().zip(other.image.as_ref());
-        self.spec == other.spec && images.is_none_or(|(one, other)| one == other)
-    }
-}
-
 impl History {
     /// Returns the newest revision.
     #[must_use]
@@ -194,18 +185,6 @@ impl History {
             let spec = self.specs.get(&service.spec)?;
             Some((name, spec, service.image.as_ref()))
         })
-    }
-
-    /// Returns whether two revisions have the same services, networks, volumes and images. Unknown images are equal to
-    /// all others.
-    #[must_use]
-    pub fn has_same_content(&self, a: &Revision, b: &Revision) -> bool {
-        let is_same = |(name, a): (&String, &RevisionService)| {
-            b.services.get(name).is_some_and(|b| a.is_same_as(b))
-        };
-        a.services.len() == b.services.len()
-            && a.services.iter().all(is_same)
-            && (&a.networks, &a.volumes) == (&b.networks, &b.volumes)
     }
 
     /// Returns the request that restores a revision with its exact images. The stack then runs nothing else.

@@ -8,6 +8,7 @@ pub(crate) mod migration;
 pub(crate) mod phase;
 pub(crate) mod policy;
 pub(crate) mod progress;
+mod release;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -428,3 +428,26 @@ fn a_rollback_does_not_repeat_an_unchanged_job() {
     roll_back(&mut state);
     assert!(state.tasks.values().all(|task| task.has_completed()));
 }
+
+#[test]
+fn a_rollback_keeps_the_present_backup_rule() {
+    let rule = json!({"to": "vault", "schedule": "0 3 * * *"});
+    for (old, new) in [(None, Some(&rule)), (Some(&rule), None)] {
+        let mut state = running();
+        for (image, rule) in [("one", old), ("two", new)] {
+            let mut request = web(image);
+            let spec = request.spec.services.get_mut("web").unwrap();
+            *spec = crate::ServiceSpec::clone(spec)
+                .with_backup_rule(rule)
+                .into();
+            up(&mut state, request).unwrap();
+            finish(&mut state);
+        }
+        let request = restore(&state, 2);
+        up(&mut state, request).unwrap();
+        let spec = &state.service(&key("web")).unwrap().spec;
+        assert_eq!(spec.compose.image.as_deref(), Some("one"));
+        assert_eq!(spec.backup_rule(), new);
+        assert_eq!(newest(&state).change, "same as r2");
+    }
+}

@@ -65,9 +65,10 @@ impl State {
         let commit = short_commit(&applied.commit);
         let own = history.revision(applied.revision);
         if own.is_none_or(|own| !history.has_same_content(own, newest)) {
-            let mut detail = match &newest.note.failure {
+            let note = &history.deployment().unwrap_or(newest).note;
+            let mut detail = match &note.failure {
                 Some(failure) => format!("{commit}: {failure}"),
-                None => format!("{commit}: by {}", newest.note.author),
+                None => format!("{commit}: by {}", note.author),
             };
             if let Rollout::Failed(reason) = &newest.rollout {
                 detail += &format!("; the rollback failed: {reason}");

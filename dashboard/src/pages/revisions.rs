@@ -46,7 +46,7 @@ impl View<'_> {
         let changes = old
             .map(|old| history::compare(&old, &history::services_of(history, revision)))
             .unwrap_or_default();
-        let effect = "Rolls the stack back to this revision, including its images, secrets and configs. Volumes keep their current data.";
+        let effect = "Rolls the stack back to this revision, including its images. Volumes, external secrets and backup rules stay as they are.";
         html! {
             article.card.revision data-revision=(name) {
                 header {

@@ -49,7 +49,7 @@ pub(crate) struct Args {
     revision: Option<String>,
 }
 
-/// Restores a revision with its images, secrets and configs. Without `--with-data`, volumes keep their data.
+/// Restores a revision with its images. Without `--with-data`, volumes keep their data.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
     let stack = project::stack(global, output).await?.name;

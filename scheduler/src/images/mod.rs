@@ -156,7 +156,7 @@ impl<'a> Images<'a> {
             let name = &wanted.key.service;
             let old = history.pending_fallback()?.services.get(name)?;
             let new = history.newest()?.services.get(name);
-            let is_replaced = new.is_none_or(|new| !new.is_same_as(old));
+            let is_replaced = new.is_none_or(|new| !history.is_same_service(new, old));
             old.image.as_ref().filter(|_| is_replaced)
         };
         wanted.reason == Use::Runs

@@ -26,9 +26,9 @@ impl RolloutPass<'_> {
             .next()
             .filter(|_| self.has_too_many_failures(update.failed.len()))
         {
-            // `--force-recreate` does not change the spec, so that there is no other one to return to.
+            // `--force-recreate` and `orc secret update` do not change the release, so there is no other one to return to.
             let cannot_roll_back = matches!(update.state, UpdateState::RollingBack(_))
-                || update.previous_spec.hash == self.service.spec.hash
+                || update.previous_spec.hash_of_file() == self.service.spec.hash_of_file()
                     && !self
                         .state
                         .returns_to_image(&self.service.spec, &update.previous_spec);

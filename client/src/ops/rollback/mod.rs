@@ -1,4 +1,4 @@
-//! `orc rollback`: restores an earlier revision of a stack with its images, secrets and configs.
+//! `orc rollback`: restores an earlier revision of a stack with its images and files.
 
 mod data;
 
@@ -68,7 +68,7 @@ impl Rollback {
         if let Some(data) = &data {
             data.show(&client.list(None).await?, &put, output);
         }
-        warn_of_ended_backups(&put, watch.view(), &target, output);
+
         let flags = (options.dry_run, options.with_data);
         client.check_restored_images(&put, flags, output).await?;
         Ok(Self {
@@ -174,22 +174,6 @@ fn is_newest(history: &History, revision: &Revision) -> bool {
 }
 fn skipped_note(name: &str, revision: u64) -> String {
     format!("`{name}` does not run again, because it had completed in r{revision}")
-}
-fn warn_of_ended_backups(
-    put: &ApplyStack,
-    view: Option<&StackView>,
-    target: &Revision,
-    output: &dyn Report,
-) {
-    for (name, service) in view.into_iter().flat_map(|view| &view.services) {
-        let restored = put.spec.services.get(name).filter(|_| put.selects(name));
-        if service.spec.backup().is_some() && restored.is_some_and(|spec| spec.backup().is_none()) {
-            output.warning(&format!(
-                "r{} has no `x-backup` for `{name}`, so its backups end with this rollback",
-                target.number
-            ));
-        }
-    }
 }
 /// Returns the run-once services that a rollback has left without a container.
 fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<&'a String> {

@@ -324,9 +324,8 @@ impl Step<'_> {
         }
         request.spec.services = services;
         request.left_data.extend(outcome.left);
-        let message = &mut request.note.message;
         for note in outcome.notes {
-            message.extend([if message.is_empty() { "" } else { "; " }, &note]);
+            request.note.add_note(&note);
         }
         let Some(DataMove { service, from, .. }) = outcome.kept else {
             return Ok(());

@@ -177,7 +177,7 @@ impl State {
                 && history
                     .specs
                     .get(&old.spec)
-                    .is_some_and(|old| old.hash == spec.hash)
+                    .is_some_and(|old| old.hash_of_file() == spec.hash_of_file())
         };
         history.revisions.iter().any(|revision| {
             revision.rollout == Rollout::Succeeded

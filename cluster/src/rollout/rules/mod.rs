@@ -4,6 +4,7 @@ mod failover;
 mod history;
 mod kept;
 mod migration;
+mod operator;
 mod update;
 mod watch;
 

@@ -96,10 +96,19 @@ impl Step<'_> {
                         "service {key} is already being rolled back"
                     )));
                 }
+                let mut restored = update.previous_spec.clone();
+                let note = match self.state.keep_operator_state(key, &mut restored) {
+                    Ok(note) => note,
+                    Err(refusal) => {
+                        let reason = format!("{reason}; cannot roll back: {refusal}");
+                        return self.step_update(key, version, UpdateStep::Pause(reason));
+                    }
+                };
                 self.note_late_rollback(key);
-                std::mem::swap(&mut update.previous_spec, &mut service.spec);
-                let failed = update.previous_spec.clone();
-                let notes = self.stay_in_update(key, &failed, &mut service.spec);
+                let failed = std::mem::replace(&mut service.spec, restored);
+                update.previous_spec = failed.clone();
+                let mut notes = self.stay_in_update(key, &failed, &mut service.spec);
+                notes.extend(note);
                 failure = Some([vec![reason.clone()], notes].concat().join("; "));
                 (update.state, update.started_at) = (UpdateState::RollingBack(reason), self.at);
                 update.failed.clear();

@@ -77,7 +77,9 @@ impl State {
             return false;
         };
         // A longer timeout may be the fix for a release that orc has rolled back.
-        let has_more_time = newest.note.failure.is_some()
+        let has_more_time = history
+            .deployment()
+            .is_some_and(|own| own.note.failure.is_some())
             && (history.guard.as_ref())
                 .is_some_and(|guard| guard.policy.timeout_ms < stack.definition.policy.timeout_ms);
         if history.has_same_content(undone, newest) || has_more_time {

@@ -21,6 +21,7 @@ impl Step<'_> {
         mut request: ApplyStack,
         deployer: Deployer<'_>,
     ) -> Result<(), Refusal> {
+        self.complete_rollback(&mut request)?;
         self.stay_with_data(&mut request)?;
         let rights = self.state.admit_request(deployer, &mut request)?;
         for spec in request.spec.services.values_mut() {

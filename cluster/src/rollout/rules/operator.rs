@@ -1,0 +1,66 @@
+//! Makes a rollback keep what belongs to the operator, see [`crate::rollout::release`].
+
+use std::sync::Arc;
+
+use crate::apply::Step;
+use crate::{ApplyStack, ClusterVersion, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, State};
+
+impl Step<'_> {
+    /// Gives the specs of a rollback the present secrets and backup rules.
+    pub(crate) fn complete_rollback(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
+        let state = &*self.state;
+        if request.note.origin != RevisionOrigin::Rollback || state.predates(ClusterVersion::V0_6) {
+            return Ok(());
+        }
+        let mut services = request.spec.services.clone();
+        for (name, spec) in &mut services {
+            if request.selects(name) {
+                let key = ServiceKey::new(&request.spec.name, name);
+                if let Some(note) = state.keep_operator_state(&key, spec)? {
+                    request.note.add_note(&note);
+                }
+            }
+        }
+        request.spec.services = services;
+        Ok(())
+    }
+}
+
+impl State {
+    /// Does the same for one restored spec. Returns a note for the user if the backup rule does not fit it.
+    ///
+    /// # Errors
+    /// One of its external secrets no longer exists.
+    pub(crate) fn keep_operator_state(
+        &self,
+        key: &ServiceKey,
+        restored: &mut Arc<ServiceSpec>,
+    ) -> Result<Option<String>, Refusal> {
+        let mut resolved = Arc::new(restored.unresolved());
+        self.resolve_files(&mut resolved)?;
+        if resolved.files != restored.files {
+            *restored = resolved;
+        }
+        let Some(present) = self.last_spec(key) else {
+            return Ok(None);
+        };
+        if present.backup_rule() == restored.backup_rule() {
+            return Ok(None);
+        }
+        let adapted = ServiceSpec::clone(restored).with_backup_rule(present.backup_rule());
+        if let Err(reason) = adapted.check_backup() {
+            let name = &key.service;
+            let note = format!("`{name}` cannot keep its backup rule: {reason}");
+            return Ok(Some(note.replace("; ", ", ")));
+        }
+        *restored = Arc::new(adapted);
+        Ok(None)
+    }
+
+    /// Returns a service's spec in the newest revision, which outlasts `orc down`.
+    fn last_spec(&self, key: &ServiceKey) -> Option<&Arc<ServiceSpec>> {
+        let history = self.histories.get(&key.stack)?;
+        let service = history.newest()?.services.get(&key.service)?;
+        history.specs.get(&service.spec)
+    }
+}

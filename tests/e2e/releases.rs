@@ -1,0 +1,87 @@
+//! A rollback restores the release and nothing else, and a release succeeds only if it works.
+
+use crate::git::row;
+use crate::support::{GitServer, Machine, eventually};
+
+/// Returns a stack whose service `web` has a release and further attributes.
+fn shop(release: u32, attributes: &str) -> String {
+    format!(
+        "name: shop
+services:
+  web:
+    image: orc/demo
+    command: demo serve
+    environment: {{RELEASE: {release}}}
+    stop_grace_period: 0s
+    {attributes}
+"
+    )
+}
+
+/// Runs a tool of the image in `web`.
+fn in_web(machine: &Machine, command: &str) -> String {
+    let outcome = machine.run(&format!("-p shop exec -T web demo {command}"));
+    outcome.stdout.trim().to_owned()
+}
+
+fn release(machine: &Machine) -> String {
+    in_web(machine, "env RELEASE")
+}
+
+fn remove_source(machine: Machine) {
+    machine.run("git rm infra").ok();
+    machine.run("-p shop down -v").ok();
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}
+
+const SECRET: &str = "secrets: [key]\nsecrets: {key: {external: true}}";
+
+#[test]
+fn a_rollback_keeps_the_present_value_of_an_external_secret() {
+    let machine = Machine::new("release-secret");
+    machine.file("old", "leaked").file("new", "rotated");
+    machine.run("secret create key old").ok();
+    for number in [1, 2] {
+        machine
+            .compose(&shop(number, SECRET))
+            .run("up -d --wait")
+            .ok();
+    }
+    machine.run("secret update key new").ok();
+    // The rotation is not a release of its own.
+    machine.run("rollback").exits(0).says("restores r1");
+    assert_eq!(release(&machine), "1");
+    assert_eq!(in_web(&machine, "cat /run/secrets/key"), "rotated");
+
+    machine.compose(&shop(3, "")).run("up -d --wait").ok();
+    machine.run("secret rm key").ok();
+    machine
+        .run("rollback r1")
+        .exits(1)
+        .says("secret `key` does not exist");
+    assert_eq!(release(&machine), "3");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_rotation_keeps_the_running_commit_and_the_cause_of_a_rollback() {
+    let machine = Machine::new("release-rotation");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    machine.file("old", "leaked").file("new", "rotated");
+    machine.run("secret create key old").ok();
+    let good = server.push(&shop(1, SECRET), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    server.push(&shop(2, SECRET).replace("serve", "exit 3"), "Crash");
+    machine.run("git sync").exits(1);
+    machine.run("secret update key new").ok();
+    let listed = row(&machine, "shop");
+    assert_eq!(listed["Commit"], good.as_str());
+    assert!(listed["Detail"].to_string().contains("`web`"), "{listed}");
+    eventually("the old release has the new value", || {
+        in_web(&machine, "cat /run/secrets/key") == "rotated"
+    });
+    remove_source(machine);
+}
