@@ -85,3 +85,26 @@ fn a_rotation_keeps_the_running_commit_and_the_cause_of_a_rollback() {
     });
     remove_source(machine);
 }
+
+#[test]
+fn a_rollback_restores_the_files_of_a_setup_service() {
+    let machine = Machine::new("release-setup");
+    for number in [1, 2] {
+        let rest = format!(
+            "volumes: ['pages:/pages:ro']
+    depends_on: {{assets: {{condition: service_completed_successfully}}}}
+  assets: {{image: orc/demo, command: demo write /pages/app.js {number}, volumes: ['pages:/pages']}}
+volumes: {{pages: }}"
+        );
+        machine
+            .compose(&shop(number, &rest))
+            .run("up -d --wait")
+            .ok();
+    }
+    machine
+        .run("rollback")
+        .exits(0)
+        .never_says("does not run again");
+    assert_eq!(in_web(&machine, "cat /pages/app.js"), "1");
+    machine.leaves_nothing();
+}

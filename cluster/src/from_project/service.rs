@@ -89,6 +89,9 @@ pub(super) fn service_spec(
     rules.map_err(|error| error.to_string())?;
     spec.on_unhealthy()?;
     spec.compose.workload().map_err(|error| error.to_string())?;
+    spec.compose
+        .on_rollback()
+        .map_err(|error| error.to_string())?;
     spec.check_deploy()?;
     spec.check_backup()?;
     spec.compose.effective_pull_policy()?;

@@ -10,6 +10,7 @@ pub(crate) mod policy;
 pub(crate) mod progress;
 mod release;
 mod rules;
+mod setup;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;

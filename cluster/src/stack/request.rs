@@ -72,6 +72,12 @@ pub struct ApplyStack {
     /// The data that the caller knows to be left behind by this request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_data: Vec<crate::LeftData>,
+    /// For a rollback: the services whose one-time work runs again. The state fills this in.
+    #[serde(skip)]
+    pub repeated: BTreeSet<String>,
+    /// For a rollback: whether the stack is down, but its databases have kept their data. The state fills this in.
+    #[serde(skip)]
+    pub finds_data: bool,
 }
 
 impl ApplyStack {
@@ -113,6 +119,8 @@ impl ApplyStack {
             inputs: String::new(),
             without_data: BTreeSet::new(),
             left_data: Vec::new(),
+            repeated: BTreeSet::new(),
+            finds_data: false,
         }
     }
 

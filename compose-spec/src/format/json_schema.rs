@@ -264,6 +264,7 @@ mod tests {
             "x-backup.keep.daily",
             "x-backup.consistency.dump",
             "x-probe.http",
+            "x-on-rollback",
             "x-on-unhealthy",
             "x-workload",
             "deploy.x-autoscale.metric.port",

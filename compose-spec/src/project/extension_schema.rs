@@ -26,6 +26,8 @@ struct ServiceExtensions<'a> {
     x_probe: ProbeFields<'a>,
     /// What to do with an unhealthy container that has a restart policy. By default, only `deploy.restart_policy` restarts it.
     x_on_unhealthy: Keyword<OnUnhealthyKeyword>,
+    /// Whether a rollback runs the restored version of this run-once service, or its `pre_start` steps, again. By default, it runs only services that produce files for others.
+    x_on_rollback: Keyword<super::OnRollback>,
     /// Whether the service is a server, a periodic command or a one-time command. A server that exits with code 0 has failed. By default, orc infers this from the other settings.
     x_workload: Keyword<super::Workload>,
 }

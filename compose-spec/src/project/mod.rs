@@ -21,6 +21,7 @@ pub mod log_forwarding;
 mod logging;
 mod network;
 mod object;
+mod on_rollback;
 mod place;
 mod probe;
 mod pull;
@@ -56,6 +57,8 @@ pub use load_rules::{Autoscale, Metric, RuleError};
 pub use logging::{LogOptionError, LogOptions, expand_tag};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use object::{Config, FileReference, Model, Secret};
+pub(crate) use on_rollback::ON_ROLLBACK;
+pub use on_rollback::OnRollback;
 pub(crate) use probe::{ON_UNHEALTHY, PROBE};
 pub use probe::{OnUnhealthy, Probe};
 pub use pull::PullPolicy;
@@ -76,13 +79,14 @@ pub(crate) use workload::WORKLOAD;
 pub use workload::Workload;
 
 /// The `x-` keys that orc reads.
-pub(crate) const EXTENSIONS: [&str; 8] = [
+pub(crate) const EXTENSIONS: [&str; 9] = [
     AUTOSCALE,
     BALANCE,
     ROUTES,
     JOBS,
     BACKUP,
     PROBE,
+    ON_ROLLBACK,
     ON_UNHEALTHY,
     WORKLOAD,
 ];

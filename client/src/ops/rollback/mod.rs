@@ -70,7 +70,9 @@ impl Rollback {
         }
 
         let flags = (options.dry_run, options.with_data);
-        client.check_restored_images(&put, flags, output).await?;
+        client
+            .check_restored_images((&put, &history), flags, output)
+            .await?;
         Ok(Self {
             target,
             put,
@@ -122,7 +124,11 @@ impl Rollback {
         let _ = (client.warn_of_moved_data(&self.history, &request.put, output)).await;
         for name in skipped_migrations(&request.put, self.watch.view()) {
             changed.remove(name);
-            output.note(&skipped_note(name, number));
+            output.note(&skipped_note(
+                name,
+                &request.put.spec.services[name],
+                number,
+            ));
         }
         if self.waits && !changed.is_empty() {
             let condition = WaitCondition::new(changed, Goal::Healthy);
@@ -172,9 +178,18 @@ fn is_newest(history: &History, revision: &Revision) -> bool {
         .newest()
         .is_some_and(|newest| history.has_same_content(newest, revision))
 }
-fn skipped_note(name: &str, revision: u64) -> String {
-    format!("`{name}` does not run again, because it had completed in r{revision}")
+
+fn skipped_note(name: &str, spec: &cluster::ServiceSpec, revision: u64) -> String {
+    let note = format!("`{name}` does not run again, because it had completed in r{revision}");
+    let writes_files = spec.compose.volumes.iter().any(|mount| !mount.read_only);
+    match writes_files && spec.compose.on_rollback() == Ok(None) {
+        true => format!(
+            "{note}; if it is no migration, run `orc scale {name}=1`, and set `x-on-rollback: run`"
+        ),
+        false => note,
+    }
 }
+
 /// Returns the run-once services that a rollback has left without a container.
 fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<&'a String> {
     let services = &put.spec.services;

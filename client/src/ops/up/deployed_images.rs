@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::node::ImageResolveRequest;
 use cluster::view::StackView;
-use cluster::{ApplyStack, PinnedImage, ServiceSpec};
+use cluster::{ApplyStack, History, PinnedImage, ServiceSpec};
 
 use super::pin;
 use crate::Client;
@@ -62,7 +62,7 @@ impl Client {
     /// If a node that is down may have it, that is only a warning, unless the rollback also replaces data.
     pub async fn check_restored_images(
         &mut self,
-        put: &ApplyStack,
+        (put, history): (&ApplyStack, &History),
         (dry_run, with_data): (bool, bool),
         output: &dyn Report,
     ) -> Outcome {
@@ -72,7 +72,8 @@ impl Client {
             // Completed migrations do not run again.
             let is_migration = services
                 .values()
-                .any(|other| other.awaits_completion_of(name));
+                .any(|other| other.awaits_completion_of(name))
+                && !history.repeats_on_rollback(&put.spec, name);
             let replicas = put.scale.get(name).copied().unwrap_or(spec.replicas());
             let starts = put.selects(name) && replicas > 0 && !is_migration;
             let (Some(id), Some(tag)) = (&spec.image_id, pin::tag_of(spec).filter(|_| starts))

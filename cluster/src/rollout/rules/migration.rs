@@ -7,8 +7,8 @@ use crate::apply::Step;
 use crate::task::rules::decision::service_mut;
 use crate::{
     ApplyStack, ClusterVersion, DesiredState, MigrationKind, NodeState, Phase, RevisionOrigin,
-    RevisionService, Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, State, Task,
-    TaskId,
+    RevisionService, Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, StackSpec,
+    State, Task, TaskId,
 };
 
 impl Step<'_> {
@@ -61,7 +61,11 @@ impl Step<'_> {
                 let has_result = is_unchanged
                     && !was_skipped
                     && self.state.tasks_of(key).all(Task::has_completed);
-                let has_migrated = !has_result && self.state.has_succeeded_with(key, &new.spec);
+                let has_migrated = !has_result
+                    && !request.repeated.contains(&key.service)
+                    && self
+                        .state
+                        .has_succeeded_with(key, &new.spec, request.finds_data);
                 (has_migrated && is_awaited(&new.spec), has_migrated)
             }
             RevisionOrigin::Source { .. } => (
@@ -80,7 +84,7 @@ impl Step<'_> {
 
     /// Does the same for a service that `failure_action: rollback` has given its previous spec.
     pub(crate) fn skip_previous_migration(&self, key: &ServiceKey, service: &mut Service) {
-        let has_migrated = self.state.has_succeeded_with(key, &service.spec);
+        let has_migrated = self.state.has_succeeded_with(key, &service.spec, false);
         let is_awaited = self.state.is_migration(key, service) && !service.spec.is_global();
         service.mark_migrated(has_migrated && is_awaited, has_migrated);
     }
@@ -162,12 +166,40 @@ impl Service {
 }
 
 impl State {
-    /// Returns whether a service had this spec in a successful revision, and the stack and that data still exist.
-    fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+    /// Returns whether the servers that the migrations of a removed stack need would start with their data.
+    pub(crate) fn has_data_for(&self, stack: &StackSpec) -> bool {
+        let exists = |name| {
+            self.volumes
+                .get(name)
+                .is_some_and(|volume| !volume.removing)
+        };
+        let has_storage =
+            |spec: &Arc<ServiceSpec>| spec.locations().any(|(_, is_read_only)| !is_read_only);
+        let finds_data = |spec: &Arc<ServiceSpec>| {
+            let dependencies = spec.compose.depends_on.keys();
+            let mut needed = dependencies
+                .filter_map(|name| stack.services.get(name))
+                .peekable();
+            needed.peek().is_none() || needed.any(has_storage)
+        };
+        let migrations = stack.services.iter().filter(|(name, spec)| {
+            let mut all = stack.services.values();
+            spec.has_shared_pre_start() || all.any(|other| other.awaits_completion_of(name))
+        });
+        let mut volumes = stack
+            .services
+            .values()
+            .flat_map(|spec| spec.volumes.values());
+        volumes.all(exists) && migrations.map(|(_, spec)| spec).all(finds_data)
+    }
+
+    /// Returns whether a service had this spec in a successful revision, and that data still exists. See
+    /// [`ApplyStack::finds_data`].
+    fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec, finds_data: bool) -> bool {
         let history = self.histories.get(&key.stack);
-        let Some(history) = history
-            .filter(|history| !self.predates(ClusterVersion::V0_4) && history.removed_at.is_none())
-        else {
+        let Some(history) = history.filter(|history| {
+            !self.predates(ClusterVersion::V0_4) && (history.removed_at.is_none() || finds_data)
+        }) else {
             return false;
         };
         let is_same = |old: &RevisionService| {

@@ -6,7 +6,7 @@ use crate::apply::Step;
 use crate::{ApplyStack, ClusterVersion, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, State};
 
 impl Step<'_> {
-    /// Gives the specs of a rollback the present secrets and backup rules.
+    /// Gives the specs of a rollback the present secrets and backup rules, and decides which one-time work it repeats.
     pub(crate) fn complete_rollback(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
         let state = &*self.state;
         if request.note.origin != RevisionOrigin::Rollback || state.predates(ClusterVersion::V0_6) {
@@ -22,6 +22,13 @@ impl Step<'_> {
             }
         }
         request.spec.services = services;
+        if let Some(history) = state.histories.get(&request.spec.name) {
+            let names = request.spec.services.keys().cloned();
+            request.repeated = names
+                .filter(|name| history.repeats_on_rollback(&request.spec, name))
+                .collect();
+            request.finds_data = history.removed_at.is_some() && state.has_data_for(&request.spec);
+        }
         Ok(())
     }
 }

@@ -111,7 +111,11 @@ impl Checker<'_> {
 
     fn check_jobs(&mut self, project: &Project) {
         let (service, backup) = (self.service, self.service.backup());
-        let errors = [service.jobs().err(), service.workload().err()];
+        let errors = [
+            service.jobs().err(),
+            service.workload().err(),
+            service.on_rollback().err(),
+        ];
         for error in errors.iter().flatten().chain(backup.as_ref().err()) {
             self.add_rule_error(error);
         }

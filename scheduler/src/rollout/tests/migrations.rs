@@ -316,3 +316,61 @@ fn a_migration_runs_again_only_if_its_database_starts_without_its_data() {
         assert_eq!(shop.starts, starts);
     }
 }
+
+#[test]
+fn a_rollback_runs_a_setup_service_again_but_no_possible_migration() {
+    let mount = |read_only: bool| json!([{"type": "volume", "source": "data", "target": "/data", "read_only": read_only}]);
+    let needs_database = json!({"db": {"condition": "service_started"}});
+    for (is_read_only, depends_on, choice, runs) in [
+        (true, json!({}), None, true),
+        (false, json!({}), None, false),
+        (true, needs_database.clone(), None, false),
+        (false, needs_database, Some("run"), true),
+        (true, json!({}), Some("skip"), false),
+    ] {
+        let services = |job: &str, web: &str| {
+            let mut services = release("assets", job, web);
+            services["assets"]["depends_on"] = depends_on.clone();
+            services["assets"]["volumes"] = mount(false);
+            services["web"]["volumes"] = mount(is_read_only);
+            services
+        };
+        let mut shop = established(1, services("job-0:1", "one"));
+        let mut broken = services("job-0:2", "crash-3000");
+        if let Some(choice) = choice {
+            broken["assets"]["x-on-rollback"] = choice.into();
+        }
+        shop.deploy(broken);
+        shop.run_for(100_000);
+        let expected = &["assets job-0:1", "web one"][usize::from(!runs)..];
+        assert_eq!(shop.starts[2..], *expected, "{depends_on} {choice:?}");
+    }
+}
+
+#[test]
+fn a_rollback_after_down_migrates_only_a_database_that_has_lost_its_data() {
+    for (db, runs) in [(database(), false), (json!({"image": "db"}), true)] {
+        let services = |migration: &str, web: &str| {
+            let mut services = release("migrate", migration, web);
+            services["db"] = db.clone();
+            services
+        };
+        let mut shop = established(1, services("job-0:1", "one"));
+        shop.deploy(services("job-0:2", "crash-3000"));
+        shop.run_for(1_000);
+        let down = ChangeKind::RemoveStack {
+            stack: key("").stack,
+            volumes: false,
+            only: None,
+            stop_options: Default::default(),
+        };
+        shop.bench.apply(down).unwrap();
+        shop.run_for(1_000);
+        let history = shop.history();
+        let note = RevisionNote::automatic_rollback(String::new());
+        shop.apply(history.restore(&key("").stack, &history.revisions[0], note));
+        shop.run_for(1_000);
+        assert_eq!(shop.starts.contains(&"migrate job-0:1".to_owned()), runs);
+        assert_eq!(shop.running("web"), ["one"]);
+    }
+}
