@@ -213,6 +213,12 @@ impl CommitReader<'_> {
         let (is_incomplete, inputs) = (files.has_failed(), files.into_inputs());
         let definition = Definition {
             inputs: self.digest(listed.as_ref(), &entry, &inputs),
+            files: self.digest_with(
+                &BTreeMap::new(),
+                listed.as_ref(),
+                &entry,
+                &inputs.committed(),
+            ),
             mistake: result.as_ref().err().cloned(),
             depends_on: entry.depends_on.iter().cloned().map(StackName).collect(),
             policy: RolloutPolicy::new(entry.timeout.to_std(), entry.rolls_back),
@@ -314,12 +320,21 @@ impl CommitReader<'_> {
 
     /// Returns the digest of everything that loading a stack depends on.
     fn digest(&self, listed: Option<&StackName>, entry: &StackEntry, inputs: &Inputs) -> String {
-        let settings = &self.source.settings;
+        self.digest_with(&self.source.settings.env, listed, entry, inputs)
+    }
+
+    fn digest_with(
+        &self,
+        variables: &BTreeMap<String, String>,
+        listed: Option<&StackName>,
+        entry: &StackEntry,
+        inputs: &Inputs,
+    ) -> String {
         let all = (
             listed,
             entry,
-            &settings.env,
-            settings.restricted,
+            variables,
+            self.source.settings.restricted,
             inputs.describe(
                 &self.files,
                 &self.storage,

@@ -108,3 +108,36 @@ volumes: {{pages: }}"
     assert_eq!(in_web(&machine, "cat /pages/app.js"), "1");
     machine.leaves_nothing();
 }
+
+#[test]
+fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variable() {
+    let machine = Machine::new("release-variable");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let file = |release| shop(release, "hostname: '${NAME:-a}'").replace("serve", "${TOOL:-serve}");
+    server.push(&file(1), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    let is_in_state = |state: &str| row(&machine, "shop")["State"] == state;
+    machine.run("git set infra --env TOOL=missing");
+    eventually("the variable is rejected", || is_in_state("rolled back"));
+    machine.run("git set infra --env TOOL=serve --env NAME=b");
+    eventually("the next one applies", || {
+        in_web(&machine, "cat /etc/hostname") == "b"
+    });
+
+    server.push(&file(2), "Release");
+    machine.run("git sync").ok();
+    machine.run("-p shop rollback").ok();
+    machine.run("git set infra --env NAME=c");
+    eventually("the variable waits", || {
+        row(&machine, "shop")["Detail"]
+            .to_string()
+            .contains("variables wait")
+    });
+    assert_eq!(release(&machine), "1");
+    machine.run("git sync").ok();
+    assert_eq!(release(&machine), "2");
+    assert_eq!(in_web(&machine, "cat /etc/hostname"), "c");
+    remove_source(machine);
+}

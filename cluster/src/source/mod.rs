@@ -122,6 +122,9 @@ pub struct Followed {
 pub struct Definition {
     /// The digest of its inputs: its entry in `orc.yaml`, its variables and all files that it uses.
     pub inputs: String,
+    /// The digest of those inputs that come from the repository.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub files: String,
     /// The first mistake in its files, with the location.
     pub mistake: Option<String>,
     /// The stacks to update first.
@@ -144,6 +147,15 @@ pub struct AppliedCommit {
     pub inputs: String,
     /// The revision that it has led to. All later ones are rollbacks or manual changes.
     pub revision: u64,
+    /// See [`Definition::files`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub files: String,
+    /// The first revision with these files, if that is an earlier one. Since then, only variables have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_since: Option<u64>,
+    /// Whether variables have changed since the commit was rolled back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_waiting_variables: bool,
     /// When it was applied.
     pub at: Timestamp,
 }

@@ -73,6 +73,9 @@ impl State {
             if let Rollout::Failed(reason) = &newest.rollout {
                 detail += &format!("; the rollback failed: {reason}");
             }
+            if applied.has_waiting_variables {
+                detail += "; the changed variables wait for a new commit, or for `orc git sync`, which retries this one";
+            }
             let stalls_at = history.guard().and_then(Guard::stalls_at);
             return Status {
                 is_progressing: history.guard().is_some() && stalls_at.is_none_or(|at| now < at),

@@ -51,6 +51,7 @@ impl Bench {
     fn push(&mut self, stacks: &str) {
         let stacks = stacks.split_whitespace().map(|word| {
             let definition = Definition {
+                files: String::new(),
                 inputs: word[1..2].to_owned(),
                 mistake: word.contains('!').then(|| "typo".to_owned()),
                 depends_on: word[2..]

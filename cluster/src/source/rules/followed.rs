@@ -10,9 +10,17 @@ use crate::access::{AuditResult, Deployer};
 use crate::apply::{Step, conflict};
 use crate::source::sync::Status;
 use crate::{
-    AppliedCommit, ApplyStack, ChangeKind, Event, Followed, Refusal, RevisionOrigin, RunAction,
-    ServiceKey, Source, StackName, State, SyncState, Timestamp,
+    AppliedCommit, ApplyStack, ChangeKind, Definition, Event, Followed, Refusal, Revision,
+    RevisionOrigin, RunAction, ServiceKey, Source, StackName, State, SyncState, Timestamp,
 };
+
+impl AppliedCommit {
+    /// Returns whether the definition in a commit has the same files. Release 0.5 did not record them.
+    fn has_files_of(&self, definition: &Definition, commit: &str) -> bool {
+        !definition.files.is_empty()
+            && (self.files == definition.files || self.files.is_empty() && self.commit == commit)
+    }
+}
 
 impl State {
     /// Returns the suspended stacks that a request makes differ from their commit, with their sources.
@@ -63,6 +71,26 @@ impl State {
         })
     }
 
+    /// Returns whether a rollback has rejected the files of a stack's commit, and only its variables are new. A rollback of
+    /// a mere change of variables rejects no commit.
+    fn has_rejected_files(&self, name: &StackName, stack: &Followed, commit: &str) -> bool {
+        let applied = stack.applied.as_ref().filter(|_| !stack.is_outdated);
+        let Some((history, applied)) = self.histories.get(name).zip(applied) else {
+            return false;
+        };
+        let since = applied.files_since.unwrap_or(applied.revision);
+        let runs = |revision: &Revision| {
+            let is_commit = matches!(revision.note.origin, RevisionOrigin::Source { .. });
+            let has_these_files = [since, applied.revision].contains(&revision.number)
+                || is_commit && revision.number > since;
+            has_these_files
+                && history
+                    .newest()
+                    .is_some_and(|newest| history.has_same_content(revision, newest))
+        };
+        applied.has_files_of(&stack.definition, commit) && !history.revisions.iter().any(runs)
+    }
+
     /// Returns whether a sync would only bring back the release that was rolled back, although nobody has asked for it.
     /// The inputs of a stack also change with variables and settings that do not affect its spec.
     fn repeats_rolled_back(&self, source: &str, stack: &Followed, request: &ApplyStack) -> bool {
@@ -79,7 +107,7 @@ impl State {
         // A longer timeout may be the fix for a release that orc has rolled back.
         let has_more_time = history
             .deployment()
-            .is_some_and(|own| own.note.failure.is_some())
+            .is_some_and(|revision| revision.note.failure.is_some())
             && (history.guard.as_ref())
                 .is_some_and(|guard| guard.policy.timeout_ms < stack.definition.policy.timeout_ms);
         if history.has_same_content(undone, newest) || has_more_time {
@@ -114,11 +142,12 @@ impl Step<'_> {
         let stack = self
             .state
             .due_stack(&source, &request, self.at, State::sync_status)?;
-        if self.state.repeats_rolled_back(&source, stack, &request) {
+        let is_unchanged = self.state.repeats_rolled_back(&source, stack, &request);
+        if is_unchanged || self.state.has_rejected_files(&name, stack, &commit) {
             self.change_followed(source, &name, |stack| {
                 stack.rejection = None;
                 if let Some(applied) = &mut stack.applied {
-                    applied.inputs = inputs;
+                    (applied.inputs, applied.has_waiting_variables) = (inputs, !is_unchanged);
                 }
             });
             return Ok(());
@@ -156,14 +185,21 @@ impl Step<'_> {
             .get(&name)
             .and_then(|history| history.newest());
         let revision = newest.map_or(0, |newest| newest.number);
-        let applied = Some(AppliedCommit {
-            commit,
-            inputs,
-            revision,
-            at: self.at,
-        });
+        let at = self.at;
         self.change_followed(source, &name, |stack| {
             let definition = std::mem::take(&mut stack.definition);
+            let earlier = stack
+                .applied
+                .take_if(|old| old.has_files_of(&definition, &commit));
+            let applied = Some(AppliedCommit {
+                commit,
+                inputs,
+                revision,
+                files: definition.files.clone(),
+                files_since: earlier.map(|old| old.files_since.unwrap_or(old.revision)),
+                has_waiting_variables: false,
+                at,
+            });
             *stack = Followed {
                 definition,
                 is_owned: true,
