@@ -27,6 +27,8 @@ enum Input {
     Shown(PathBuf),
     /// The same for a writable mount in the working directory. It only affects other mounts.
     Written(PathBuf),
+    /// The id of the commit.
+    Commit,
 }
 
 /// The inputs of a stack.
@@ -54,7 +56,7 @@ impl Inputs {
         files: &CommitFiles,
         storage: &Storage,
         host: &HostFiles,
-        age_key: Option<&str>,
+        (commit, age_key): (&str, Option<&str>),
     ) -> String {
         let line = |input: &Input| {
             let (Input::Content(path)
@@ -62,7 +64,10 @@ impl Inputs {
             | Input::Key(path)
             | Input::Host(path)
             | Input::Shown(path)
-            | Input::Written(path)) = input;
+            | Input::Written(path)) = input
+            else {
+                return commit.to_owned();
+            };
             let relative = |path: &Path| {
                 path.strip_prefix(files.root())
                     .unwrap_or(path)
@@ -74,7 +79,7 @@ impl Inputs {
                 Input::Key(_) => age_key.unwrap_or_default().to_owned(),
                 Input::Host(_) => host.id(path),
                 Input::Shown(_) if storage.is_written(path) => "written".to_owned(),
-                Input::Shown(_) | Input::Written(_) => return String::new(),
+                Input::Shown(_) | Input::Written(_) | Input::Commit => return String::new(),
                 Input::Kind(_) => {
                     let target = relative(&files.real_path(path));
                     format!("{} {} {target}", files.is_file(path), files.is_dir(path))
@@ -125,6 +130,11 @@ impl<'a> Recorder<'a> {
         self.inputs
             .borrow_mut()
             .insert(Input::Content(path.to_owned()));
+    }
+
+    /// Records that the stack changes with each commit.
+    pub(crate) fn depend_on_commit(&self) {
+        self.inputs.borrow_mut().insert(Input::Commit);
     }
 
     /// Records that the stack mounts a path, given from the root of the repository.

@@ -19,6 +19,19 @@ use crate::names::Names;
 use crate::prepare::{Prepared, prepare};
 use crate::storage::Storage;
 
+/// The variable that has the id of the commit.
+const COMMIT_VARIABLE: &str = "ORC_COMMIT";
+
+/// Returns an entry with the id of its commit as a variable, and in the values of the other ones.
+pub(crate) fn with_commit(mut entry: StackEntry, commit: &str) -> StackEntry {
+    for value in entry.env.values_mut() {
+        *value = value.replace(&format!("${{{COMMIT_VARIABLE}}}"), commit);
+    }
+    let own = entry.env.entry(COMMIT_VARIABLE.to_owned());
+    own.or_insert_with(|| commit.to_owned());
+    entry
+}
+
 /// A stack as it was last loaded.
 pub(crate) struct Known {
     pub(crate) entry: StackEntry,
@@ -275,7 +288,18 @@ impl CommitReader<'_> {
             return Err(obstacle);
         }
         let name = name.map(|name| name.0.as_str());
-        let loaded = self.loader(files).load(&self.site, name, entry);
+        let commit = &self.commit.id;
+        let loaded = self
+            .loader(files)
+            .load(&self.site, name, &with_commit(entry.clone(), commit));
+        // Interpolation cannot shorten a value. Secrets and build arguments may only name the variable.
+        let text = match &loaded {
+            Ok((loaded, _)) => serde_json::to_string(&loaded.project).unwrap_or_default(),
+            Err(mistake) => mistake.clone(),
+        };
+        if text.contains(commit) || text.contains(COMMIT_VARIABLE) {
+            files.depend_on_commit();
+        }
         let (loaded, mut warnings) = loaded.map_err(|mistake| match self.source.preview {
             Some(_) => crate::preview::explain(mistake),
             None => mistake,
@@ -339,7 +363,7 @@ impl CommitReader<'_> {
                 &self.files,
                 &self.storage,
                 &self.host,
-                self.age_key.as_deref(),
+                (&self.commit.id, self.age_key.as_deref()),
             ),
         );
         let mut all = api::convert::to_json(&all);

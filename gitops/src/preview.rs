@@ -10,9 +10,6 @@ use cluster::view::{PortChoice, port_choice};
 use cluster::{Preview, StackSpec};
 use serde_json::Value;
 
-/// The variable that has the id of a preview's commit.
-const COMMIT_VARIABLE: &str = "ORC_COMMIT";
-
 /// Returns the manifest of a preview. It comes from the rule, so the branch's own `orc.yaml` has no effect.
 pub(crate) fn manifest(
     preview: &Preview,
@@ -20,13 +17,7 @@ pub(crate) fn manifest(
     files: &dyn Files,
     root: &Path,
 ) -> Manifest {
-    let mut entry = preview.entry();
-    for value in entry.env.values_mut() {
-        *value = value.replace(&format!("${{{COMMIT_VARIABLE}}}"), commit);
-    }
-    entry
-        .env
-        .insert(COMMIT_VARIABLE.to_owned(), commit.to_owned());
+    let mut entry = crate::load::with_commit(preview.entry(), commit);
     let directory = root.join(&entry.path);
     if let Some(file) = &preview.rule.override_file {
         if entry.files.is_empty() && has_compose_file(files, &directory) {

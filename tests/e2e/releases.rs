@@ -141,3 +141,28 @@ fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variabl
     assert_eq!(in_web(&machine, "cat /etc/hostname"), "c");
     remove_source(machine);
 }
+
+#[test]
+fn only_a_stack_that_uses_the_id_of_its_commit_changes_with_each_one() {
+    let machine = Machine::new("release-commit");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    server.push(&shop(1, ""), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    for (file, uses_commit) in [
+        (shop(1, ""), false),
+        (shop(1, "").replace("1}", "$ORC_COMMIT}"), true),
+    ] {
+        machine.file("source/notes", "");
+        server.push(&file, "Change the stack");
+        machine.run("git sync").ok();
+        machine.file("source/notes", &file);
+        let commit = server.commit("Take notes");
+        machine.run("git sync").ok();
+        assert_eq!(release(&machine), if uses_commit { &commit } else { "1" });
+        let history = machine.run("-p shop history");
+        assert_eq!(history.ok().contains(&commit[..7]), uses_commit);
+    }
+    remove_source(machine);
+}
