@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::limits::PREVIEW_BUILD_TIMEOUT;
 use crate::names::directory_of;
-use crate::prepare::Prepared;
+use crate::prepare::{EarlierNames, Prepared};
 use crate::{Follower, lock};
 
 impl Follower {
@@ -53,11 +53,30 @@ impl Follower {
         inputs: &str,
         failed_build: &mut Option<FailedBuild>,
     ) -> Outcome {
+        let mut earlier = EarlierNames::new();
+        while let Some(found) = self
+            .try_to_apply((name, stack, inputs), earlier, failed_build)
+            .await?
+        {
+            earlier = found;
+        }
+        Ok(())
+    }
+
+    /// Applies a stack, unless its builds turn out to have earlier names. It must then be loaded again with those, so that
+    /// an identical image replaces no container.
+    async fn try_to_apply(
+        &self,
+        (name, stack, inputs): (&str, &StackName, &str),
+        earlier: EarlierNames,
+        failed_build: &mut Option<FailedBuild>,
+    ) -> Outcome<Option<EarlierNames>> {
+        let is_first = earlier.is_empty();
         let applied = stack.clone();
         let is_preview = self.0.sources.read(move |state| state.is_preview(&applied));
         let is_preview = is_preview.await.unwrap_or_default();
         let permit = self.limits(is_preview).applying.acquire().await;
-        let prepared = self.take_request(name, stack, inputs).await;
+        let prepared = self.take_request(name, stack, inputs, earlier).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
         inputs.clone_into(&mut prepared.request.put.inputs);
         let (up, warnings) = self.check(&prepared).await;
@@ -66,13 +85,15 @@ impl Follower {
         let result = async {
             self.restrict(name, &mut prepared, &mut up.client).await?;
             if !is_preview || prepared.built_images().next().is_none() {
-                return Self::finish(up, &mut prepared).await;
+                return Self::finish(up, &mut prepared, is_first).await;
             }
             // Previews without a build must not wait for those with one.
             drop(permit);
             let _permit = self.0.preview_builds.acquire().await;
-            let finish =
-                tokio::time::timeout(PREVIEW_BUILD_TIMEOUT, Self::finish(up, &mut prepared));
+            let finish = tokio::time::timeout(
+                PREVIEW_BUILD_TIMEOUT,
+                Self::finish(up, &mut prepared, is_first),
+            );
             let minutes = PREVIEW_BUILD_TIMEOUT.as_secs() / 60;
             let late = |_| {
                 Failure::new(format!(
@@ -90,14 +111,24 @@ impl Follower {
         result.map_err(|failure| Failure::new(prepared.hidden.mask(&failure.in_one_line())))
     }
 
-    async fn finish(mut up: Up, prepared: &mut Prepared) -> Outcome {
+    async fn finish(
+        mut up: Up,
+        prepared: &mut Prepared,
+        is_first: bool,
+    ) -> Outcome<Option<EarlierNames>> {
         // The state of the stack shows the result of these steps.
         let hidden = Messages::default();
         prepared.provide(&mut up.client).await?;
+        if is_first {
+            let earlier = prepared.earlier_names(&mut up.client).await?;
+            if !earlier.is_empty() {
+                return Ok(Some(earlier));
+            }
+        }
         up.resolve_images(&mut prepared.request.put, MovedTags::Ignore, &hidden)
             .await?;
         prepared.upload(&mut up.client).await?;
-        up.apply(&prepared.request, &hidden).await
+        up.apply(&prepared.request, &hidden).await.map(|()| None)
     }
 
     /// Runs the checks of `orc up`. Returns all warnings about the stack, also after a failure.

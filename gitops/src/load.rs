@@ -16,7 +16,7 @@ use crate::files::CommitFiles;
 use crate::host::HostFiles;
 use crate::inputs::{Inputs, Recorder};
 use crate::names::Names;
-use crate::prepare::{Prepared, prepare};
+use crate::prepare::{EarlierNames, Prepared, prepare};
 use crate::storage::Storage;
 
 /// The variable that has the id of the commit.
@@ -202,7 +202,7 @@ impl CommitReader<'_> {
         entry: StackEntry,
     ) -> Result<(StackName, Known), String> {
         let files = self.recorder();
-        let mut result = self.prepare(&files, listed.as_ref(), &entry);
+        let mut result = self.prepare(&files, listed.as_ref(), &entry, &EarlierNames::new());
         let mut defined = self
             .source
             .stacks
@@ -218,7 +218,7 @@ impl CommitReader<'_> {
             (None, Ok(prepared), Some(old))
                 if self.is_renamed_with_source(old, &prepared.request.put.spec.name) =>
             {
-                result = self.prepare(&files, only, &entry);
+                result = self.prepare(&files, only, &entry, &EarlierNames::new());
                 old.clone()
             }
             (None, Ok(prepared), _) => prepared.request.put.spec.name.clone(),
@@ -263,8 +263,9 @@ impl CommitReader<'_> {
         files: &Recorder<'_>,
         name: Option<&StackName>,
         entry: &StackEntry,
+        earlier: &EarlierNames,
     ) -> Result<Box<Prepared>, String> {
-        let result = self.prepare_openly(files, name, entry);
+        let result = self.prepare_openly(files, name, entry, earlier);
         let hidden = files.hidden.take();
         let mut prepared = result.map_err(|mistake| hidden.mask(&mistake))?;
         prepared
@@ -280,6 +281,7 @@ impl CommitReader<'_> {
         files: &Recorder<'_>,
         name: Option<&StackName>,
         entry: &StackEntry,
+        earlier: &EarlierNames,
     ) -> Result<Box<Prepared>, String> {
         let root = files.commit().root();
         let directory = root.join(&entry.path);
@@ -309,7 +311,7 @@ impl CommitReader<'_> {
         if self.source.preview.is_some() {
             warnings.extend(crate::preview::adapt(&mut project));
         }
-        let mut prepared = prepare(&self.site, files, &loaded, &project, &self.storage)
+        let mut prepared = prepare(&self.site, files, &loaded, &project, &self.storage, earlier)
             .map_err(|error| error.replace(&format!("{}/", root.display()), ""))?;
         if self.source.preview.is_some() {
             crate::preview::allow_restores(original, &mut prepared.request.put.spec);

@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::host::HostFiles;
 use crate::load::{CommitReader, Known, KnownStacks, Reading};
 use crate::names::Names;
-use crate::prepare::Prepared;
+use crate::prepare::{EarlierNames, Prepared};
 use crate::snapshot::Snapshot;
 use crate::storage::{Storage, shared_path_warning, warn_of_shared_paths};
 use crate::{ConcurrencyLimits, Follower, lock};
@@ -117,6 +117,7 @@ impl Follower {
         name: &str,
         stack: &StackName,
         inputs: &str,
+        earlier: EarlierNames,
     ) -> Result<Box<Prepared>, Status> {
         let mut cache = self.cache_of(name).lock_owned().await;
         let snapshot = cache.snapshot.clone();
@@ -127,7 +128,7 @@ impl Follower {
         let (known, snapshot) = known
             .zip(snapshot)
             .ok_or_else(|| Status::aborted("the source has changed during the sync"))?;
-        if let Some(prepared) = known.prepared.take() {
+        if let Some(prepared) = known.prepared.take().filter(|_| earlier.is_empty()) {
             return Ok(prepared);
         }
         let (stack, entry) = (stack.clone(), known.entry.clone());
@@ -139,7 +140,7 @@ impl Follower {
             .collect();
         let load = move |reader: &CommitReader<'_>| {
             reader.storage.written.borrow_mut().extend(written);
-            reader.prepare(&reader.recorder(), Some(&stack), &entry)
+            reader.prepare(&reader.recorder(), Some(&stack), &entry, &earlier)
         };
         let loaded = self
             .with_reader(name, self.source(name).await?, snapshot, load)

@@ -166,3 +166,30 @@ fn only_a_stack_that_uses_the_id_of_its_commit_changes_with_each_one() {
     }
     remove_source(machine);
 }
+
+#[test]
+fn a_commit_replaces_a_container_only_if_its_build_has_another_image() {
+    let machine = Machine::new("release-same-image");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    machine
+        .file("source/Dockerfile", "FROM orc/demo\nCOPY code /")
+        .file("source/code", "one");
+    server.push(&shop(1, "").replace("image: orc/demo", "build: ."), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    let container = || machine.run("-p shop ps -q").ok().to_owned();
+    for (file, text, stays) in [
+        ("README", "a", true),
+        ("README", "b", true),
+        ("code", "two", false),
+    ] {
+        let before = container();
+        machine.file(&format!("source/{file}"), text);
+        server.commit("Edit");
+        machine.run("git sync").ok();
+        assert_eq!(container() == before, stays, "{file}");
+    }
+    assert_eq!(in_web(&machine, "cat /code"), "two");
+    remove_source(machine);
+}

@@ -14,8 +14,8 @@ use client::failure::{Context, Failure, Outcome};
 use client::project::files::DiskFiles;
 use client::report::Report;
 use client::source::located;
-use cluster::SOURCE_TAG;
 use cluster::compose_spec::{self, Diagnostic, Loaded, MountKind, Project};
+use cluster::{History, SOURCE_TAG};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -37,8 +37,15 @@ pub(super) struct Build {
     inputs: Vec<(PathBuf, String)>,
 }
 
+/// For the name of a new image, the name under which the stack has deployed the same image before.
+pub(crate) type EarlierNames = BTreeMap<String, String>;
+
 /// Replaces the `build` section of each service by the name of its image. Returns the builds in their order.
-pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<Build>, String> {
+pub(super) fn replace(
+    origin: Origin<'_>,
+    project: &mut Project,
+    earlier: &EarlierNames,
+) -> Result<Vec<Build>, String> {
     client::build::link_builds(origin.loaded, project, origin.files);
     let names: Vec<String> = project.services.keys().cloned().collect();
     let (mut builds, mut renamed) = (Vec::new(), BTreeMap::new());
@@ -74,6 +81,10 @@ pub(super) fn replace(origin: Origin<'_>, project: &mut Project) -> Result<Vec<B
             .filter(|mount| mount.kind == MountKind::Image);
         for image in mounts.flat_map(|mount| &mut mount.source) {
             *image = renamed.get(image).unwrap_or(image).clone();
+            *image = earlier.get(image).unwrap_or(image).clone();
+        }
+        if let Some(image) = &mut service.image {
+            *image = earlier.get(image).unwrap_or(image).clone();
         }
     }
     Ok(builds)
@@ -273,6 +284,27 @@ impl Build {
         })
     }
 
+    /// Returns the name under which the newest possible revision has the same image, unless that is its own.
+    pub(super) async fn earlier_name(
+        &self,
+        history: &History,
+        client: &mut Client,
+    ) -> Outcome<Option<String>> {
+        let image = client.images(Some(self.image.clone())).await?.pop();
+        let names = image.map(|image| image.references).unwrap_or_default();
+        let revisions = history.revisions.iter().rev();
+        let specs = revisions.flat_map(|revision| history.services(revision));
+        let mut used = specs.flat_map(|(_, spec, _)| spec.images());
+        let found = used
+            .find(|name| name.starts_with(self.prefix()) && names.iter().any(|own| own == name));
+        Ok(found.filter(|name| *name != self.image).map(str::to_owned))
+    }
+
+    /// Returns the name of the image without its hash.
+    fn prefix(&self) -> &str {
+        self.image.trim_end_matches(|c: char| c.is_ascii_hexdigit())
+    }
+
     pub(super) fn service(&self) -> &str {
         &self.options.name
     }
@@ -289,7 +321,7 @@ impl Build {
             .flat_map(|spec| &spec.compose.image)
             .chain([&self.image])
             .collect();
-        let prefix = self.image.trim_end_matches(|c: char| c.is_ascii_hexdigit());
+
         let names = client
             .images(None)
             .await?
@@ -297,7 +329,7 @@ impl Build {
             .flat_map(|image| image.references);
         for name in names.collect::<Vec<_>>() {
             let is_needed = needed.iter().any(|own| name.split('#').next() == Some(own));
-            if name.starts_with(prefix) && !is_needed {
+            if name.starts_with(self.prefix()) && !is_needed {
                 // An image that a container uses stays until the next build.
                 let _ = client.remove_images(vec![name], false).await;
             }

@@ -25,6 +25,7 @@ use super::inputs::Recorder;
 use super::limits::{FAILED_BUILD_BYTES, FAILED_BUILD_LINES};
 use super::storage::Storage;
 use build::Build;
+pub(crate) use build::EarlierNames;
 use mounts::Mounts;
 
 /// A request, and the content that the engine must have before it.
@@ -64,6 +65,7 @@ pub(super) fn prepare(
     loaded: &Loaded,
     project: &Project,
     storage: &Storage,
+    earlier: &EarlierNames,
 ) -> Result<Prepared, String> {
     let (origin, mut project) = (
         Origin {
@@ -75,7 +77,7 @@ pub(super) fn prepare(
     );
     check_secrets(origin, &project)?;
     let mounts = Mounts::replace(origin, &mut project)?;
-    let builds = build::replace(origin, &mut project)?;
+    let builds = build::replace(origin, &mut project, earlier)?;
     for service in project.services.values_mut() {
         // The loader has read these files already, and only development uses the paths of `develop`.
         (service.env_file, service.label_file, service.develop) = Default::default();
@@ -151,6 +153,21 @@ impl Prepared {
             self.unfinished_build = None;
         }
         Ok(())
+    }
+
+    /// Finds the builds whose images the stack knows already, as after a change to a file that no step reads.
+    pub(super) async fn earlier_names(&self, client: &mut Client) -> Outcome<EarlierNames> {
+        let mut names = EarlierNames::new();
+        if self.builds.is_empty() {
+            return Ok(names);
+        }
+        let history = client.history(&self.request.put.spec.name.0).await?;
+        let history = history.unwrap_or_default();
+        for build in &self.builds {
+            let earlier = build.earlier_name(&history, client).await?;
+            names.extend(earlier.map(|name| (build.image.clone(), name)));
+        }
+        Ok(names)
     }
 
     /// Describes the build at which [`Self::provide`] has failed or was canceled.

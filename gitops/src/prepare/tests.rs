@@ -51,10 +51,17 @@ fn spec_with(
         .as_ref()
         .ok_or_else(|| located(&loaded.diagnostics[0], &loaded, commit.root()))?;
     let site = client::Site::assumed(compose_spec::Target::Node);
-    Ok(prepare(&site, &files, &loaded, project, storage)?
-        .request
-        .put
-        .spec)
+    Ok(prepare(
+        &site,
+        &files,
+        &loaded,
+        project,
+        storage,
+        &Default::default(),
+    )?
+    .request
+    .put
+    .spec)
 }
 
 #[test]
