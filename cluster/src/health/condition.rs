@@ -159,6 +159,7 @@ impl Replica<'_> {
                 Unstable
             }
             Ready | Faltering if is_ahead(self.flapping_end(now)) => Flapping,
+            Unhealthy if self.evidence_from.is_some() && self.may_start_slowly() => Starting,
             Ready if is_ahead(self.listening_deadline(now)) => NotListening,
             present => present,
         };

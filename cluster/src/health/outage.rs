@@ -144,6 +144,7 @@ impl Replica<'_> {
                 ends_at = Some(since.plus_ms(WARM_UP_MS));
                 (OutageKind::Host, false)
             }
+            Condition::Unhealthy if self.may_start_slowly() => (OutageKind::Starting, true),
             _ if present.is_failing() => (
                 OutageKind::Failing,
                 self.excuse() == Some(Excuse::Brief) && !task.has_finished(),

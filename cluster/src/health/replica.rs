@@ -22,6 +22,8 @@ pub struct Replica<'a> {
     pub(super) is_node_silent: bool,
     /// Whether a fault may yet turn out to be the effect of another node's failure.
     pub(crate) has_other_nodes: bool,
+    /// Whether its stack has a rollout with a deadline.
+    pub(super) has_deadline: bool,
     /// See [`crate::view::TaskView::facts`].
     pub(super) facts: Option<&'a Facts>,
     /// See [`Replica::as_evidence`].
@@ -74,9 +76,20 @@ impl<'a> Replica<'a> {
 
     /// Returns the downtimes that only the container itself can have caused.
     pub(crate) fn faults(&self) -> impl DoubleEndedIterator<Item = &'a Downtime> + use<'a> {
-        self.downtimes()
-            .iter()
-            .filter(|downtime| downtime.is_own_fault())
+        let ready_at = self.task.ready_at;
+        let may_start_slowly = self.has_deadline && self.evidence_from.is_some();
+        let is_slow_start = move |downtime: &Downtime| {
+            matches!(downtime.cause, Cause::FailedCheck | Cause::Unhealthy)
+                && may_start_slowly
+                && ready_at.is_none_or(|at| downtime.since < at)
+        };
+        let downtimes = self.downtimes().iter();
+        downtimes.filter(move |downtime| downtime.is_own_fault() && !is_slow_start(downtime))
+    }
+
+    /// Returns whether the container has failed all its health checks so far, but may pass one until its rollout's deadline.
+    pub(super) fn may_start_slowly(&self) -> bool {
+        self.has_deadline && self.task.ready_at.is_none()
     }
 
     /// Returns the excuse for the present downtime.

@@ -59,6 +59,7 @@ impl<'a> StackHealth<'a> {
             is_node_down: view.is_node_down,
             is_node_silent: false,
             has_other_nodes: false,
+            has_deadline: false,
             facts: view.facts.as_ref(),
             evidence_from: None,
         }
@@ -109,6 +110,7 @@ impl State {
                 .get(&task.node)
                 .is_some_and(|node| node.state != crate::NodeState::Ready),
             has_other_nodes: self.nodes.len() > 1,
+            has_deadline: self.guard_of(&key.stack).is_some(),
             facts: Some(self.facts.get(&task.id).unwrap_or(Facts::NONE)),
             evidence_from: None,
         }

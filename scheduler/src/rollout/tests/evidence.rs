@@ -219,3 +219,21 @@ fn a_worker_whose_short_runs_delay_its_restarts_is_kept_with_a_warning() {
         assert_eq!(problems(&shop), expected);
     }
 }
+
+#[test]
+fn a_container_that_has_never_been_healthy_gets_the_whole_timeout() {
+    for update in [
+        Value::Null,
+        json!({"order": "start-first", "failure_action": "rollback"}),
+    ] {
+        for (image, result) in [("slow-90000", "succeeded"), ("slow-999000", "rolled back")] {
+            let web = |image: &str| json!({"image": image, "deploy": {"update_config": update}});
+            let mut shop = settled(web("slow-0"));
+            shop.deploy(json!({"web": web(image)}));
+            shop.run_for(85_000);
+            assert_eq!(shop.results(), ["succeeded", "running"], "{update}");
+            shop.run_for(90_000);
+            assert_eq!(shop.results()[1], result, "{update}: {}", shop.reason(2));
+        }
+    }
+}

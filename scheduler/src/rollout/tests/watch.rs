@@ -121,14 +121,14 @@ fn a_rollback_passes_a_release_that_was_replaced_before_it_could_crash() {
 #[test]
 fn a_revision_that_becomes_healthy_late_is_restored() {
     let mut shop = Shop::new(1);
-    shop.deploy(web("slow-20000"));
-    shop.run_for(10_000);
+    shop.deploy(web("slow-120000"));
+    shop.run_for(110_000);
     assert_eq!(shop.results(), ["failed"]);
     shop.run_for(15_000);
     assert_eq!(shop.results(), ["watched"]);
     shop.deploy(web("crash-0"));
     shop.run_for(10_000);
-    assert_eq!(shop.running("web"), ["slow-20000"]);
+    assert_eq!(shop.running("web"), ["slow-120000"]);
 }
 
 #[test]
