@@ -169,7 +169,8 @@ pub const STATE_BACKUP_MS: u64 = 6 * 3_600_000;
 pub(crate) const CRASH_LOOP_GAP_MS: u64 = 5 * 60_000;
 /// Milliseconds that a container must run before its crash loop is over, at least.
 pub(crate) const CRASH_LOOP_RECOVERY_MS: u64 = 30_000;
-/// Milliseconds that a container must run before its crash loop may be over, which holds back the notification.
+/// Milliseconds that a container must run before its crash loop may be over, which holds back the notification. It is over
+/// if the container has passed its first health check, too.
 pub(crate) const LIKELY_RECOVERY_MS: u64 = 10_000;
 /// Milliseconds for which a crash loop must go on to be evidence. The loss of a node is known by then.
 pub(crate) const CRASH_LOOP_MS: u64 = NODE_LOSS_MS;

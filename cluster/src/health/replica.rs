@@ -4,7 +4,8 @@ use super::facts::{Downtime, Excuse};
 use super::workload::Siblings;
 use super::{Cause, Facts};
 use crate::limits::{
-    CRASH_LOOP_GAP_MS, CRASH_LOOP_MS, CRASH_LOOP_RECOVERY_MS, LOOP_RESTARTS, STEADY_MS, WARM_UP_MS,
+    CRASH_LOOP_GAP_MS, CRASH_LOOP_MS, CRASH_LOOP_RECOVERY_MS, LIKELY_RECOVERY_MS, LOOP_RESTARTS,
+    STEADY_MS, WARM_UP_MS,
 };
 use crate::{Health, ServiceSpec, Task, Timestamp};
 
@@ -185,6 +186,7 @@ impl<'a> Replica<'a> {
             .max()?;
         let proof_ms = run_ms.saturating_mul(2);
         let proof_ms = match newest.excuse {
+            None if self.is_first_healthy_since(newest.since) => proof_ms.max(LIKELY_RECOVERY_MS),
             None => proof_ms.max(CRASH_LOOP_RECOVERY_MS),
             // The outage may go on, so the problem must not vanish between two crashes.
             Some(Excuse::Lasting) if self.evidence_from.is_none() => {
@@ -193,6 +195,13 @@ impl<'a> Replica<'a> {
             Some(_) => return None,
         };
         Some(newest.until?.end_after(proof_ms, now))
+    }
+
+    /// Returns whether the container has got further since a time than ever before: it has passed a health check.
+    fn is_first_healthy_since(&self, time: Timestamp) -> bool {
+        let container = self.task.container();
+        container.is_some_and(|container| container.health == Health::Healthy)
+            && self.task.ready_at > Some(time)
     }
 
     /// Returns when the last fault will have been over for `ms` milliseconds, unless it already has.

@@ -21,6 +21,7 @@ const STEP_MS: u64 = 500;
 /// A stack `hello` whose containers follow the names of their images:
 ///
 /// - `crash-MS` exits that long after each start, and restarts after 100 ms.
+/// - `sick-MS` does the same before its first health check, until it is repaired.
 /// - `slow-MS` is unhealthy for that long.
 /// - `job-MS` exits with code 0 after that time.
 /// - `tick-MS` does the same, and restarts after 10 s.
@@ -31,6 +32,7 @@ struct Shop {
     bench: Bench,
     /// The services that crash a second after each start, whatever their image is.
     failing: Vec<&'static str>,
+    is_repaired: bool,
     /// `SERVICE IMAGE` of each start that was not a restart, in order.
     starts: Vec<String>,
     wake_at: Option<Timestamp>,
@@ -41,6 +43,7 @@ impl Shop {
         Self {
             bench: Bench::with_nodes(nodes),
             failing: Vec::new(),
+            is_repaired: false,
             starts: Vec::new(),
             wake_at: None,
         }
@@ -189,12 +192,18 @@ impl Shop {
             .filter(|_| task.desired == cluster::DesiredState::Run)
         {
             let is_due = now >= container.started_at?.plus_ms(ms);
+            if kind == "sick" && container.health == Health::None {
+                container.health = Health::Starting;
+            }
             match (kind, container.state) {
                 (_, ContainerState::Restarting { at }) if now >= at => {
                     (container.state, container.started_at) = (ContainerState::Running, Some(now));
                     container.restarts += 1;
                 }
-                ("crash", ContainerState::Running) if is_due => {
+                ("sick", ContainerState::Running) if self.is_repaired => {
+                    container.health = Health::Healthy
+                }
+                ("crash" | "sick", ContainerState::Running) if is_due => {
                     container.state = ContainerState::Restarting {
                         at: now.plus_ms(100),
                     };

@@ -243,3 +243,16 @@ fn an_update_of_a_secret_continues_the_supervision_of_a_release() {
         }
     }
 }
+
+#[test]
+fn a_crash_loop_recovers_sooner_if_the_container_passes_its_first_health_check() {
+    let mut shop = Shop::new(1);
+    shop.deploy(web("sick-0"));
+    shop.run_for(20_000);
+    assert_eq!(shop.results(), ["failed"]);
+    shop.is_repaired = true;
+    shop.run_for(5_000);
+    assert_eq!(shop.results(), ["failed"]);
+    shop.run_for(7_000);
+    assert_eq!(shop.results(), ["watched"]);
+}
