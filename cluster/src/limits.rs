@@ -74,6 +74,8 @@ pub(crate) const REPORT_MS: u64 = 2_000;
 pub(crate) const NODE_LOSS_MS: u64 = 5_000;
 /// Milliseconds by which a fault may precede the news of the outage that explains it.
 pub(crate) const EXCUSE_MS: u64 = 10_000;
+/// Milliseconds for which the start of a service excuses the faults of others, at most.
+pub(crate) const BRIEF_OUTAGE_MS: u64 = 10 * 60_000;
 /// Milliseconds after its start until others can rely on a service without a health check.
 pub(crate) const WARM_UP_MS: u64 = 10_000;
 /// Milliseconds after its first successful health check until others can rely on a service.

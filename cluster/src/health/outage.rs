@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::facts::Excuse;
 use super::{Cause, Condition, Replica, Replicas, Workload};
-use crate::limits::{CRASH_LOOP_GAP_MS, RECONNECT_MS, WARM_UP_MS};
-use crate::{Gate, Health, TaskId, Timestamp};
+use crate::limits::{BRIEF_OUTAGE_MS, CRASH_LOOP_GAP_MS, RECONNECT_MS, WARM_UP_MS};
+use crate::{Gate, Health, ServiceSpec, TaskId, Timestamp};
 
 /// Why a service is unavailable, from the weakest excuse for other services to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,6 +158,7 @@ impl Replica<'_> {
             _ if task.gate == Gate::Held && task.replaces.is_none() && task.generation == 1 => {
                 (OutageKind::Waiting, false)
             }
+            _ if now.ms_since(since) > BRIEF_OUTAGE_MS => (OutageKind::Waiting, false),
             _ => (OutageKind::Starting, true),
         };
         Some(Outage {
@@ -176,9 +177,34 @@ impl Outages {
         services: impl Iterator<Item = (String, Replicas<'a>)>,
         now: Timestamp,
     ) -> Self {
-        let outages =
-            services.filter_map(|(name, replicas)| Some((name, Outage::of(&replicas, now)?)));
-        Self(outages.collect())
+        let (mut outages, mut held) = (BTreeMap::new(), Vec::new());
+        for (name, replicas) in services {
+            let Some(outage) = Outage::of(&replicas, now) else {
+                continue;
+            };
+            let waiting = replicas
+                .all
+                .iter()
+                .find(|replica| replica.task.gate == Gate::Held);
+            held.extend(waiting.map(|replica| (name.clone(), replica.spec)));
+            outages.insert(name, outage);
+        }
+        // A service that waits for a lasting outage does not return without help either.
+        let is_stuck = |outages: &BTreeMap<String, Outage>,
+                        (name, spec): &(String, &ServiceSpec)| {
+            let mut needed = spec
+                .compose
+                .depends_on
+                .keys()
+                .filter_map(|name| outages.get(name));
+            outages[name].kind == OutageKind::Starting && needed.any(|outage| !outage.is_brief)
+        };
+        while let Some((name, _)) = held.iter().find(|service| is_stuck(&outages, service)) {
+            outages.entry(name.clone()).and_modify(|outage| {
+                (outage.kind, outage.is_brief) = (OutageKind::Waiting, false);
+            });
+        }
+        Self(outages)
     }
 
     /// Returns whether any outage is one that no release can have caused.

@@ -178,11 +178,13 @@ impl State {
     }
 
     /// Stopping the revision's own migration gives up on that revision. The user may also have stopped an earlier one that
-    /// was in its way.
+    /// was in its way, and a restore stops all of them.
     fn stopped_migration_progress(&self, key: &ServiceKey, service: &Service) -> RolloutProgress {
         let name = &key.service;
         let has_begun = |task: &Task| service.is_current(task) && task.gate == Gate::Open;
-        match self.tasks_of(key).any(has_begun) && !self.is_migrating(key) {
+        let mut jobs = self.jobs_of(&key.stack);
+        let is_restoring = jobs.any(|(job, _)| self.is_being_restored(&job.service));
+        match self.tasks_of(key).any(has_begun) && !self.is_migrating(key) && !is_restoring {
             true => RolloutProgress::Failed(format!("the migration of `{name}` was stopped")),
             false => starting(name, "stopped", None),
         }

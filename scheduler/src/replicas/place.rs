@@ -1,5 +1,6 @@
 //! Finds tasks that must be replaced although their spec is up to date: they have to leave their node, or a network.
 
+use cluster::health::Workload;
 use cluster::{ChangeKind, DesiredState, MembershipAction, NodeId, Task};
 
 use super::lost::is_copy;
@@ -72,6 +73,13 @@ impl ServicePass<'_> {
             self.service,
             (task.slot, place::Predecessor::None),
         ) else {
+            let is_job = round.state.replica(task).workload() == Some(Workload::Once);
+            if is_job && task.is_alive() {
+                // On another node, it would begin its work again.
+                let wait = WaitReason::transient("running until it has finished");
+                self.add_task_wait(round, task, wait);
+                return false;
+            }
             return true;
         };
         let node = round.name_of(task.node);

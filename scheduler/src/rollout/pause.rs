@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use cluster::health::{Condition, OutageKind, Outages};
 use cluster::{
-    Gate, NodeState, Pause, PauseCause, RolloutProgress, RunState, Service, ServiceKey, StackName,
-    Timestamp,
+    Availability, Gate, Node, NodeState, Pause, PauseCause, RolloutProgress, RunState, Service,
+    ServiceKey, StackName, Timestamp,
 };
 
 use crate::decide::Round;
@@ -239,18 +239,27 @@ fn migration(round: &Round<'_>, stack: &StackName) -> Option<Pause> {
     })
 }
 
-/// Describes a replica that has no node, if a node is down. With all nodes up, the revision asks for too much.
+/// Describes a replica that has no node, if a node is down or takes no tasks. Otherwise, the revision asks for too much.
 fn missing_node(round: &Round<'_>, key: &ServiceKey) -> Option<String> {
-    let mut nodes = round.state.nodes.values();
-    let lost = nodes.find(|node| matches!(node.state, NodeState::Down { .. }))?;
+    let state = round.state;
+    let obstacle = |node: &Node| {
+        let name = node.name();
+        let closed = |how| format!("{name} is {how}; run `orc node activate {name}`");
+        match (node.state, node.member.availability) {
+            (NodeState::Down { .. }, _) => Some(format!("{name} is down")),
+            (_, Availability::Cordoned) => Some(closed("cordoned")),
+            (_, Availability::Drained) => Some(closed("drained")),
+            (_, Availability::Active) => None,
+        }
+    };
+    let own = state
+        .tasks_of(key)
+        .filter_map(|task| state.nodes.get(&task.node));
+    let obstacle = own.chain(state.nodes.values()).find_map(obstacle)?;
     // The round has the waits of a service only if that was touched.
-    let mut scratch = Round::new(round.state, round.now);
+    let mut scratch = Round::new(state, round.now);
     replicas::reconcile_service(&mut scratch, key.clone());
-    scratch.needs_node(key).then(|| {
-        format!(
-            "no node can run `{}` while node {} is down",
-            key.service,
-            lost.name()
-        )
-    })
+    scratch
+        .needs_node(key)
+        .then(|| format!("no node can run `{}` while node {obstacle}", key.service))
 }

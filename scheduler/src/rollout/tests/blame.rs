@@ -1,5 +1,7 @@
 //! Rollouts beside faults that they did not cause, and failovers.
 
+use cluster::Availability;
+
 use super::*;
 use crate::testing::lose;
 
@@ -281,4 +283,55 @@ fn restarting_a_dependency_excuses_only_the_crashes_until_it_is_back() {
         shop.run_for(100_000);
         assert_eq!(shop.results()[1], result);
     }
+}
+
+#[test]
+fn a_release_waits_for_the_drained_node_that_has_its_data() {
+    let services = |image: &str| {
+        let mut db = database();
+        db["image"] = image.into();
+        json!({"db": db})
+    };
+    let mut shop = settled(2, services("one"));
+    let node = shop.node_of("db");
+    shop.bench.set_node(node, Availability::Drained, &[]);
+    shop.deploy(services("two"));
+    shop.run_for(2 * TIMEOUT_MS);
+    assert!(shop.reason(2).contains("is drained"), "{}", shop.reason(2));
+    assert_eq!(shop.running("db"), ["one"]);
+    shop.bench.set_node(node, Availability::Active, &[]);
+    shop.run_for(70_000);
+    assert_eq!(shop.results(), ["succeeded", "succeeded"]);
+}
+
+#[test]
+fn a_drain_moves_a_server_but_lets_a_job_finish() {
+    for (mode, starts) in [("replicated", 2), ("replicated-job", 1)] {
+        let mut shop = Shop::new(2);
+        shop.up(json!({"work": {"image": "job-30000", "deploy": {"mode": mode}}}));
+        shop.bench
+            .set_node(shop.node_of("work"), Availability::Drained, &[]);
+        shop.run_for(40_000);
+        assert_eq!(shop.starts.len(), starts, "{mode}");
+    }
+}
+
+#[test]
+fn a_service_that_waits_forever_hides_no_crash_loop() {
+    let mut shop = Shop::new(1);
+    shop.up(json!({
+        "db": {"image": "slow-999000"},
+        "app": {"image": "app", "depends_on": {"db": {"condition": "service_healthy"}}},
+        "worker": {"image": "crash-14000", "restart": "always"},
+    }));
+    shop.run_for(60_000);
+    let restart = ChangeKind::SetRun {
+        services: vec![key("app")],
+        action: cluster::RunAction::Restart(Default::default()),
+    };
+    shop.bench.apply(restart).unwrap();
+    shop.run_for(120_000);
+    let Bench { state, now, .. } = &shop.bench;
+    let condition = state.replica(shop.bench.task("worker", 1)).condition(*now);
+    assert!(condition.is_failing(), "{condition:?}");
 }
