@@ -193,3 +193,41 @@ fn a_commit_replaces_a_container_only_if_its_build_has_another_image() {
     assert_eq!(in_web(&machine, "cat /code"), "two");
     remove_source(machine);
 }
+
+#[test]
+fn a_client_that_has_resolved_a_name_once_survives_start_first_updates() {
+    let machine = Machine::new("release-address");
+    let deploy = |number, order: &str| {
+        let rest = format!(
+            "hostname: release{number}
+    x-probe: {{http: 80/healthz}}
+    healthcheck: {{start_period: 1m, start_interval: 50ms}}
+    deploy: {{update_config: {{order: {order}}}}}
+  client: {{image: orc/demo, command: demo sleep}}"
+        );
+        machine
+            .compose(&shop(number, &rest))
+            .run("up -d --wait")
+            .ok();
+    };
+    // The first address is that of a replica, and the later ones are virtual.
+    let mut cached = Vec::new();
+    for (number, order) in [
+        (1, "stop-first"),
+        (2, "start-first"),
+        (3, "start-first"),
+        (4, "stop-first"),
+    ] {
+        deploy(number, order);
+        let resolved = machine.run("exec -T client demo resolve web");
+        cached.extend(resolved.ok().split_whitespace().last().map(str::to_owned));
+        for address in &cached {
+            eventually("the address leads to the release", || {
+                let answer = machine.run(&format!("exec -T client demo get http://{address}/"));
+                answer.stdout.contains(&format!("release{number}"))
+            });
+        }
+    }
+    assert_eq!(cached.len(), 4);
+    machine.leaves_nothing();
+}

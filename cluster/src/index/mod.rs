@@ -378,6 +378,7 @@ fn addresses_of(service: &Service) -> impl Iterator<Item = (&NetworkName, IpAddr
     slots
         .flat_map(|(network, both)| both.each().map(move |address| (network, address)))
         .chain(vips.map(|(network, address)| (network, *address)))
+        .chain(service.each_cached_address())
 }
 
 /// Adds a value. Copies the key only if it is new.

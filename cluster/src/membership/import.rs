@@ -96,6 +96,7 @@ impl Import {
         {
             service.slots.clear();
             service.vips.clear();
+            service.cached_addresses.clear();
             service.host_ports.clear();
             service.former = None;
             service.update = None;

@@ -129,14 +129,19 @@ impl ServiceSpec {
         })
     }
 
-    /// Returns whether the service has one virtual address for all replicas (`deploy.endpoint_mode: vip`).
+    /// Returns whether the service has one virtual address for all replicas. With `order: start-first`, that is the default,
+    /// because each update changes the addresses of the replicas.
     #[must_use]
     pub fn wants_virtual_address(&self) -> bool {
-        self.compose
-            .deploy
-            .as_ref()
-            .and_then(|deploy| deploy.endpoint_mode.as_deref())
-            == Some("vip")
+        let order = self.update_config().and_then(|own| own.order.as_deref());
+        match self.endpoint_mode() {
+            Some(mode) => mode == "vip",
+            None => order == Some("start-first") && self.one_off.is_none(),
+        }
+    }
+
+    pub(crate) fn endpoint_mode(&self) -> Option<&str> {
+        self.compose.deploy.as_ref()?.endpoint_mode.as_deref()
     }
 
     /// Returns the services (`NAME`) and containers (`container:NAME`) whose namespaces or mounts a service uses.

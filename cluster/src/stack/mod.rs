@@ -281,8 +281,12 @@ pub struct Service {
     /// The only node that can run the service, because it mounts paths of that node.
     #[serde(default)]
     pub home: Option<NodeId>,
-    /// The virtual address in each network, for `endpoint_mode: vip`.
+    /// The virtual address in each network, see [`ServiceSpec::wants_virtual_address`].
     pub vips: BTreeMap<NetworkName, IpAddr>,
+    /// The addresses that its replicas had before it got a virtual one. Clients may have cached them, so they keep leading
+    /// to the service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cached_addresses: BTreeMap<NetworkName, BTreeSet<IpAddr>>,
     /// The host ports that the engine chose because the spec leaves them open. The key is `INDEX/SLOT`: the index in
     /// `spec.compose.ports`, and the slot or 0 for all slots.
     pub host_ports: BTreeMap<String, u16>,
@@ -381,6 +385,12 @@ impl Service {
         std::iter::once(&self.spec)
             .chain(other)
             .chain(self.former.as_ref().map(|former| &former.spec))
+    }
+
+    /// Returns [`Service::cached_addresses`], each with its network.
+    pub(crate) fn each_cached_address(&self) -> impl Iterator<Item = (&NetworkName, IpAddr)> {
+        let networks = self.cached_addresses.iter();
+        networks.flat_map(|(network, all)| all.iter().map(move |address| (network, *address)))
     }
 
     /// Returns the networks of the current and the old version, and those that single tasks were connected to.

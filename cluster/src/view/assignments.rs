@@ -241,6 +241,15 @@ impl State {
         let declared = &former.map_or(&service.spec, |former| &former.spec).networks;
         let declared = declared.iter().map(|(name, own)| (name, &own.aliases));
         let connected = service.connections.values().flatten();
+        let cached = service.each_cached_address().filter(|(network, address)| {
+            let slots = service
+                .slots
+                .values()
+                .filter_map(|slot| slot.addresses.get(*network));
+            slots
+                .flat_map(crate::Addresses::each)
+                .all(|own| own != *address)
+        });
         let routed = self.lookup.routes.ports_of(key);
         let periods = service
             .specs()
@@ -252,6 +261,9 @@ impl State {
                 .map(|(network, aliases)| (network.clone(), aliases.clone()))
                 .collect(),
             vips: former.map_or(&service.vips, |former| &former.vips).clone(),
+            cached_addresses: cached
+                .map(|(network, address)| (network.clone(), address))
+                .collect(),
             ports: service.published_ports(),
             reserved_ports: service.reserved_ports(),
             tasks: BTreeMap::new(),

@@ -116,8 +116,11 @@ pub struct AssignmentsDelta {
 pub struct ServiceEndpoints {
     /// Additional names, by network.
     pub aliases: BTreeMap<NetworkName, BTreeSet<String>>,
-    /// Virtual addresses, if the service has `endpoint_mode: vip`.
+    /// See [`crate::Service::vips`].
     pub vips: BTreeMap<NetworkName, IpAddr>,
+    /// The [`crate::Service::cached_addresses`] that no slot has any longer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cached_addresses: Vec<(NetworkName, IpAddr)>,
     /// Published ports.
     pub ports: Vec<PublishedPort>,
     /// Ports that the next version will publish. They must be free before it takes over.

@@ -160,6 +160,7 @@ impl ServiceEndpoints {
     pub(crate) fn keep_published(&mut self, host_mode: &[PublishedPort]) {
         self.aliases.clear();
         self.vips.clear();
+        self.cached_addresses.clear();
         self.ports.retain(|port| !host_mode.contains(port));
     }
 

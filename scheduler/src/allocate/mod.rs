@@ -104,7 +104,8 @@ impl NewAllocations {
             }
             let has_vip = service.vips.contains_key(name) || self.vips.contains_key(name);
             // The packets of a LAN pass no load balancer, so names lead to the replicas there.
-            if service.spec.wants_virtual_address() && !has_vip && !network.spec.is_lan() {
+            let wants_vip = service.spec.wants_virtual_address() && !key.stack.is_system();
+            if wants_vip && !has_vip && !network.spec.is_lan() {
                 let vip = address::choose_virtual(round, network, addresses.get(name))?;
                 new.vips.insert(name.clone(), vip);
             }

@@ -111,7 +111,12 @@ impl NodeView<'_> {
     pub(super) fn balancer(&self) -> BalancerSpec {
         let mut balancer = BalancerSpec::default();
         for (key, service) in &self.assigned.services {
-            if service.vips.is_empty() && service.ports.is_empty() {
+            let cached = service
+                .cached_addresses
+                .iter()
+                .map(|(network, ip)| (network, ip));
+            let vips = Vec::from_iter(service.vips.iter().chain(cached));
+            if vips.is_empty() && service.ports.is_empty() {
                 continue;
             }
             let targets = self.targets(service);
@@ -121,7 +126,7 @@ impl NodeView<'_> {
                 true => nearest.clone(),
                 false => weighted.unwrap_or(targets),
             };
-            for (network, address) in &service.vips {
+            for (network, address) in vips {
                 if !self.networks.contains(network) || self.is_lan(network) {
                     continue;
                 }

@@ -1,6 +1,5 @@
 //! Warns about requests that are valid, but put data at risk or will not work as intended.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster::access::RightsView;
@@ -12,12 +11,8 @@ use crate::ops::lifecycle::warn_of_writers;
 use crate::ops::other_project;
 use crate::report::Report;
 
-/// The proxies that resolve their backends only at startup, unless they are configured otherwise.
-const CACHING_PROXIES: [&str; 3] = ["haproxy", "nginx", "openresty"];
-
 /// `before` is the stack before the request.
 pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
-    warn_of_cached_addresses(before, put, output);
     if put.note.origin != RevisionOrigin::Up {
         return;
     }
@@ -28,52 +23,6 @@ pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Re
             warn_of_writers(name, spec, sizes, output);
         }
     }
-}
-
-/// Warns about proxies that lose a service when a start-first update gives it another IP address.
-fn warn_of_cached_addresses(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
-    // `orc run` sends such a request for the dependencies of its container.
-    if put.partial && put.services.is_empty() {
-        return;
-    }
-    let deployed = before.into_iter().flat_map(|view| &view.services);
-    let deployed = deployed.filter(|(_, service)| !service.orphan && !service.removing);
-    let mut specs = BTreeMap::from_iter(deployed.map(|(name, service)| (name, &service.spec)));
-    specs.extend(&put.spec.services);
-    for (name, spec) in &put.spec.services {
-        if !put.selects(name) || !gets_new_address(spec) {
-            continue;
-        }
-        for (proxy, _) in specs
-            .iter()
-            .filter(|(_, spec)| keeps_address_of(spec, name))
-        {
-            output.warning(&format!(
-                "each start-first update gives `{name}` another IP address, and `{proxy}` may keep using the old one; \
-                 set `deploy.endpoint_mode: vip` on `{name}`, deploy it, and run `orc restart {proxy}` once"
-            ));
-        }
-    }
-}
-
-fn gets_new_address(spec: &ServiceSpec) -> bool {
-    let order = spec
-        .update_config()
-        .and_then(|config| config.order.as_deref());
-    let mut networks = spec.networks.values();
-    order == Some("start-first")
-        && !spec.wants_virtual_address()
-        && spec.compose.network_mode.is_none()
-        && networks.all(|network| network.ipv4.is_none() && network.ipv6.is_none())
-}
-
-/// Returns whether a service is a caching proxy that depends on another one, and does not restart with it.
-fn keeps_address_of(spec: &ServiceSpec, backend: &str) -> bool {
-    let image = spec.compose.image.as_deref().unwrap_or_default();
-    let name = image.rsplit('/').next().unwrap_or(image);
-    let dependency = spec.compose.depends_on.get(backend);
-    CACHING_PROXIES.iter().any(|proxy| name.contains(proxy))
-        && dependency.is_some_and(|dependency| !dependency.restart)
 }
 
 /// Warns if another project has deployed a stack with the same name.

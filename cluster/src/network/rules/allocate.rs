@@ -52,6 +52,26 @@ impl Step<'_> {
         let Some(service) = stack.and_then(|stack| stack.services.get_mut(&key.service)) else {
             return Ok(());
         };
+        // Without `endpoint_mode`, nobody has been told to restart the clients.
+        for network in vips
+            .keys()
+            .filter(|_| service.spec.endpoint_mode().is_none())
+        {
+            let slots = service
+                .slots
+                .values()
+                .filter_map(|slot| slot.addresses.get(network));
+            for address in slots.flat_map(Addresses::each) {
+                if service
+                    .cached_addresses
+                    .entry(network.clone())
+                    .or_default()
+                    .insert(address)
+                {
+                    lookup.add_addresses(network, [address]);
+                }
+            }
+        }
         for (slot, mut addresses) in addresses {
             let slot = service.slots.entry(slot).or_default();
             for (network, new) in &addresses {
@@ -168,6 +188,8 @@ impl State {
             let Some(service) = self.service(key) else {
                 continue;
             };
+            let cached = service.cached_addresses.get(network).into_iter().flatten();
+            taken.extend(cached.map(|ip| (*ip, (key.clone(), 0))));
             for (slot, value) in &service.slots {
                 if let Some(addresses) = value.addresses.get(network) {
                     taken.extend(addresses.each().map(|ip| (ip, (key.clone(), *slot))));

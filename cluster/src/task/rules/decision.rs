@@ -93,6 +93,9 @@ impl Step<'_> {
             service
                 .vips
                 .retain(|other, ip| other != name || network.is_usable_address(*ip));
+            if let Some(cached) = service.cached_addresses.get_mut(name) {
+                cached.retain(|ip| network.is_usable_address(*ip));
+            }
             self.state.lookup.add_service(&key, service);
             self.events.insert(crate::Event::Service(key));
         }

@@ -287,6 +287,7 @@ pub(crate) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         skipped: Default::default(),
         home: None,
         vips: Default::default(),
+        cached_addresses: Default::default(),
         host_ports: Default::default(),
         removing: false,
         stop_options: request.stop_options.clone(),
@@ -374,10 +375,12 @@ pub(crate) fn drop_stale_allocations(service: &mut Service, old: &ServiceSpec, s
                 .is_some_and(|port| old.compose.ports.get(entry) == Some(port))
         })
     });
-    let has_vips = spec.wants_virtual_address();
-    service
-        .vips
-        .retain(|network, _| has_vips && spec.networks.contains_key(network));
+    // Clients may have cached a virtual address, so only `endpoint_mode` takes it away.
+    let has_vips =
+        spec.wants_virtual_address() || old.endpoint_mode().or(spec.endpoint_mode()).is_none();
+    let stays = |network: &crate::NetworkName| has_vips && spec.networks.contains_key(network);
+    service.vips.retain(|network, _| stays(network));
+    service.cached_addresses.retain(|network, _| stays(network));
 }
 
 /// Requests another start of a container that is stopped, has exited or could not be created. It waits for its
