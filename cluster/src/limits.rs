@@ -66,6 +66,9 @@ pub const LOOP_RESTARTS: u32 = 3;
 pub const WATCH_MS: u64 = 60_000;
 /// Milliseconds for which a watched container may be unhealthy, or wait for its restart.
 pub(crate) const WATCH_DOWN_MS: u64 = 20_000;
+/// A route returns only errors after this many in a row, if they span [`ROUTE_ERRORS_MS`].
+pub(crate) const ROUTE_ERRORS: u64 = 5;
+pub(crate) const ROUTE_ERRORS_MS: u64 = 10_000;
 /// Milliseconds after its end for which a watch follows up on the faults that began during it, at most.
 pub const FOLLOW_UP_MS: u64 = 5 * 60_000;
 /// Milliseconds that the result of a health check needs to reach the leader.

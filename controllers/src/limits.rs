@@ -19,7 +19,7 @@ pub(crate) const READINGS_WAIT: Duration = Duration::from_millis(1_500);
 
 /// The pause between two checks of firewalls, clocks and proxies, for each hundred nodes.
 pub(crate) const CHECK_PAUSE_MS: u64 = 10_000;
-/// The pause before the check that confirms a changed result.
+/// The pause before the check that confirms a changed result, and between the checks of watched routes.
 pub(crate) const CONFIRM_PAUSE_MS: u64 = 2_000;
 
 /// The pause between two checks of whether a crash loop that may be over has really ended.

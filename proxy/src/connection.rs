@@ -243,7 +243,15 @@ impl Exchange {
         self.client.note_progress();
         if let Some(site) = &self.site {
             let latency = self.client.last_progress() - self.started;
-            site.state.counters.borrow_mut().record(status, latency);
+            let mut counters = site.state.counters.borrow_mut();
+            counters.record(status, latency);
+            if let Some(backend) = &self.backend {
+                let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+                counters.record_backend(status, now.as_millis() as u64);
+                if status >= 500 {
+                    site.state.failed_backend.replace(Some(backend.clone()));
+                }
+            }
         }
     }
 

@@ -39,6 +39,19 @@ pub struct Counters {
     pub latency_sum: Duration,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failures: Option<RecentFailures>,
+    /// When a backend last responded without a server error, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worked_at_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub errors: Option<ErrorStreak>,
+}
+
+/// The server errors of the backends since [`Counters::worked_at_ms`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorStreak {
+    pub count: u64,
+    pub first_at_ms: u64,
+    pub last_at_ms: u64,
 }
 
 /// The requests of the last minutes for which a backend gave no usable response, and the details of one of them.
@@ -57,10 +70,32 @@ impl Counters {
         self.latency_sum += latency;
     }
 
+    /// Records the result of a request that went to a backend. Redirects and refusals of the proxy say nothing about one.
+    pub(crate) fn record_backend(&mut self, status: u16, now_ms: u64) {
+        if status < 500 {
+            (self.worked_at_ms, self.errors) = (Some(now_ms), None);
+            return;
+        }
+        self.errors = Some(ErrorStreak {
+            count: self.errors.map_or(0, |errors| errors.count) + 1,
+            first_at_ms: self.errors.map_or(now_ms, |errors| errors.first_at_ms),
+            last_at_ms: now_ms,
+        });
+    }
+
     /// Adds the counters of another thread or proxy.
     pub fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.latency_sum += other.latency_sum;
+        self.worked_at_ms = self.worked_at_ms.max(other.worked_at_ms);
+        let streaks = self.errors.into_iter().chain(other.errors);
+        self.errors = streaks
+            .filter(|errors| Some(errors.first_at_ms) >= self.worked_at_ms)
+            .reduce(|one, other| ErrorStreak {
+                count: one.count + other.count,
+                first_at_ms: one.first_at_ms.min(other.first_at_ms),
+                last_at_ms: one.last_at_ms.max(other.last_at_ms),
+            });
         match (&mut self.failures, &other.failures) {
             (Some(own), Some(other)) => own.count += other.count,
             (own @ None, other) => own.clone_from(other),
@@ -76,6 +111,19 @@ impl Counters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_success_on_any_thread_ends_a_streak_of_errors() {
+        for (success_at, count) in [(1, Some(2)), (3, None), (5, None)] {
+            let (mut failing, mut working) = <(Counters, Counters)>::default();
+            failing.record_backend(500, 2);
+            failing.record_backend(502, 4);
+            working.record_backend(404, success_at);
+            failing.add(&working);
+            assert_eq!(failing.errors.map(|errors| errors.count), count);
+            assert_eq!(failing.worked_at_ms, Some(success_at));
+        }
+    }
 
     #[test]
     fn a_response_counts_in_one_class_and_one_bucket() {

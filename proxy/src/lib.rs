@@ -59,7 +59,7 @@ use std::path::PathBuf;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::signal::unix::{SignalKind, signal};
 
-pub use counters::{Counters, LATENCY_BOUNDS, RecentFailures};
+pub use counters::{Counters, ErrorStreak, LATENCY_BOUNDS, RecentFailures};
 pub use link::Link;
 pub use routing::Problem;
 pub use table::Table;

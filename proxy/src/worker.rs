@@ -73,6 +73,8 @@ pub(crate) struct RouteState {
     pub(crate) logins: Balancer,
     pub(crate) counters: RefCell<Counters>,
     pub(crate) failures: Series,
+    /// The backend of the last error in [`Counters::errors`].
+    pub(crate) failed_backend: RefCell<Option<Rc<Pool>>>,
     pub(crate) error_log: Throttle,
     /// The number of requests that wait for a backend.
     pub(crate) held: Cell<usize>,
@@ -156,6 +158,13 @@ impl Worker {
         let used = |site: &Rc<Site>| {
             let mut counters = site.state.counters.borrow().clone();
             counters.failures = site.state.failures.recent(Instant::now());
+            let backend = site.state.failed_backend.borrow();
+            if backend
+                .as_ref()
+                .is_some_and(|pool| pool.left_at.get().is_some())
+            {
+                counters.errors = None;
+            }
             (counters.requests > 0).then(|| (site.rule.id.clone(), counters))
         };
         self.view.borrow().sites.iter().filter_map(used).collect()

@@ -231,3 +231,58 @@ fn a_client_that_has_resolved_a_name_once_survives_start_first_updates() {
     assert_eq!(cached.len(), 4);
     machine.leaves_nothing();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_commit_that_breaks_a_working_route_is_rolled_back() {
+    let machine = Machine::new("release-route");
+    machine
+        .run("route set --http-port 8080 --https-port 8443")
+        .ok();
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    let file = |release, port: u16, store: &str| {
+        let rest = format!(
+            "x-routes: ['shop.localhost:{port}']
+    x-probe: {{http: 80/healthz}}
+    healthcheck: {{start_period: 1m, start_interval: 50ms}}
+  store: {{image: orc/demo, command: demo store 80}}"
+        );
+        shop(release, &rest).replace("{RELEASE", &format!("{{STORE: 'http://{store}', RELEASE"))
+    };
+    let status = || {
+        let curl = "curl -s -m 3 -o /dev/null -w '%{http_code}' shop.localhost:8080/kv/key";
+        machine.shell(curl).stdout
+    };
+    server.push(&file(1, 80, "store"), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    for (broken, reason) in [
+        (file(2, 81, "store"), "does not listen on port 81"),
+        (file(3, 80, "store:81"), "all requests fail"),
+    ] {
+        eventually("the route works", || status() == "404");
+        server.push(&broken, "Break the route");
+        machine.run("git sync");
+        eventually("it is rolled back", || {
+            status();
+            let listed = row(&machine, "shop");
+            listed["State"] == "rolled back" && listed["Detail"].to_string().contains(reason)
+        });
+    }
+    eventually("the route works", || status() == "404");
+
+    // Without a release to blame, the errors are a problem until a request succeeds.
+    machine.run("git rm infra").ok();
+    machine.run("-p shop stop store").ok();
+    let is_reported = || {
+        status();
+        machine.run("status").stdout.contains("all requests fail")
+    };
+    eventually("the route is a problem", is_reported);
+    machine.run("-p shop start store").ok();
+    eventually("the problem ends", || !is_reported());
+    machine.run("-p shop down -v").ok();
+    machine.run("engine stop").ok();
+    machine.shows_nothing_left();
+}

@@ -15,7 +15,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cluster::routes::{Orders, ProxyStatus, Traffic};
+use cluster::routes::{Errors, Orders, ProxyStatus, Responses, Traffic};
 use cluster::{TaskId, Version};
 use host_ops::abilities::Abilities;
 use proxy::{Counters, Link, Problem};
@@ -158,7 +158,7 @@ impl Proxies {
         let mut known = self.known_counters();
         let mut last = known.remove(&Some(task));
         for counters in last.iter_mut().flat_map(BTreeMap::values_mut) {
-            counters.failures = None;
+            (counters.failures, counters.errors) = (None, None);
         }
         add_all(known.entry(None).or_default(), last.iter());
     }
@@ -208,6 +208,9 @@ impl Proxies {
             let (requests, errors) = (own.requests, own.statuses[4]);
             (id.clone(), Traffic { requests, errors })
         });
+        let responses = counters
+            .iter()
+            .map(|(id, counters)| (id.clone(), responses(counters)));
         let built = self.built.borrow().clone().unwrap_or_default();
         let links = links.borrow();
         let problems = links
@@ -222,6 +225,7 @@ impl Proxies {
         ProxyStatus {
             version: oldest(&links),
             traffic: traffic.collect(),
+            responses: responses.collect(),
             problems: failures
                 .chain(problems)
                 .chain(built.problems.clone())
@@ -234,6 +238,17 @@ impl Proxies {
             lowest_port: self.abilities.lowest_port,
             ..ProxyStatus::default()
         }
+    }
+}
+
+fn responses(counters: &Counters) -> Responses {
+    Responses {
+        worked_at: counters.worked_at_ms.map(cluster::Timestamp),
+        errors: counters.errors.map(|errors| Errors {
+            count: errors.count,
+            first_at: cluster::Timestamp(errors.first_at_ms),
+            last_at: cluster::Timestamp(errors.last_at_ms),
+        }),
     }
 }
 

@@ -291,6 +291,7 @@ impl View for routes::Overview {
 impl View for ProxyStatus {
     fn narrow(&mut self, caller: &Caller, visible: &Visible) {
         self.traffic.retain(|id, _| visible.routes.contains(id));
+        self.responses.retain(|id, _| visible.routes.contains(id));
         self.problems.retain(|id, _| visible.routes.contains(id));
         self.expiries
             .retain(|host, _| visible.routes.contains(host));

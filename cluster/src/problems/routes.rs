@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Problem, Subject, Survey};
 use crate::limits::CERTIFICATE_URGENT_MS;
-use crate::routes::{Overview, ProxyStatus, RouteView, wildcard_of};
+use crate::routes::{Errors, Overview, ProxyStatus, Responses, RouteView, wildcard_of};
 use crate::{NodeId, ServiceKey, Timestamp, age};
 
 type Proxies = BTreeMap<NodeId, ProxyStatus>;
@@ -40,6 +40,12 @@ fn forwarding_faults(id: &str, route: &RouteView, proxies: &Proxies) -> Vec<Stri
     }
     faults.sort();
     faults.dedup();
+    let errors = Responses::of(id, proxies.values()).errors;
+    if let Some(errors) = errors.filter(Errors::are_lasting)
+        && faults.is_empty()
+    {
+        faults.push(errors.to_string());
+    }
     if let Some(login) = &route.missing_login {
         faults.push(format!("its login service `{login}` has no ready replica"));
     }

@@ -9,6 +9,7 @@ pub(crate) mod phase;
 pub(crate) mod policy;
 pub(crate) mod progress;
 mod release;
+mod requests;
 mod rules;
 mod setup;
 #[cfg(test)]
@@ -94,6 +95,8 @@ pub enum Supervision {
     Retry(BTreeSet<String>),
     /// Keeps a watch that has ended open for a moment, so that agents can report what happened during it.
     AwaitReports,
+    /// Records how a route of a watched revision fails, or that none does.
+    RouteFault(Option<String>),
 }
 
 /// A rollout fails in two steps. Between them the engine reads the output of the failed container, which a rollback

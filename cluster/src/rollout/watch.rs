@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::health::{Cause, Condition, Judge, Replica, Verdict};
-use crate::limits::{CRASH_LOOP_RECOVERY_MS, FOLLOW_UP_MS, REPORT_MS, WATCH_MS};
+use crate::limits::{CRASH_LOOP_RECOVERY_MS, FOLLOW_UP_MS, REPORT_MS, WATCH_DOWN_MS, WATCH_MS};
 use crate::{
-    History, Revision, RolloutPolicy, RunState, ServiceKey, StackName, State, Task, TaskId,
-    Timestamp,
+    History, Revision, RolloutPolicy, RunState, StackName, State, Task, TaskId, Timestamp,
 };
 
 /// What is needed to judge the revisions of a stack, beside their results.
@@ -38,6 +37,9 @@ pub(crate) struct Watch {
     /// See [`crate::Supervision::AwaitReports`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reports_due_at: Option<Timestamp>,
+    /// Since when a route that worked before the revision has been failing, and how.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) route_fault: Option<(Timestamp, String)>,
 }
 
 impl Watch {
@@ -57,13 +59,8 @@ pub enum WatchProgress {
     },
     /// The revision works.
     Passed,
-    /// A service crash-loops or stays down.
-    Failed {
-        /// The service.
-        service: ServiceKey,
-        /// What happened to it.
-        reason: String,
-    },
+    /// A service crash-loops or stays down, or a route fails, in this way.
+    Failed(String),
 }
 
 impl History {
@@ -114,7 +111,7 @@ impl Replica<'_> {
 }
 
 impl State {
-    fn watch_of(&self, stack: &StackName) -> Option<&Watch> {
+    pub(crate) fn watch_of(&self, stack: &StackName) -> Option<&Watch> {
         self.histories.get(stack)?.assessment.watch.as_ref()
     }
 
@@ -150,11 +147,16 @@ impl State {
             };
             let verdict = replica.verdict(Judge::Watch, now);
             if verdict == Verdict::Fail && replica.faults().next().is_some() {
-                let service = task.service.clone();
-                let reason = replica.named_fault();
-                return Some(WatchProgress::Failed { service, reason });
+                return Some(WatchProgress::Failed(replica.named_fault()));
             }
             times.extend(verdict.look_again().into_iter().chain([until]));
+        }
+        if let Some((since, fault)) = &watch.route_fault {
+            let limit = since.end_after(WATCH_DOWN_MS, now);
+            if limit <= now {
+                return Some(WatchProgress::Failed(fault.clone()));
+            }
+            times.push(limit);
         }
         let look_again = times.into_iter().filter(|time| now < *time).min();
         Some(
@@ -176,6 +178,9 @@ impl State {
     /// Returns why a revision should count as failed although its watch is cut short.
     pub(crate) fn suspicion(&self, stack: &StackName, now: Timestamp) -> Option<String> {
         let watch = self.watch_of(stack)?;
+        if let Some((_, fault)) = &watch.route_fault {
+            return Some(fault.clone());
+        }
         self.watched_tasks(stack, now).find_map(|task| {
             if let Some(judge) = self.earlier_judge {
                 return (judge.suspicion)(watch, task);

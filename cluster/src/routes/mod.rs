@@ -9,6 +9,7 @@
 mod coverage;
 mod orders;
 mod proxy;
+mod responses;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 pub use self::coverage::wildcard_of;
 pub use self::orders::{Orders, Served, Target};
 pub use self::proxy::{HEALTH_PORT, HTTP_PORT, HTTPS_PORT, SOCKET};
+pub use self::responses::{Errors, Responses};
 pub use self::view::{Overview, ProxyStatus, RouteView, TargetView, Traffic};
 use crate::{ServiceSpec, Timestamp, Version};
 

@@ -61,6 +61,8 @@ pub struct ProxyStatus {
     pub version: Version,
     /// The requests of each route that has had any.
     pub traffic: BTreeMap<String, Traffic>,
+    /// The latest results of these requests.
+    pub responses: BTreeMap<String, super::Responses>,
     /// The reasons why the proxy cannot use a route or the certificate of a host.
     pub problems: BTreeMap<String, String>,
     /// The routed ports on which a ready replica does not listen, with the reason, by `STACK/SERVICE:PORT`.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::problems::{Kind, Observations, Problem, Survey};
+use cluster::problems::{Observations, Problem, Survey};
 use cluster::view::Waits;
-use cluster::{Presence, State, Timestamp, Version};
+use cluster::{ChangeKind, Presence, State, Timestamp};
 
 use crate::limits::{CHECK_PAUSE_MS, CONFIRM_PAUSE_MS};
 use crate::{Agenda, Controller, Input, notify};
@@ -67,14 +67,23 @@ pub(super) struct ProblemController {
 /// The circumstances in which a check of the nodes and proxies began.
 struct Check {
     uptime_ms: u64,
-    state_version: Version,
+    /// Whether the revisions have been judged by its result. Older reports would be about other routes.
+    is_judged: bool,
     known_node_problems: usize,
+}
+
+pub(super) enum Work {
+    /// Asks the nodes and proxies. The result arrives in `observed`.
+    Check,
+    /// Does the same, but accepts recent answers of the nodes.
+    CheckProxies,
+    /// Records what their answers say about the routes of watched revisions.
+    Record(Vec<ChangeKind>),
 }
 
 impl Controller for ProblemController {
     type Key = ();
-    /// The only work is a check, whose result arrives in `observed`.
-    type Work = ();
+    type Work = Work;
     type Answer = ();
 
     const PAUSE_MS: u64 = 500;
@@ -88,14 +97,24 @@ impl Controller for ProblemController {
         if !agenda.running().is_empty() {
             return agenda.keep(|()| true);
         }
+        if let Some(check) = self.last_check.as_mut().filter(|check| !check.is_judged) {
+            check.is_judged = true;
+            let changes = input.state.judge_routes(&self.observed.proxies, input.now);
+            if !changes.is_empty() {
+                return agenda.run((), Work::Record(changes));
+            }
+        }
         match self.next_check(input.state) {
             Some(due) if due <= input.uptime_ms => {
                 self.last_check = Some(Check {
                     uptime_ms: input.uptime_ms,
-                    state_version: input.state.index,
+                    is_judged: false,
                     known_node_problems: self.observed.node_checks.len(),
                 });
-                agenda.run((), ());
+                match input.state.watches_routes() {
+                    true => agenda.run((), Work::CheckProxies),
+                    false => agenda.run((), Work::Check),
+                }
             }
             later => agenda.wake_by_uptime(later),
         }
@@ -105,24 +124,20 @@ impl Controller for ProblemController {
 }
 
 impl ProblemController {
-    /// Returns the uptime at which the next check is due. Requests run their own, so these only serve notifications.
+    /// Returns the uptime at which the next check is due. Requests run their own, so these only serve notifications and
+    /// the watch of a revision.
     fn next_check(&self, state: &State) -> Option<u64> {
-        let last = self.last_check.as_ref();
-        let has_open_problem = !self.observed.node_checks.is_empty()
-            || self
-                .list
-                .problems
-                .iter()
-                .any(|problem| problem.kind == Kind::RouteBroken);
-        // Firewalls and clocks change without an event. A single machine has neither to compare, and stays idle.
-        let may_have_changed = state.nodes.len() > 1
-            || !state.ready_proxies().is_empty()
-                && last.is_none_or(|last| last.state_version != state.index);
-        let is_needed =
-            (has_open_problem || may_have_changed) && !notify::receivers(state).is_empty();
-        is_needed.then(|| match last {
+        let watches_routes = state.watches_routes();
+        // Firewalls, clocks and responses change without an event. A single machine without routes stays idle.
+        let may_change = state.nodes.len() > 1 || !state.ready_proxies().is_empty();
+        let notifies = (may_change || !self.observed.node_checks.is_empty())
+            && !notify::receivers(state).is_empty();
+        (watches_routes || notifies).then(|| match &self.last_check {
             None => 0,
-            Some(last) if last.known_node_problems != self.observed.node_checks.len() => {
+            Some(last)
+                if watches_routes
+                    || last.known_node_problems != self.observed.node_checks.len() =>
+            {
                 last.uptime_ms + CONFIRM_PAUSE_MS
             }
             Some(last) => last.uptime_ms + check_pause_ms(state),

@@ -15,8 +15,8 @@ use manager::Group;
 use tokio::sync::watch;
 use tonic::Status;
 
-use self::core::ProblemController;
 pub(crate) use self::core::ProblemList;
+use self::core::{ProblemController, Work};
 use crate::Context;
 use crate::drive::{Executor, Trigger, drive, trigger};
 
@@ -173,8 +173,17 @@ impl Problems {
 }
 
 impl Executor<ProblemController> for Problems {
-    async fn perform(&self, (): ()) -> Result<(), Status> {
-        self.check(false).await
+    async fn perform(&self, work: Work) -> Result<(), Status> {
+        match work {
+            Work::Check => self.check(false).await,
+            Work::CheckProxies => self.check(true).await,
+            Work::Record(changes) => {
+                for change in changes {
+                    self.context.state.submit(change).await?;
+                }
+                Ok(())
+            }
+        }
     }
 
     fn triggers(&self) -> Vec<Trigger> {

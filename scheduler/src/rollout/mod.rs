@@ -156,7 +156,7 @@ fn judge_watch<'a>(
     let progress = state.watch_progress(stack, round.now)?;
     let victims = Victims::of(round, stack, until);
     let step = match (progress, victims.pause) {
-        (WatchProgress::Failed { reason, .. }, _) => {
+        (WatchProgress::Failed(reason), _) => {
             return Some(Transition::Fail(RolloutStep::Fail(reason)));
         }
         _ if !victims.retries.is_empty() => Supervision::Retry(victims.retries),

@@ -37,6 +37,7 @@ impl Step<'_> {
             policy: state.guard_of(name).map(|guard| guard.policy),
             restarts: Default::default(),
             reports_due_at: None,
+            route_fault: None,
         })
     }
 
@@ -100,6 +101,12 @@ impl Step<'_> {
                 if let Some(watch) = self.watch_mut(name) {
                     // The start stays, because the faults of other services still count.
                     watch.period_ms = watch.period_ms.max(at.ms_since(watch.since) + WATCH_MS);
+                }
+            }
+            Supervision::RouteFault(fault) if is_watched => {
+                let at = self.at;
+                if let Some(watch) = self.watch_mut(name) {
+                    watch.route_fault = fault.map(|fault| (at, fault));
                 }
             }
             Supervision::AwaitReports if is_watched => {
