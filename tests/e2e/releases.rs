@@ -286,3 +286,38 @@ fn a_commit_that_breaks_a_working_route_is_rolled_back() {
     machine.run("engine stop").ok();
     machine.shows_nothing_left();
 }
+
+#[test]
+fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
+    let machine = Machine::new("release-withdrawn");
+    let deploy = |number| {
+        let rest = format!(
+            "depends_on: {{db: {{condition: service_healthy}}}}
+  db:
+    image: orc/demo
+    command: demo sleep
+    volumes: ['./ready:/ready:ro']
+    healthcheck: {{test: [CMD, demo, cat, /ready/{number}], interval: 200ms, retries: 2}}"
+        );
+        machine.compose(&shop(number, &rest)).run("up -d --wait")
+    };
+    machine.file("ready/1", "");
+    deploy(1).ok();
+    let container = machine.run("ps -q web").ok().to_owned();
+    deploy(2)
+        .exits(1)
+        .says("`web` will keep the previous version");
+    machine.file("ready/2", "");
+    eventually("the stack is ready", || {
+        let history = machine.run("history");
+        history
+            .ok()
+            .lines()
+            .nth(1)
+            .is_some_and(|newest| newest.contains("succeeded"))
+    });
+    assert_eq!(machine.run("ps -q web").ok(), container);
+    deploy(2).ok();
+    assert_eq!(release(&machine), "2");
+    machine.leaves_nothing();
+}

@@ -299,7 +299,9 @@ services:
         machine.run("history").ok().contains("succeeded")
     });
     compose(&machine, "exec web demo write /file kept").ok();
-    deploy(3).exits(1).says("`web` will still be updated");
+    deploy(3)
+        .exits(1)
+        .says("`web` will keep the previous version");
     compose(&machine, "stop").ok();
     compose(&machine, "start").exits(1).says("`migrate`");
     let curl = "curl -fsS --unix-socket $ORC_DATA_DIR/run/docker.sock -X POST";
@@ -313,7 +315,7 @@ services:
 
     // Here the update removes the old container, because nobody has started it again.
     compose(&machine, "stop").ok();
-    deploy(4).exits(1).never_says("will still be updated");
+    deploy(4).exits(1).never_says("previous version");
     compose(&machine, "start").exits(1);
     machine.leaves_nothing();
 }

@@ -2,7 +2,7 @@
 //! after it has exited.
 
 use cluster::view::ServiceView;
-use cluster::{ApplyStack, RunAction, StopOptions};
+use cluster::{ApplyStack, RevisionOrigin, RunAction, StopOptions};
 
 use super::{Up, newer_images, selected_services};
 use crate::failure::Outcome;
@@ -59,6 +59,61 @@ impl Up {
         let waiting =
             services.filter(|(name, found)| condition.names.contains(*name) && waits(found));
         waiting.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Gives services whose update has not begun the specs that their containers run. Returns whether it did, which it
+    /// leaves to the engine if that supervises the rollout.
+    pub async fn withdraw_updates(&mut self, services: &[String]) -> Outcome<bool> {
+        let Some(view) = self.watch.view() else {
+            return Ok(false);
+        };
+        let history = self.client.history(&view.name.0).await?.unwrap_or_default();
+        let Some(newest) = history.newest().filter(|_| history.guard().is_none()) else {
+            return Ok(false);
+        };
+        let mut mixed = newest.clone();
+        for name in services {
+            let tasks = view
+                .services
+                .get(name)
+                .into_iter()
+                .flat_map(|own| own.tasks.values());
+            let running = tasks.map(|view| &view.task).find(|task| task.is_serving());
+            let earlier = history.revisions.iter().rev().skip(1).find_map(|revision| {
+                let (service, task) = revision.services.get(name).zip(running)?;
+                let image = service.image.as_ref().zip(task.spec.image_id.as_ref());
+                let has_image = image.is_none_or(|(old, running)| old == running);
+                (has_image && history.specs.get(&service.spec)?.hash == task.spec.hash)
+                    .then_some((revision, service))
+            });
+            let Some((revision, service)) = earlier else {
+                return Ok(false);
+            };
+            mixed.services.insert(name.clone(), service.clone());
+            mixed.networks =
+                Iterator::chain(revision.networks.clone().into_iter(), mixed.networks).collect();
+            mixed.volumes =
+                Iterator::chain(revision.volumes.clone().into_iter(), mixed.volumes).collect();
+        }
+        let message = format!("withdraws the waiting updates of r{}", newest.number);
+        let note = self.client.site().note(RevisionOrigin::Up, Some(&message));
+        let mut put = history.restore(&view.name, &mixed, note);
+        for name in services {
+            // A plain `--force-recreate` changes neither the spec nor the image.
+            if mixed.services.get(name) == newest.services.get(name) {
+                return Ok(false);
+            }
+            put.scale.extend(
+                self.before
+                    .iter()
+                    .filter_map(|old| Some((name.clone(), old.services.get(name)?.size()))),
+            );
+        }
+        (put.services, put.partial, put.remove_orphans) = (services.to_vec(), true, false);
+        put.not_started = services.iter().cloned().collect();
+        let reply = self.client.apply(&put, false).await?;
+        self.watch.wait_for_version(reply.version).await?;
+        Ok(true)
     }
 
     /// Keeps services from starting until the next `up` or `start`.

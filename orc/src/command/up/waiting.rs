@@ -6,7 +6,7 @@ use client::ops::wait::WaitCondition;
 
 use crate::output::Output;
 
-/// Returns the result of `up`. After a failure, it stops the waiting services, or says that they can still start.
+/// Returns the result of `up`. After a failure, it holds the waiting services back, or says that they can still start.
 pub(super) async fn finish(
     result: Outcome,
     up: &mut Up,
@@ -14,13 +14,7 @@ pub(super) async fn finish(
     output: &Output,
 ) -> Outcome {
     let Err(failure) = result else { return Ok(()) };
-    let updates = up.waiting_updates(condition);
-    if !updates.is_empty() {
-        output.warning(&format!(
-            "`{}` will still be updated if the dependencies become ready; `orc rollback` prevents that",
-            updates.join("`, `")
-        ));
-    }
+    withdraw_updates(up, condition, output).await;
     let services = up.waiting_services(condition);
     let stack = up.watch.view().map(|view| view.name.0.clone());
     let Some(stack) = stack.filter(|_| !services.is_empty()) else {
@@ -45,4 +39,28 @@ pub(super) async fn finish(
         }
         Failure::Exit(_) => failure,
     })
+}
+
+async fn withdraw_updates(up: &mut Up, condition: &WaitCondition, output: &Output) {
+    let updates = up.waiting_updates(condition);
+    if updates.is_empty() {
+        return;
+    }
+    let is_withdrawn = match condition.is_stalled(up.watch.view()) {
+        true => Ok(false),
+        false => up.withdraw_updates(&updates).await,
+    };
+    let names = updates.join("`, `");
+    if is_withdrawn
+        .inspect_err(|problem| output.failure(problem))
+        .unwrap_or(false)
+    {
+        output.note(&format!(
+            "`{names}` will keep the previous version until the next `up`"
+        ));
+    } else {
+        output.warning(&format!(
+            "`{names}` will still be updated if the dependencies become ready; `orc rollback` prevents that"
+        ));
+    }
 }
