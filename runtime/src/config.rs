@@ -308,6 +308,10 @@ pub struct Ulimit {
 /// [`crate::Runtime::run_pre_start`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PreStartCommand {
+    /// Identifies the start that the command prepares.
+    pub start: u64,
+    /// Its position among the commands of that start.
+    pub step: usize,
     /// The image's id.
     pub image: String,
     pub args: Vec<String>,

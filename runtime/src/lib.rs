@@ -62,6 +62,7 @@ pub use init::init_main;
 pub use lease::{LEASE_ENDED, Lease, Leased, uptime_ms};
 pub use log::copy::LogCopy;
 pub use log::search::LogSearch;
+pub use runtime::pre_start::PRE_START_SUFFIX;
 pub use runtime::{
     CONFINED_GROUP, Ceilings, ContainerFiles, Frozen, GroupMemory, Moving, OomKill, OomLimit,
     PREVIEW_GROUP, Runtime, network_bytes,

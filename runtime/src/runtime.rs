@@ -23,7 +23,7 @@ mod moved;
 mod new_limits;
 mod oci_runtime;
 mod oom;
-mod pre_start;
+pub(crate) mod pre_start;
 mod ready;
 mod stopped;
 mod validate;
@@ -245,9 +245,7 @@ impl Runtime {
     /// Removes the container and its pre-start container, and kills them if necessary. A missing container is not an
     /// error.
     pub async fn remove(&self, id: &str) -> Result<()> {
-        if self.inner.find_entry(&pre_start::id_of(id)).is_ok() {
-            self.stop_pre_start(id).await?;
-        }
+        self.stop_pre_start(id).await?;
         self.remove_one(id).await
     }
 

@@ -25,7 +25,7 @@ pub struct JoinedRuns {
 }
 
 /// How a container exited. Its shim writes this once. If the shim was killed, the engine does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
     /// The code that a shell would report: 128 plus the signal's number for a signal, 127 for a missing command.
     pub code: i32,

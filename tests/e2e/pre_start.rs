@@ -113,7 +113,7 @@ services:
 }
 
 #[test]
-fn a_long_step_can_be_stopped_and_restarts_with_the_engine() {
+fn a_long_step_can_be_stopped_and_outlives_the_engine() {
     let machine = Machine::new("pre-start-long");
     machine.compose(
         "
@@ -144,10 +144,34 @@ services:
     let first = step();
     machine.orc(&["engine", "stop"]).ok();
     up.wait().expect("it has exited");
-    machine.orc(&["ps"]).ok();
-    eventually("the next engine runs it again", || {
-        step().len() == 1 && step() != first
+    machine.orc(&["up", "-d", "other"]).ok();
+    assert_eq!(step(), first);
+    machine.orc(&["engine", "stop"]).ok();
+    machine.orc(&["stop", "-t", "1", "web"]).ok();
+    eventually("the next engine kills it on request", || step().is_empty());
+
+    machine.compose(
+        "services:
+  web:
+    image: orc/demo
+    command: demo sleep
+    pre_start: [{command: [demo, echo, one]}, {command: [demo, sleep, '999']}, {command: [demo, echo, three]}]",
+    );
+    let mut up = machine
+        .orc_command(&["up", "-d"])
+        .spawn()
+        .expect("nsenter is installed");
+    let step = || machine.pids_of("demo sleep 999");
+    eventually("the second step runs", || step().len() == 1);
+    machine.kill_engine();
+    up.wait().expect("it has exited");
+    // The step ends successfully while no engine runs.
+    machine.kill(step()[0], "TERM");
+    eventually("the container starts", || {
+        machine.run("exec -T web demo id").code == 0
     });
+    let log = machine.run("logs --no-log-prefix web");
+    assert_eq!(Vec::from_iter(log.ok().lines()), ["one", "three"]);
     machine.leaves_nothing();
 }
 

@@ -75,7 +75,10 @@ impl Backend for Native {
 
     async fn start(&self, id: &str) -> Result<Started> {
         self.forwarders.begin(id).await;
-        self.runtime.start(id).await
+        let started = self.runtime.start(id).await?;
+        // The removal of this container tries again.
+        let _ = self.runtime.stop_pre_start(id).await;
+        Ok(started)
     }
 
     fn wait_exit(&self, id: &str) -> Result<ExitFuture> {

@@ -102,6 +102,12 @@ impl AgentCore {
     fn found(&mut self, inventory: Inventory, now: Timestamp) {
         let mut records = inventory.records;
         for found in inventory.containers {
+            let owner = found.config.id.strip_suffix(runtime::PRE_START_SUFFIX);
+            if let Some(id) = owner.and_then(|id| id.parse::<TaskId>().ok()) {
+                let local = self.tasks.entry(id).or_insert_with(|| LocalTask::new(id));
+                local.hooks.has_found_step = true;
+                self.touched.tasks.insert(id);
+            }
             // Containers with another kind of id do not belong to an agent.
             let Ok(id) = found.config.id.parse::<TaskId>() else {
                 continue;

@@ -36,6 +36,9 @@ impl LocalTask {
                 return Some((Step::StopPreStart, Action::StopPreStart(self.id)));
             }
         }
+        if matches!(goal, Goal::Stopped(_)) && std::mem::take(&mut self.hooks.has_found_step) {
+            return Some((Step::StopPreStart, Action::StopPreStart(self.id)));
+        }
         if std::mem::take(&mut self.has_new_endpoints)
             && let NetnsState::Attached(path) | NetnsState::Served(path) = &self.netns
         {

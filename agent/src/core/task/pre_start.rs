@@ -52,7 +52,8 @@ impl LocalTask {
                     takes_newest: step.image.is_some() && task.spec.brought_by().is_none(),
                 });
             };
-            let command = translate::pre_start(&task, step, image, config);
+            let command =
+                translate::pre_start(&task, (self.hooks.pre_start.done, step), image, config);
             let command = self.or_permanent_failure(command)?;
             return Step::PreStart.with(Action::RunPreStart(self.id, Box::new(command)));
         }

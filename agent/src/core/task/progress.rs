@@ -75,6 +75,8 @@ pub(crate) struct Starts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hooks {
     pub(crate) pre_start: PreStart,
+    /// Whether an earlier engine has left the container of a `pre_start` step.
+    pub(crate) has_found_step: bool,
     /// The number of `post_start` hooks that were run.
     pub(crate) post_start_done: usize,
     pub(crate) post_start_failure: Option<String>,

@@ -180,7 +180,7 @@ pub(super) fn hook(hook: &Hook, timeout_ms: Option<u64>) -> ExecConfig {
 /// Fails if neither the step nor its image has a command.
 pub(super) fn pre_start(
     task: &Task,
-    step: &Hook,
+    (position, step): (usize, &Hook),
     id: &str,
     image: &ImageConfig,
 ) -> Result<PreStartCommand, String> {
@@ -198,6 +198,8 @@ pub(super) fn pre_start(
             .or_else(|| image.clone())
     };
     Ok(PreStartCommand {
+        start: task.generation,
+        step: position,
         image: id.to_owned(),
         args,
         env: env(image, &own),
