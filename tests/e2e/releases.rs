@@ -321,3 +321,38 @@ fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
     assert_eq!(release(&machine), "2");
     machine.leaves_nothing();
 }
+
+/// Builds an image whose file `/code` has a text.
+fn build(machine: &Machine, image: &str, code: &str) {
+    machine
+        .file("Dockerfile", "FROM orc/demo\nCOPY code /")
+        .file("code", code);
+    machine.file(
+        "build.yaml",
+        &format!("name: tools\nservices: {{image: {{build: ., image: {image}}}}}"),
+    );
+    machine.run("-f build.yaml build").ok();
+}
+
+#[test]
+fn run_uses_no_rejected_image_after_an_edit() {
+    let machine = Machine::new("release-run");
+    let file = |release| shop(release, "").replace("orc/demo", "localhost/app");
+    for code in ["good", "bad"] {
+        build(&machine, "localhost/app", code);
+        machine.compose(&file(1)).run("up -d --wait").ok();
+    }
+    machine.run("rollback").ok();
+    let run = |command: &str| {
+        machine
+            .run(&format!("run --rm -T web demo {command}"))
+            .ok()
+            .trim()
+            .to_owned()
+    };
+    machine.compose(&file(2));
+    assert_eq!([run("cat /code"), run("env RELEASE")], ["good", "2"]);
+    build(&machine, "localhost/app", "fixed");
+    assert_eq!(run("cat /code"), "fixed");
+    machine.leaves_nothing();
+}

@@ -54,8 +54,8 @@ pub async fn restored_stack(
     }
 }
 
-/// Keeps a container from running an image that a rollback has replaced in another service. A tool in a profile often
-/// shares the image of the application, but is not deployed.
+/// Keeps a container from running an image that a rollback has replaced, although its settings are new. A tool in a profile
+/// often shares the image of the application, but is not deployed.
 pub async fn avoid_rejected_image(
     client: &mut Client,
     stack: &StackName,
@@ -63,31 +63,35 @@ pub async fn avoid_rejected_image(
     output: &dyn Report,
 ) -> Outcome {
     let history = client.history(&stack.0).await?.unwrap_or_default();
-    // For a service that was rolled back itself, `restored_stack` has decided.
-    let (Some(id), None) = (spec.image_id.as_ref(), restored_by(&history, service)) else {
+    let Some(id) = spec.image_id.as_ref() else {
         return Ok(());
     };
-    let mut deployed = (history.newest().into_iter()).flat_map(|newest| history.services(newest));
-    let found = deployed.find_map(|(name, other, restored)| {
-        let restored = restored.filter(|restored| *restored != id)?;
-        let rollback = restored_by(&history, name)?;
-        let mut recent = since_deployment(&history, rollback);
-        recent
-            .any(|revision| {
-                let old = revision.services.get(name);
-                old.is_some_and(|old| old.image.as_ref() == Some(id))
-            })
-            .then_some((name, other, restored, rollback))
-    });
+    let deployed = (history.newest().into_iter()).flat_map(|newest| history.services(newest));
+    let (own, others): (Vec<_>, Vec<_>) = deployed.partition(|(name, ..)| *name == service);
+    let found = own
+        .into_iter()
+        .chain(others)
+        .find_map(|(name, other, restored)| {
+            let restored = restored.filter(|restored| *restored != id)?;
+            let rollback = restored_by(&history, name)?;
+            let mut recent = since_deployment(&history, rollback);
+            recent
+                .any(|revision| {
+                    let old = revision.services.get(name);
+                    old.is_some_and(|old| old.image.as_ref() == Some(id))
+                })
+                .then_some((name, other, restored, rollback))
+        });
     let Some((name, other, restored, rollback)) = found else {
         return Ok(());
     };
     let (own, other) = (&spec.compose, &other.compose);
-    if (&own.image, &own.platform) == (&other.image, &other.platform) {
+    if name == service || (&own.image, &own.platform) == (&other.image, &other.platform) {
         output.note(&format!(
             "`{service}` uses the image of `{name}` that r{rollback} rolled back to; add `--build` to use the Compose file"
         ));
         spec.image_id = Some(restored.to_owned());
+        (spec.compose.image, spec.compose.platform) = (other.image.clone(), other.platform.clone());
     } else {
         output.warning(&format!(
             "`{service}` uses the image that the rollback in r{rollback} replaced in `{name}`"
