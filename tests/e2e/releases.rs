@@ -356,3 +356,29 @@ fn run_uses_no_rejected_image_after_an_edit() {
     assert_eq!(run("cat /code"), "fixed");
     machine.leaves_nothing();
 }
+
+#[test]
+fn only_a_deployment_resolves_the_images_of_mounts_and_hooks() {
+    let machine = Machine::new("release-images");
+    let rest = "volumes: [{type: image, source: localhost/assets, target: /assets}]
+    pre_start: [{image: localhost/assets, command: [demo, cat, /code], per_replica: true}]";
+    machine.compose(&shop(1, rest));
+    let check = |replica: u32, code: &str| {
+        let mounted = machine.run(&format!(
+            "exec -T --index {replica} web demo cat /assets/code"
+        ));
+        assert_eq!(mounted.ok(), code);
+        let printed = machine.run(&format!("logs --no-log-prefix --index {replica} web"));
+        assert_eq!(printed.ok().lines().next(), Some(code));
+    };
+    for code in ["one", "two"] {
+        build(&machine, "localhost/assets", code);
+        machine.run("up -d --wait").ok();
+        check(1, code);
+    }
+    machine.run("rollback").ok();
+    check(1, "one");
+    machine.run("scale web=2").ok();
+    check(2, "one");
+    machine.leaves_nothing();
+}

@@ -154,3 +154,21 @@ fn only_the_upgrade_uses_the_legacy_module() {
             .into()
     );
 }
+
+#[test]
+fn one_function_chooses_the_image_of_a_task() {
+    let choice = regex::Regex::new(r"\.other_images|\.image_id\b|[(:=] ?Action::PullImage \{$")
+        .expect("a pattern");
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| !source.is_test()) {
+        if source.path.starts_with("agent/src/core/") {
+            let lines = source.code().filter(|(_, code)| choice.is_match(code));
+            found.extend(lines.map(|_| source.path.clone()));
+        }
+    }
+    found.sort();
+    found.dedup();
+    // `image_of` chooses, and `pull` turns that into an action. `outcome` only explains a failure.
+    let allowed = ["task/outcome.rs", "task/prepare.rs", "translate/mod.rs"];
+    assert_eq!(found, allowed.map(|path| format!("agent/src/core/{path}")));
+}

@@ -107,6 +107,7 @@ impl Shared {
             let (spec, container) = (&view.task.spec, view.task.container());
             let used = spec
                 .main_images()
+                .chain(spec.needed_other_images())
                 .chain(container.map(|own| own.image.as_str()));
             used.filter_map(|image| images.id_of(image))
                 .for_each(|id| _ = entries.remove(&id));

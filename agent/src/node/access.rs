@@ -53,23 +53,9 @@ impl NodeService {
 }
 
 fn uses(task: &Task, image: &str) -> bool {
-    let compose = &task.spec.compose;
-    let steps = compose.pre_start.iter().map(|step| &step.image);
-    let mounts = compose
-        .volumes
-        .iter()
-        .filter(|mount| mount.kind == cluster::compose_spec::MountKind::Image);
-    let names = steps
-        .chain(mounts.map(|mount| &mount.source))
-        .chain([&compose.image]);
     let ids = task
         .spec
-        .image_id
-        .iter()
-        .flat_map(cluster::PinnedImage::ids);
-    names
-        .flatten()
-        .map(String::as_str)
-        .chain(ids)
-        .any(|name| name == image)
+        .pinned_images()
+        .flat_map(|(_, pinned)| pinned.ids());
+    task.spec.images().chain(ids).any(|name| name == image)
 }

@@ -62,18 +62,12 @@ impl NodeService {
             .flat_map(|pid| overlay_net::listening_ports(pid).1);
         let config = self.runtime.config(&request.task).await.ok().flatten();
         let mut mounts = config.map(|config| config.mounts).unwrap_or_default();
-        let images = mounts.iter().filter_map(|mount| match &mount.source {
-            MountSource::Image { image, .. } => Some((mount.target.clone(), image.clone())),
-            _ => None,
-        });
-        let mounted_images = images.collect();
         mounts.retain(|mount| {
             matches!(mount.source, MountSource::Volume { .. })
                 || spec.host_mounts().any(|(target, _)| target == mount.target)
         });
         let replaced_mounts = replaced_targets(pid, mounts).await.unwrap_or_default();
         Ok(Response::new(InspectReply {
-            mounted_images,
             replaced_mounts,
             status_json: api::convert::to_json(&status),
             loopback_ports: ports.map(u32::from).collect(),

@@ -229,7 +229,7 @@ pub struct TaskRequest {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectReply {
     /// cluster::TaskStatus
     #[prost(bytes = "vec", tag = "1")]
@@ -237,12 +237,6 @@ pub struct InspectReply {
     /// the TCP ports on which the container listens only for itself
     #[prost(uint32, repeated, tag = "2")]
     pub loopback_ports: ::prost::alloc::vec::Vec<u32>,
-    /// the id of each mounted image, by its path in the container
-    #[prost(map = "string, string", tag = "3")]
-    pub mounted_images: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
     /// the targets of bind mounts that are no longer what their host paths name
     #[prost(string, repeated, tag = "4")]
     pub replaced_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

@@ -74,7 +74,7 @@ impl State {
         let recorded = services.filter_map(|service| service.image.as_ref());
         let pinned = self
             .known_specs(stack)
-            .filter_map(|spec| spec.image_id.as_ref());
+            .flat_map(|spec| spec.pinned_images().map(|(_, image)| image));
         let tasks = self
             .tasks
             .values()

@@ -203,15 +203,15 @@ impl State {
             let digests = digests.filter(|digest| !known_digests.contains(digest));
             unverified.digests.extend(digests.map(str::to_owned));
             let mut images = Vec::from_iter(service.images());
-            let main_image = service.compose.image.clone().unwrap_or_default();
-            let ids = service.image_id.iter().flat_map(crate::PinnedImage::ids);
-            for id in ids.filter(|id| !known_ids.contains(id)) {
-                if !id.contains('@') {
-                    unverified
-                        .image_ids
-                        .insert((id.to_owned(), main_image.clone()));
-                } else if repository(id) != repository(&main_image) {
-                    images.push(id);
+            for (name, pinned) in service.pinned_images() {
+                for id in pinned.ids().filter(|id| !known_ids.contains(id)) {
+                    if !id.contains('@') {
+                        unverified
+                            .image_ids
+                            .insert((id.to_owned(), name.to_owned()));
+                    } else if repository(id) != repository(name) {
+                        images.push(id);
+                    }
                 }
             }
             images

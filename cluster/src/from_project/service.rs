@@ -78,6 +78,7 @@ pub(super) fn service_spec(
         one_off: None,
         external: None,
         image_id: None,
+        other_images: BTreeMap::new(),
         relative_paths,
         marks,
         compose: service,

@@ -197,10 +197,16 @@ impl History {
     ) -> ApplyStack {
         let mut services = BTreeMap::new();
         // The hash of a service does not depend on its image's id, so other containers must be requested.
-        let mut other_images = BTreeSet::new();
+        let (mut other_images, mut remounted) = (BTreeSet::new(), BTreeSet::new());
         let running = self.newest().filter(|_| self.removed_at.is_none());
         for (name, spec, image) in self.services(revision) {
             let now = running.and_then(|running| running.services.get(name));
+            let running_spec = now.and_then(|now| self.specs.get(&now.spec));
+            if running_spec
+                .is_some_and(|now| now.hash == spec.hash && now.other_images != spec.other_images)
+            {
+                remounted.insert(name.clone());
+            }
             let now = now.and_then(|now| Some((self.specs.get(&now.spec)?, now.image.as_ref()?)));
             if now.is_some_and(|(now, id)| {
                 now.hash == spec.hash && image.is_some_and(|image| image != id)
@@ -220,8 +226,9 @@ impl History {
             volumes: revision.volumes.clone(),
         };
         ApplyStack {
-            force_recreate: other_images.clone(),
-            newer_images: other_images,
+            force_recreate: &other_images | &remounted,
+            // This spares the containers that have the right main image.
+            newer_images: &other_images - &remounted,
             remove_orphans: true,
             config_files: self.config_files.clone(),
             note,

@@ -64,6 +64,9 @@ pub struct ServiceSpec {
     /// The exact image to use, whatever `compose.image` refers to now. It does not affect `hash`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_id: Option<crate::PinnedImage>,
+    /// The same for the images that its hooks and mounts name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub other_images: BTreeMap<String, crate::PinnedImage>,
     /// Whether the service mounts paths that the file gives relative to its own directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relative_paths: bool,

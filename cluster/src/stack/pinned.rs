@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use compose_spec::MountKind;
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterVersion, ServiceKey, ServiceSpec, State};
@@ -78,6 +79,38 @@ impl PinnedImage {
 }
 
 impl ServiceSpec {
+    /// Returns the images of a service's containers by name: its own, and those of its hooks and mounts.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        self.compose
+            .image
+            .as_deref()
+            .into_iter()
+            .chain(self.other_names())
+    }
+
+    /// Returns the names of the images of its hooks and mounts.
+    pub fn other_names(&self) -> impl Iterator<Item = &str> {
+        let steps = self.compose.pre_start.iter().flat_map(|step| &step.image);
+        let mounts = self.compose.volumes.iter();
+        let mounts = mounts.filter(|mount| mount.kind == MountKind::Image);
+        steps
+            .chain(mounts.flat_map(|mount| &mount.source))
+            .map(String::as_str)
+    }
+
+    /// Returns the names that a deployment has resolved, each with its exact image.
+    pub fn pinned_images(&self) -> impl Iterator<Item = (&str, &PinnedImage)> {
+        let own = self
+            .image_id
+            .iter()
+            .map(|id| (self.compose.image.as_deref().unwrap_or_default(), id));
+        own.chain(
+            self.other_images
+                .iter()
+                .map(|(name, id)| (name.as_str(), id)),
+        )
+    }
+
     /// Returns the pinned images, or else the name of the image.
     pub fn main_images(&self) -> impl Iterator<Item = &str> {
         let name = match self.image_id {
@@ -85,6 +118,17 @@ impl ServiceSpec {
             None => self.compose.image.as_deref(),
         };
         self.image_id.iter().flat_map(PinnedImage::ids).chain(name)
+    }
+
+    /// Returns the pinned images of its hooks and mounts, and the names of those without one.
+    pub fn needed_other_images(&self) -> impl Iterator<Item = &str> {
+        let names = self
+            .other_names()
+            .filter(|name| !self.other_images.contains_key(*name));
+        self.other_images
+            .values()
+            .flat_map(PinnedImage::ids)
+            .chain(names)
     }
 }
 
@@ -147,6 +191,14 @@ impl State {
                 let mut containers = self.tasks_of(&key).filter_map(|task| task.container());
                 if containers.any(|container| !loaded.contains_key(&container.image)) {
                     unpinned.insert(key.clone());
+                }
+            }
+        }
+        // A backup has only the main images, so the others are pulled or built again by name.
+        for stack in self.stacks.values_mut() {
+            for service in stack.services.values_mut() {
+                if !service.spec.other_images.is_empty() {
+                    Arc::make_mut(&mut service.spec).other_images.clear();
                 }
             }
         }

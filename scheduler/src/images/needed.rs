@@ -34,12 +34,22 @@ impl Wanted<'_> {
         self.image.starts_with("sha256:")
     }
 
+    /// Returns the name under which a hook or mount has pinned the image, if one has.
+    fn other_name(&self) -> Option<&str> {
+        let mut others = self.spec.other_images.iter();
+        let found = others.find(|(_, pinned)| pinned.ids().any(|id| id == self.image));
+        found.map(|(name, _)| name.as_str())
+    }
+
     /// Returns why the image stays; `None` if it may go.
     pub(super) fn need(&self, state: &State) -> Option<Need> {
         match self.reason {
             Use::Retired => None,
             Use::Idle => Some(Need::Idle),
-            _ if is_built_in(self.spec) && (self.is_id() || is_built_in_image(self.image)) => {
+            _ if is_built_in(self.spec)
+                && self.other_name().is_none()
+                && (self.is_id() || is_built_in_image(self.image)) =>
+            {
                 Some(Need::Local)
             }
             // No other node may get an image, or its name, from a worker's own stack.
@@ -55,7 +65,10 @@ impl Wanted<'_> {
     pub(super) fn source(&self, state: &State) -> Option<String> {
         let compose = &self.spec.compose;
         let may_pull = compose.pull_policy.as_deref() != Some("never");
-        let name = compose.image.as_deref().filter(|_| may_pull)?;
+        let name = self
+            .other_name()
+            .or(compose.image.as_deref())
+            .filter(|_| may_pull)?;
         if !self.is_id() {
             let is_built = self.image == name && compose.build.is_some();
             return (!is_built).then(|| self.image.to_owned());
@@ -71,9 +84,15 @@ impl Wanted<'_> {
         let name = match digest.filter(|_| !name.contains('@')) {
             Some(digest) => format!("{name}@{digest}"),
             // The name of a built image may belong to a stranger in the registry.
-            None => compose.build.is_none().then(|| name.to_owned())?,
+            None => {
+                (compose.build.is_none() && self.other_name().is_none()).then(|| name.to_owned())?
+            }
         };
-        Some(units::variant(&name, compose.platform.as_deref()))
+        let platform = compose
+            .platform
+            .as_deref()
+            .filter(|_| self.other_name().is_none());
+        Some(units::variant(&name, platform))
     }
 }
 
@@ -113,10 +132,10 @@ pub(super) fn all(state: &State) -> Vec<Wanted<'_>> {
                 (false, _) => continue,
             };
             for (service, spec, image) in history.services(revision) {
-                let image = image.filter(|image| seen.insert((service, *image, reason as u8)));
+                let images = image.into_iter().chain(spec.other_images.values());
+                let images = images.filter(|image| seen.insert((service, *image, reason as u8)));
                 all.extend(
-                    image
-                        .into_iter()
+                    images
                         .flat_map(cluster::PinnedImage::ids)
                         .map(|image| Wanted {
                             key: ServiceKey::new(stack, service),
@@ -142,8 +161,7 @@ fn kept_revisions(history: &History) -> BTreeSet<u64> {
 
 /// Returns the images that a task of a service asks for.
 fn images_of(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let compose = &spec.compose;
-    let others = spec.images().skip(compose.image.iter().len());
-    let others = others.filter(|image| !is_built_in_image(image));
-    spec.main_images().chain(others)
+    let others = spec.needed_other_images();
+    spec.main_images()
+        .chain(others.filter(|image| !is_built_in_image(image)))
 }

@@ -31,26 +31,19 @@ impl LocalTask {
                 continue;
             }
             let Some((image, config)) = &self.hooks.pre_start.image else {
-                let (own, policy) = self.or_permanent_failure(translate::image_of(&task))?;
+                let mut pull = self.pull(&task, step.image.as_deref(), context)?;
                 // The container's image has passed the check of its signature, so that a restart needs no manager.
-                let is_signed = context.signed(task.spec.compose.image.as_deref()).is_some();
-                let checked = self.origin.as_ref().filter(|_| is_signed);
-                let own = checked.map_or(own, |origin| origin.image.clone());
-                let (reference, signed_as) = (
-                    step.image.clone().unwrap_or(own),
-                    context.signed(step.image.as_deref()),
-                );
-                // The id of the service's image forbids a pull, but says nothing about the image of a step.
-                let policy = match step.image {
-                    Some(_) => self.or_permanent_failure(translate::pull_policy(&task))?,
-                    None => policy,
-                };
-                return Step::PreStartImage.with(Action::PullImage {
-                    reference,
-                    policy,
-                    signed_as,
-                    takes_newest: step.image.is_some() && task.spec.brought_by().is_none(),
-                });
+                if let (None, Some(origin)) = (&step.image, &self.origin)
+                    && let Action::PullImage {
+                        reference,
+                        signed_as,
+                        ..
+                    } = &mut pull
+                    && signed_as.take().is_some()
+                {
+                    reference.clone_from(&origin.image);
+                }
+                return Step::PreStartImage.with(pull);
             };
             let command =
                 translate::pre_start(&task, (self.hooks.pre_start.done, step), image, config);

@@ -110,14 +110,7 @@ impl LocalTask {
     /// Prepares the image, the contents of files, and the volumes.
     fn prepare_inputs(&mut self, task: &Task, context: &TaskContext<'_>) -> Todo {
         let Some((image, config)) = self.preparation.image.clone() else {
-            let (reference, policy) = self.or_permanent_failure(translate::image_of(task))?;
-            let signed_as = context.signed(task.spec.compose.image.as_deref());
-            return Step::Pull.with(Action::PullImage {
-                reference,
-                policy,
-                signed_as,
-                takes_newest: false,
-            });
+            return Step::Pull.with(self.pull(task, None, context)?);
         };
         if self.origin.is_none() {
             let origin = translate::origin(task, &image, &config);
@@ -130,18 +123,29 @@ impl LocalTask {
         if let Some(reference) =
             mounted.find(|reference| !self.preparation.mounted_images.contains_key(*reference))
         {
-            let policy = self.or_permanent_failure(translate::pull_policy(task))?;
-            let (signed_as, reference) = (context.signed(Some(reference)), reference.to_owned());
-            return Step::PullMounted(reference.clone()).with(Action::PullImage {
-                reference,
-                policy,
-                signed_as,
-                takes_newest: task.spec.brought_by().is_none(),
-            });
+            let pull = self.pull(task, Some(reference), context)?;
+            return Step::PullMounted(reference.to_owned()).with(pull);
         }
         self.fetch(task)?;
         self.confirm_volumes(task, context)?;
         self.prepare_volumes(task, context)
+    }
+
+    /// Returns the action that provides the task's own image, or the one that a hook or mount names.
+    pub(super) fn pull(
+        &mut self,
+        task: &Task,
+        other: Option<&str>,
+        context: &TaskContext<'_>,
+    ) -> Result<Action, Pending> {
+        let (reference, policy) = self.or_permanent_failure(translate::image_of(task, other))?;
+        Ok(Action::PullImage {
+            // Without an id, this node may have an older image of that name.
+            takes_newest: other == Some(&reference) && task.spec.brought_by().is_none(),
+            signed_as: context.signed(other.or(task.spec.compose.image.as_deref())),
+            reference,
+            policy,
+        })
     }
 
     fn fetch(&mut self, task: &Task) -> Todo {

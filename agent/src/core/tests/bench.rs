@@ -480,6 +480,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
         one_off: None,
         external: None,
         image_id: None,
+        other_images: BTreeMap::new(),
         marks: Default::default(),
         relative_paths: false,
         bundles: Vec::new(),

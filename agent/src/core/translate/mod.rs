@@ -55,27 +55,35 @@ pub(super) struct Parts<'a> {
     pub gateway: Option<IpAddr>,
 }
 
-/// Returns the image of a task and its pull policy.
+/// Returns what a task runs under the name of a hook's or mount's image, or else as its own image: a reference, with the
+/// policy for pulling it. No other function chooses the image of a task.
 ///
 /// # Errors
 ///
-/// Fails if the service has no image or an invalid pull policy.
-pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), String> {
-    let compose = &task.spec.compose;
-    let variant = |name: &str| units::variant(name, compose.platform.as_deref());
-    if let Some(pinned) = &task.spec.image_id {
+/// Fails if the service has no image, or an invalid `pull_policy`.
+pub(super) fn image_of(
+    task: &Task,
+    other: Option<&str>,
+) -> Result<(String, images::PullPolicy), String> {
+    let spec = &task.spec;
+    let (name, pinned, platform) = match other {
+        Some(name) => (Some(name), spec.other_images.get(name), None),
+        None => (
+            spec.compose.image.as_deref(),
+            spec.image_id.as_ref(),
+            spec.compose.platform.as_deref(),
+        ),
+    };
+    if let Some(pinned) = pinned {
         let id = pinned.for_architecture(images::ARCHITECTURE);
         // A registry knows its own digests, but not the ids of images.
         return Ok(match pinned.is_digest() {
-            true => (variant(id), images::PullPolicy::Missing),
+            true => (units::variant(id, platform), images::PullPolicy::Missing),
             false => (id.to_owned(), images::PullPolicy::Never),
         });
     }
-    let reference = compose
-        .image
-        .clone()
-        .ok_or_else(|| format!("service `{}` has no image", task.service.service))?;
-    Ok((variant(&reference), pull_policy(task)?))
+    let name = name.ok_or_else(|| format!("service `{}` has no image", task.service.service))?;
+    Ok((units::variant(name, platform), pull_policy(task)?))
 }
 
 /// Returns the pull policy of a task's images.
@@ -83,7 +91,7 @@ pub(super) fn image_of(task: &Task) -> Result<(String, images::PullPolicy), Stri
 /// # Errors
 ///
 /// Fails if `pull_policy` is invalid.
-pub(super) fn pull_policy(task: &Task) -> Result<images::PullPolicy, String> {
+fn pull_policy(task: &Task) -> Result<images::PullPolicy, String> {
     let policy = match task.spec.compose.effective_pull_policy()? {
         PullPolicy::Always => images::PullPolicy::Always,
         PullPolicy::Never => images::PullPolicy::Never,

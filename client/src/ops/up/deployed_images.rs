@@ -1,5 +1,6 @@
 //! Lets commands other than `up` use the images that earlier deployments have chosen.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::node::ImageResolveRequest;
@@ -20,7 +21,12 @@ impl Client {
         let view = self.stack(&put.spec.name.0).await?;
         for (name, spec) in &mut put.spec.services {
             if let Some(id) = self.deployed_image(view.as_ref(), name, spec).await? {
-                Arc::make_mut(spec).image_id = Some(id);
+                let old = view.iter().filter_map(|view| view.services.get(name));
+                let mut others =
+                    BTreeMap::from_iter(old.flat_map(|old| old.spec.other_images.clone()));
+                others.retain(|name, _| spec.other_names().any(|own| own == name));
+                let spec = Arc::make_mut(spec);
+                (spec.image_id, spec.other_images) = (Some(id), others);
             }
         }
         Ok(())

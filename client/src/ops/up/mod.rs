@@ -15,6 +15,7 @@ mod left_data;
 mod newer_images;
 mod one_off;
 mod orphans;
+mod other_images;
 mod pin;
 mod request;
 mod routes;
@@ -178,6 +179,15 @@ impl Up {
         let (client, before) = (&mut self.client, self.before.as_ref());
         let is_alone = !client.site.is_node();
         let unpinned = services_without_image(put);
+        // A forced service does not count among `newer_images`, which spares containers that have the right main image.
+        other_images::pin(
+            client,
+            before,
+            (put, &unpinned),
+            (tags, &self.built),
+            output,
+        )
+        .await?;
         if !is_alone {
             pin::pin(client, before, put, (tags, &self.built), output).await?;
         } else if tags == MovedTags::Ignore {
@@ -188,12 +198,7 @@ impl Up {
         if !put.no_recreate {
             let mut moved = match tags {
                 MovedTags::Ignore => pin::with_replaced_image(before, put),
-                _ => {
-                    // These must not count as `newer_images`, which spares containers that have the right main image.
-                    let remounted = newer_images::with_outdated_mounts(client, before, put).await;
-                    put.force_recreate.extend(&remounted & &unpinned);
-                    newer_images::outdated_services(client, before, put).await?
-                }
+                _ => newer_images::outdated_services(client, before, put).await?,
             };
             moved.retain(|name| unpinned.contains(name));
             put.newer_images = moved.difference(&put.force_recreate).cloned().collect();

@@ -1,15 +1,12 @@
 //! Finds services whose image tag has moved since their containers were created.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use cluster::view::StackView;
 use cluster::{ApplyStack, PinnedImage, ServiceSpec};
-use compose_spec::MountKind;
 
 use crate::Client;
 use crate::failure::Outcome;
-use crate::requests::image_names::Managers;
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
 /// compose, `up` recreates them, so that `orc pull` and `orc up` install a new version.
@@ -88,71 +85,6 @@ pub(super) fn waits_for_other_image(
             && task.spec.image_id.is_some()
             && task.spec.image_id != spec.image_id
     })
-}
-
-/// Returns the services with a container that mounts an image whose name has moved.
-pub(super) async fn with_outdated_mounts(
-    client: &Client,
-    before: Option<&StackView>,
-    put: &ApplyStack,
-) -> BTreeSet<String> {
-    let mut outdated = BTreeSet::new();
-    let Some(before) = before else {
-        return outdated;
-    };
-    for (name, service) in &before.services {
-        let Some(spec) = put.spec.services.get(name).filter(|_| put.selects(name)) else {
-            continue;
-        };
-        for view in service.tasks.values() {
-            let stays =
-                view.task.spec.hash == spec.hash && view.task.is_wanted() && !view.is_node_down;
-            if stays && has_outdated_mount(client, &view.task).await == Some(true) {
-                outdated.insert(name.clone());
-                break;
-            }
-        }
-    }
-    outdated
-}
-
-/// Returns `None` if the task mounts no image, or its node cannot tell.
-async fn has_outdated_mount(client: &Client, task: &cluster::Task) -> Option<bool> {
-    let mounts = task.spec.compose.volumes.iter();
-    let mounts = Vec::from_iter(mounts.filter(|mount| mount.kind == MountKind::Image));
-    mounts.first()?;
-    let mut node = client.on(task.node);
-    let request = node.request(api::node::TaskRequest {
-        task: task.id.to_string(),
-    });
-    let mounted = node
-        .node
-        .inspect(request)
-        .await
-        .ok()?
-        .into_inner()
-        .mounted_images;
-    let managers = Managers::of(&mut client.clone()).await.ok()?;
-    for mount in mounts {
-        let used = mounted
-            .iter()
-            .find(|(target, _)| Path::new(target) == Path::new(&mount.target));
-        let name = mount.source.as_deref()?;
-        // A new container takes the image that got the name last, on a manager or on its own node.
-        let newest = managers.newest(name).await.ok()?.map(|(_, image)| image);
-        let own = node.images(Some(name.to_owned())).await.ok()?.pop();
-        let named = newest
-            .into_iter()
-            .chain(own)
-            .max_by_key(|image| image.named_at_ms);
-        if used
-            .zip(named)
-            .is_some_and(|((_, id), image)| *id != image.id)
-        {
-            return Some(true);
-        }
-    }
-    Some(false)
 }
 
 /// Returns the name of a service's image, for its platform.

@@ -26,11 +26,8 @@ pub(super) async fn pin(
     (tags, built): (MovedTags, &BuiltImages),
     output: &dyn Report,
 ) -> Outcome {
-    let nodes = client.cluster().await?.nodes;
-    let processors: BTreeSet<_> = nodes
-        .iter()
-        .map(|view| &view.node.description.architecture)
-        .collect();
+    let architectures = architectures(client).await?;
+    let processors = BTreeSet::from_iter(&architectures);
     let is_mixed = processors.len() > 1;
     let specs = open_choices(client, before, put, tags, is_mixed).await?;
     if specs.is_empty() {
@@ -98,6 +95,19 @@ pub(super) async fn pin(
         Arc::make_mut(spec).image_id = id;
     }
     Ok(())
+}
+
+/// Returns the architecture of each node of a cluster.
+async fn architectures(client: &mut Client) -> Outcome<Vec<String>> {
+    if !client.site.is_node() {
+        return Ok(Vec::new());
+    }
+    let nodes = client.cluster().await?.nodes;
+    Ok(Vec::from_iter(
+        nodes
+            .iter()
+            .map(|view| view.node.description.architecture.clone()),
+    ))
 }
 
 /// Returns the services that need an image, each with its name for their platform. The others keep theirs.

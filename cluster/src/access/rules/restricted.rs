@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use compose_spec::MountKind;
-
 use crate::access::Guest;
 use crate::apply::{conflict, conflict_with_hint};
 use crate::source::permit::Kind;
 use crate::{
-    ApplyStack, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, StackName,
-    StackSpec, State, attributes, has_source_tag,
+    ApplyStack, NetworkSpec, Permit, Refusal, RevisionOrigin, ServiceKey, StackName, StackSpec,
+    State, attributes, has_source_tag,
 };
 
 impl State {
@@ -169,17 +167,5 @@ impl State {
             message,
             "choose another `name`, or add `external: true` to share it",
         ))
-    }
-}
-
-impl ServiceSpec {
-    /// Returns the names of all images that the containers of a service need.
-    pub fn images(&self) -> impl Iterator<Item = &str> {
-        let compose = &self.compose;
-        let steps = compose.pre_start.iter().flat_map(|step| &step.image);
-        let mounts = compose.volumes.iter();
-        let mounts = mounts.filter(|mount| mount.kind == MountKind::Image);
-        let others = steps.chain(mounts.flat_map(|mount| &mount.source));
-        compose.image.iter().chain(others).map(String::as_str)
     }
 }
