@@ -358,6 +358,21 @@ fn run_uses_no_rejected_image_after_an_edit() {
 }
 
 #[test]
+fn a_revision_knows_the_base_images_of_its_builds() {
+    let machine = Machine::new("release-bases");
+    machine.file("app/Dockerfile", "FROM localhost/base\nENV APP=1");
+    machine.compose(&shop(1, "").replace("image: orc/demo", "build: app"));
+    for code in ["vulnerable", "patched", "patched"] {
+        build(&machine, "localhost/base", code);
+        machine.run("build").ok();
+        machine.run("up -d --wait").ok();
+    }
+    machine.run("history").never_says("r3");
+    machine.run("diff r1 r2").says("localhost/base ");
+    machine.leaves_nothing();
+}
+
+#[test]
 fn only_a_deployment_resolves_the_images_of_mounts_and_hooks() {
     let machine = Machine::new("release-images");
     let rest = "volumes: [{type: image, source: localhost/assets, target: /assets}]

@@ -106,6 +106,8 @@ struct Build {
     context_ignores: BTreeMap<String, IgnoreFile>,
     /// The paths and patterns that steps read from the context.
     read: Mutex<BTreeSet<String>>,
+    /// The ids of the images that stages build on or copy from, by their names.
+    bases: Mutex<BTreeMap<String, String>>,
     /// The processor that is being built for, and its stages.
     target: Mutex<String>,
     stages: Mutex<BTreeMap<usize, Arc<StageResult>>>,
@@ -209,6 +211,7 @@ impl Builder {
                 .map(|(name, text)| (name.clone(), IgnoreFile::parse(text)))
                 .collect(),
             read: Mutex::default(),
+            bases: Mutex::default(),
             log: Mutex::new(BuildLog::create(&self.directory, names)),
             request,
             credentials,

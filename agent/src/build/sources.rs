@@ -1,24 +1,29 @@
-//! Remembers which files of its context the last build of an image has read.
+//! Remembers which files of its context and which other images the last build of an image has read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::log::record_path;
 use super::{Build, Builder, locked};
 
-/// The files that the last build of an image read.
-#[derive(Serialize, Deserialize)]
-struct Record {
+/// What the last build of an image has read.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Sources {
     image: String,
-    patterns: BTreeSet<String>,
+    /// The paths and patterns of files.
+    pub(crate) patterns: BTreeSet<String>,
+    /// The ids of images by their names.
+    #[serde(default)]
+    pub(crate) bases: BTreeMap<String, String>,
 }
 
 impl Build {
     pub(super) fn remember_sources(&self, image: &str) {
-        let record = Record {
+        let record = Sources {
             image: image.to_owned(),
             patterns: locked(&self.read).clone(),
+            bases: locked(&self.bases).clone(),
         };
         let text = serde_json::to_vec(&record).unwrap_or_default();
         for name in self.request.names.iter().filter(|_| !image.is_empty()) {
@@ -31,10 +36,10 @@ impl Build {
 }
 
 impl Builder {
-    /// Returns the paths and patterns of those files, unless the name now belongs to an image from elsewhere.
-    pub(crate) fn sources(&self, name: &str) -> Option<BTreeSet<String>> {
+    /// Returns what a build has read, unless the name now belongs to an image from elsewhere.
+    pub(crate) fn sources(&self, name: &str) -> Option<Sources> {
         let text = std::fs::read(record_path(&self.directory, "sources", name)).ok()?;
-        let record: Record = serde_json::from_slice(&text).ok()?;
-        (self.images.get(name).ok()??.id == record.image).then_some(record.patterns)
+        let record: Sources = serde_json::from_slice(&text).ok()?;
+        (self.images.get(name).ok()??.id == record.image).then_some(record)
     }
 }

@@ -248,8 +248,10 @@ impl Node for NodeService {
         request: Request<BuildSourcesRequest>,
     ) -> Answer<BuildSourcesReply> {
         let sources = tokio::task::block_in_place(|| self.builder.sources(&request.get_ref().name));
+        let sources = sources.unwrap_or_default();
         let reply = BuildSourcesReply {
-            sources: sources.into_iter().flatten().collect(),
+            sources: sources.patterns.into_iter().collect(),
+            bases: sources.bases.into_iter().collect(),
         };
         Ok(Response::new(reply))
     }

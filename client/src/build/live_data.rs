@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::node::BuildSourcesRequest;
 use compose_spec::{Loaded, MountKind, Service};
 use dockerfile::{IgnoreFile, Pattern};
 
@@ -49,13 +48,8 @@ pub async fn warn_of_live_data(
         if data.is_empty() {
             continue;
         }
-        let request = BuildSourcesRequest {
-            name: (service.image.clone()).unwrap_or_else(|| project.image_name(name)),
-        };
-        let reply = client.node.build_sources(client.request(request)).await;
-        let sources = reply
-            .map(|reply| reply.into_inner().sources)
-            .unwrap_or_default();
+        let image = (service.image.clone()).unwrap_or_else(|| project.image_name(name));
+        let sources = client.build_sources(image).await.sources;
         let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
         let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default());
         for (path, owner) in data

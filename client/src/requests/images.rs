@@ -1,9 +1,9 @@
 //! Requests about builds, registries and the space that images use.
 
 use api::node::{
-    BuildCacheReply, BuildCacheRequest, BuildLogRequest, Image, ImageBytes, ImageFromDockerRequest,
-    ImageListRequest, ImageProgress, ImagePruneReply, ImagePruneRequest, ImagePushRequest,
-    ImageTagRequest, LoginReply, LoginRequest,
+    BuildCacheReply, BuildCacheRequest, BuildLogRequest, BuildSourcesReply, BuildSourcesRequest,
+    Image, ImageBytes, ImageFromDockerRequest, ImageListRequest, ImageProgress, ImagePruneReply,
+    ImagePruneRequest, ImagePushRequest, ImageTagRequest, LoginReply, LoginRequest,
 };
 use tonic::Streaming;
 
@@ -38,6 +38,15 @@ impl Client {
         };
         let reply = self.node.image_list(self.request(request)).await;
         Ok(reply.or_refused("cannot read the image")?.images.pop())
+    }
+
+    /// Returns what the last build of an image on this node has read, or nothing if that is unknown.
+    pub(crate) async fn build_sources(&mut self, name: String) -> BuildSourcesReply {
+        let reply = self
+            .node
+            .build_sources(self.request(BuildSourcesRequest { name }))
+            .await;
+        reply.map(tonic::Response::into_inner).unwrap_or_default()
     }
 
     /// Gives an image a further name. Another image with that name loses it.

@@ -24,6 +24,7 @@ impl ServiceSpec {
         // Commands compare these to tell what is up to date.
         (spec.hash, spec.image_id) = (self.hash_of_file().to_owned(), self.image_id.clone());
         spec.other_images.clone_from(&self.other_images);
+        spec.base_images.clone_from(&self.base_images);
         spec.compose
             .annotations
             .insert(CONCEALED.to_owned(), String::new());

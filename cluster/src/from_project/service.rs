@@ -79,6 +79,7 @@ pub(super) fn service_spec(
         external: None,
         image_id: None,
         other_images: BTreeMap::new(),
+        base_images: BTreeMap::new(),
         relative_paths,
         marks,
         compose: service,

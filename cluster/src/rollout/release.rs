@@ -8,7 +8,8 @@ const BACKUP: &str = "x-backup";
 
 impl ServiceSpec {
     /// Returns the spec as its file describes it, with the keys of external secrets and configs in place of their digests.
-    pub(crate) fn unresolved(&self) -> Self {
+    #[must_use]
+    pub fn unresolved(&self) -> Self {
         let mut spec = self.clone();
         if let Some(external) = spec.external.take() {
             spec.hash = external.hash;
@@ -40,6 +41,7 @@ impl ServiceSpec {
     pub(super) fn release(&self) -> Self {
         let mut spec = self.unresolved().with_backup_rule(None);
         (spec.image_id, spec.compose.pull_policy) = (None, None);
+        spec.base_images.clear();
         spec
     }
 }

@@ -133,7 +133,9 @@ impl ServiceSpec {
     /// because each update changes the addresses of the replicas.
     #[must_use]
     pub fn wants_virtual_address(&self) -> bool {
-        let order = self.update_config().and_then(|own| own.order.as_deref());
+        let order = self
+            .update_config()
+            .and_then(|config| config.order.as_deref());
         match self.endpoint_mode() {
             Some(mode) => mode == "vip",
             None => order == Some("start-first") && self.one_off.is_none(),

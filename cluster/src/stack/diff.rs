@@ -85,9 +85,14 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
             text,
         }));
     }
-    for (name, after) in &new.other_images {
-        let before = old.other_images.get(name).filter(|before| *before != after);
-        found.extend(before.map(|before| image_difference(name, before, after)));
+    for (old, new) in [
+        (&old.other_images, &new.other_images),
+        (&old.base_images, &new.base_images),
+    ] {
+        for (name, after) in new {
+            let before = old.get(name).filter(|before| *before != after);
+            found.extend(before.map(|before| image_difference(name, before, after)));
+        }
     }
     found.extend(changed_files(old, new));
     if found.is_empty() && old.hash_of_file() != new.hash_of_file() {

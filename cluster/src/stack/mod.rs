@@ -67,6 +67,9 @@ pub struct ServiceSpec {
     /// The same for the images that its hooks and mounts name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_images: BTreeMap<String, crate::PinnedImage>,
+    /// The images from which its own was built, if the deploying node knows them. No container needs them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub base_images: BTreeMap<String, crate::PinnedImage>,
     /// Whether the service mounts paths that the file gives relative to its own directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relative_paths: bool,

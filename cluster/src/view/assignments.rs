@@ -248,7 +248,7 @@ impl State {
                 .filter_map(|slot| slot.addresses.get(*network));
             slots
                 .flat_map(crate::Addresses::each)
-                .all(|own| own != *address)
+                .all(|used| used != *address)
         });
         let routed = self.lookup.routes.ports_of(key);
         let periods = service

@@ -295,8 +295,9 @@ impl Build {
         let revisions = history.revisions.iter().rev();
         let specs = revisions.flat_map(|revision| history.services(revision));
         let mut used = specs.flat_map(|(_, spec, _)| spec.images());
-        let found = used
-            .find(|name| name.starts_with(self.prefix()) && names.iter().any(|own| own == name));
+        let found = used.find(|name| {
+            name.starts_with(self.prefix()) && names.iter().any(|known| known == name)
+        });
         Ok(found.filter(|name| *name != self.image).map(str::to_owned))
     }
 

@@ -481,6 +481,7 @@ fn service_spec(compose: serde_json::Value) -> ServiceSpec {
         external: None,
         image_id: None,
         other_images: BTreeMap::new(),
+        base_images: BTreeMap::new(),
         marks: Default::default(),
         relative_paths: false,
         bundles: Vec::new(),

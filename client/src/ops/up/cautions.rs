@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cluster::access::RightsView;
 use cluster::view::{ServiceView, StackView};
-use cluster::{ApplyStack, RevisionOrigin, ServiceSpec};
+use cluster::{ApplyStack, RevisionOrigin};
 
 use crate::Client;
 use crate::ops::lifecycle::warn_of_writers;

@@ -4,6 +4,7 @@
 //! builds its images, and calls [`Up::resolve_images`].
 
 mod backups;
+mod base_images;
 mod beside_docker;
 mod cautions;
 mod changed_volumes;
@@ -207,6 +208,7 @@ impl Up {
         if is_alone {
             single_machine::keep_unchanged(before, put);
         }
+        base_images::record(client, before, put, &unpinned).await;
         crate::project::stack_request::env_files::keep_label(self.before.as_ref(), put);
         Ok(())
     }
