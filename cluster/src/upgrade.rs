@@ -126,8 +126,13 @@ impl State {
         legacy::convert(self, Timestamp::default())
     }
 
-    /// Returns whether the state is replaying the log of a release before this one. Each use keeps an old rule alive, so
-    /// `tests/tidy.rs` limits them.
+    /// Returns whether the log of an earlier release is being replayed.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.earlier_data_check.is_some()
+    }
+
+    /// Returns whether a node may run a release before this one, or the log of such a release is being replayed. Each use
+    /// keeps an old rule alive, so `tests/tidy.rs` limits them.
     pub(crate) fn predates(&self, release: ClusterVersion) -> bool {
         self.cluster_version < release
     }

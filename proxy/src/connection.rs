@@ -247,6 +247,9 @@ impl Exchange {
             counters.record(status, latency);
             if let Some(backend) = &self.backend {
                 let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+                if site.state.has_lost_failed_backend() {
+                    counters.errors = None;
+                }
                 counters.record_backend(status, now.as_millis() as u64);
                 if status >= 500 {
                     site.state.failed_backend.replace(Some(backend.clone()));

@@ -81,6 +81,16 @@ pub(crate) struct RouteState {
     pub(crate) is_removed: Cell<bool>,
 }
 
+impl RouteState {
+    /// Returns whether the last errors came from a replica that has left, so that they say nothing about the others.
+    pub(crate) fn has_lost_failed_backend(&self) -> bool {
+        let backend = self.failed_backend.borrow();
+        backend
+            .as_ref()
+            .is_some_and(|pool| pool.left_at.get().is_some())
+    }
+}
+
 /// Runs hyper's tasks on the worker's thread.
 #[derive(Clone)]
 pub(crate) struct LocalExecutor;
@@ -158,11 +168,7 @@ impl Worker {
         let used = |site: &Rc<Site>| {
             let mut counters = site.state.counters.borrow().clone();
             counters.failures = site.state.failures.recent(Instant::now());
-            let backend = site.state.failed_backend.borrow();
-            if backend
-                .as_ref()
-                .is_some_and(|pool| pool.left_at.get().is_some())
-            {
+            if site.state.has_lost_failed_backend() {
                 counters.errors = None;
             }
             (counters.requests > 0).then(|| (site.rule.id.clone(), counters))

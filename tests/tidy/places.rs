@@ -111,7 +111,7 @@ const MAX_VERSION_TESTS: usize = 30;
 #[test]
 fn few_rules_ask_which_release_wrote_their_data() {
     let test = regex::Regex::new(
-        r"\.predates\(|\.earlier_judge|(cluster_version|\.release\(\)\??) *([<>]|[=!]=)|([<>]=?|[=!]=) +[\w.]*cluster_version\b",
+        r"\.predates\(|\.is_replaying\(|\.earlier_judge|(cluster_version|\.release\(\)\??) *([<>]|[=!]=)|([<>]=?|[=!]=) +[\w.]*cluster_version\b",
     );
     let test = test.expect("a pattern");
     let mut found = Vec::new();

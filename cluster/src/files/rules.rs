@@ -61,13 +61,14 @@ impl Step<'_> {
         let migrations = self.state.migration_kinds(name);
         for (service, spec) in &request.spec.services {
             let key = ServiceKey::new(name, service);
-            let before = self
-                .state
-                .service(&key)
-                .map(|old| (old.run.clone(), old.orphan, old.has_migrated));
+            let before = self.state.service(&key).cloned();
             self.apply_service(&key, spec, request);
             if let Some((mut new, before)) = self.state.service(&key).cloned().zip(before) {
-                (new.run, new.orphan, new.has_migrated) = before;
+                if before.is_skipped() {
+                    new.replicas = 0;
+                }
+                (new.run, new.orphan, new.has_migrated) =
+                    (before.run, before.orphan, before.has_migrated);
                 self.store_service(&key, new);
             }
         }
@@ -224,7 +225,7 @@ fn unresolved(spec: &ServiceSpec, key: &str, old: Option<&str>) -> Option<Arc<Se
     let external = spec.external.iter();
     let is_known = external
         .flat_map(|external| &external.keys)
-        .any(|(_, own)| own == key);
+        .any(|(_, used)| used == key);
     let mut unresolved = spec.unresolved();
     if !is_known {
         guess().next()?;

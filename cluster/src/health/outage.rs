@@ -133,7 +133,11 @@ impl Replica<'_> {
         let is_by_host = last.is_some_and(|last| last.cause == Cause::Host);
         let since = match last {
             Some(last) => last.since,
-            None if task.generation > 1 => now,
+            None if task.generation > 1 => task
+                .container()
+                .filter(|container| container.generation == task.generation)
+                .and_then(|container| container.started_at)
+                .unwrap_or(now),
             None => task.created_at,
         };
         let (kind, is_brief) = match present {

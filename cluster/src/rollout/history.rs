@@ -197,21 +197,24 @@ impl History {
     ) -> ApplyStack {
         let mut services = BTreeMap::new();
         // The hash of a service does not depend on its image's id, so other containers must be requested.
-        let (mut other_images, mut remounted) = (BTreeSet::new(), BTreeSet::new());
+        let (mut moved, mut remounted) = (BTreeSet::new(), BTreeSet::new());
         let running = self.newest().filter(|_| self.removed_at.is_none());
         for (name, spec, image) in self.services(revision) {
-            let now = running.and_then(|running| running.services.get(name));
-            let running_spec = now.and_then(|now| self.specs.get(&now.spec));
-            if running_spec
-                .is_some_and(|now| now.hash == spec.hash && now.other_images != spec.other_images)
+            if let Some(now) = running.and_then(|running| running.services.get(name))
+                && let Some(now_spec) = self.specs.get(&now.spec)
+                && now_spec.hash_of_file() == spec.hash_of_file()
             {
-                remounted.insert(name.clone());
-            }
-            let now = now.and_then(|now| Some((self.specs.get(&now.spec)?, now.image.as_ref()?)));
-            if now.is_some_and(|(now, id)| {
-                now.hash == spec.hash && image.is_some_and(|image| image != id)
-            }) {
-                other_images.insert(name.clone());
+                if now_spec.other_images != spec.other_images {
+                    remounted.insert(name.clone());
+                }
+                if now
+                    .image
+                    .as_ref()
+                    .zip(image)
+                    .is_some_and(|(now, then)| now != then)
+                {
+                    moved.insert(name.clone());
+                }
             }
             let spec = ServiceSpec {
                 image_id: image.cloned(),
@@ -226,9 +229,9 @@ impl History {
             volumes: revision.volumes.clone(),
         };
         ApplyStack {
-            force_recreate: &other_images | &remounted,
+            force_recreate: &moved | &remounted,
             // This spares the containers that have the right main image.
-            newer_images: &other_images - &remounted,
+            newer_images: &moved - &remounted,
             remove_orphans: true,
             config_files: self.config_files.clone(),
             note,

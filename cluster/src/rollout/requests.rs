@@ -1,14 +1,22 @@
-//! Judges a watched revision by its routes, because healthy containers do not prove that requests work.
+//! Judges a revision by its routes, because healthy containers do not prove that requests work.
 
 use std::collections::BTreeMap;
 
-use crate::limits::WARM_UP_MS;
+use crate::limits::{BRIEF_OUTAGE_MS, WARM_UP_MS};
 use crate::routes::{ProxyStatus, Responses, Served};
-use crate::{ChangeKind, NodeId, StackName, State, Supervision, Timestamp};
+use crate::{
+    ChangeKind, NodeId, RolloutPhase, ServiceKey, StackName, State, Supervision, Timestamp,
+};
 
 type Proxies = BTreeMap<NodeId, ProxyStatus>;
 
 impl State {
+    /// Returns since when a route has been failing because of a stack's newest revision, and how.
+    #[must_use]
+    pub fn route_fault(&self, stack: &StackName) -> Option<&(Timestamp, String)> {
+        self.histories.get(stack)?.assessment.route_fault.as_ref()
+    }
+
     /// Returns whether the reports of the proxies can decide the result of a revision.
     #[must_use]
     pub fn watches_routes(&self) -> bool {
@@ -18,11 +26,18 @@ impl State {
     fn stacks_with_watched_routes(&self) -> impl Iterator<Item = &StackName> {
         self.undecided_stacks().filter(|stack| {
             let mut services = self.services_of_revision(stack);
-            self.watch_of(stack).is_some() && services.any(|(_, service)| service.spec.has_routes())
+            let may_recover = self.route_fault(stack).is_some()
+                && self
+                    .histories
+                    .get(*stack)
+                    .is_some_and(|history| history.phase() == RolloutPhase::Failed);
+            may_recover
+                || self.watch_of(stack).is_some()
+                    && services.any(|(_, service)| service.spec.has_routes())
         })
     }
 
-    /// Returns the changes that record which watched revisions have broken a route, and which no longer have.
+    /// Returns the changes that record which revisions have broken a route, and which no longer have.
     #[must_use]
     pub fn judge_routes(&self, proxies: &Proxies, now: Timestamp) -> Vec<ChangeKind> {
         if !self.watches_routes() {
@@ -30,11 +45,11 @@ impl State {
         }
         let routes = self.served_routes();
         let change = |stack: &StackName| {
-            let mut own = routes
+            let mut of_stack = routes
                 .iter()
                 .filter(|(_, route)| route.owner.stack == *stack && !route.is_alias);
-            let fault = own.find_map(|(id, route)| self.new_fault(id, route, proxies, now));
-            let is_news = fault.is_some() != self.watch_of(stack)?.route_fault.is_some();
+            let fault = of_stack.find_map(|(id, route)| self.new_fault(id, route, proxies, now));
+            let is_news = fault.is_some() != self.route_fault(stack).is_some();
             is_news.then_some(ChangeKind::Supervise {
                 stack: stack.clone(),
                 revision: self.histories.get(stack)?.newest()?.number,
@@ -58,7 +73,8 @@ impl State {
         let history = self.histories.get(stack)?;
         let newest = history.deployment()?;
         let Responses { worked_at, errors } = Responses::of(id, proxies.values());
-        let has_worked = worked_at? >= history.last_success_before(newest.number)?.at;
+        let worked_at = worked_at?;
+        let has_worked = worked_at >= history.last_success_before(newest.number)?.at;
         if !has_worked || errors.is_some_and(|errors| errors.first_at < newest.at) {
             return None;
         }
@@ -68,17 +84,18 @@ impl State {
             let mut reports = proxies.values();
             let closed = reports.find_map(|proxy| proxy.closed_ports.get(&endpoint));
             if let Some(reason) = closed.filter(|_| !self.is_excused(&target.service)) {
-                return Some(format!("{url}: {reason}"));
+                let is_known = self.route_fault(stack).is_some();
+                let counts =
+                    is_known || !self.may_be_starting_again(&target.service, worked_at, now);
+                return counts.then(|| format!("{url}: {reason}"));
             }
         }
         let errors = errors.filter(|errors| errors.are_lasting())?;
         // Errors during or soon after a start or an outage may be its effect.
-        if self
-            .outages(stack, now)
-            .0
-            .values()
-            .any(|outage| outage.ends_at.is_none())
-        {
+        let mut outages = self.outages(stack, now).0.into_iter();
+        if outages.any(|(name, outage)| {
+            outage.ends_at.is_none() && !self.is_needless(&ServiceKey::new(stack, &name), worked_at)
+        }) {
             return None;
         }
         let replicas = self.judged_tasks(stack).map(|task| self.replica(task));
@@ -86,5 +103,35 @@ impl State {
             .filter_map(|replica| replica.undisturbed_since())
             .max()?;
         (errors.last_at > calm_since.plus_ms(WARM_UP_MS)).then(|| format!("{url}: {errors}"))
+    }
+
+    /// Returns whether something other than the release has restarted or moved a service since its route last worked.
+    fn may_be_starting_again(
+        &self,
+        key: &ServiceKey,
+        worked_at: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        let Some(watch) = self.watch_of(&key.stack) else {
+            return false;
+        };
+        let mut tasks = self
+            .judged_tasks(&key.stack)
+            .filter(|task| task.service == *key);
+        tasks.any(|task| {
+            let since = self.replica(task).undisturbed_since().unwrap_or(now);
+            since > watch.since.max(worked_at) && now.ms_since(since) < BRIEF_OUTAGE_MS
+        })
+    }
+
+    /// Returns whether an unavailable service is meant to have no replicas, or was already down when a route last worked.
+    fn is_needless(&self, key: &ServiceKey, worked_at: Timestamp) -> bool {
+        let mut tasks = self.tasks_of(key).peekable();
+        if tasks.peek().is_none() {
+            return self
+                .service(key)
+                .is_none_or(|service| service.is_skipped() || service.spec.replicas() == 0);
+        }
+        tasks.all(|task| task.final_exit().is_some_and(|exit| exit.at < worked_at))
     }
 }

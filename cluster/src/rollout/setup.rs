@@ -4,7 +4,7 @@
 use compose_spec::{Condition, OnRollback};
 
 use crate::jobs::Location;
-use crate::{History, ServiceSpec, StackSpec};
+use crate::{History, ServiceKey, ServiceSpec, StackSpec, State};
 
 impl History {
     /// Returns whether a rollback to these specs runs the one-time work of a service again. The user's latest word counts,
@@ -12,7 +12,8 @@ impl History {
     #[must_use]
     pub fn repeats_on_rollback(&self, restored: &StackSpec, name: &str) -> bool {
         let revisions = self.revisions.iter().rev();
-        let mut specs = revisions.filter_map(|own| self.specs.get(&own.services.get(name)?.spec));
+        let mut specs =
+            revisions.filter_map(|revision| self.specs.get(&revision.services.get(name)?.spec));
         match specs.find_map(|spec| spec.compose.on_rollback().ok()?) {
             Some(choice) => choice == OnRollback::Run,
             None => restored.is_setup(name),
@@ -20,14 +21,35 @@ impl History {
     }
 }
 
+impl State {
+    /// Returns the same for the rollback of a single service, whose neighbors stay as they are.
+    pub(crate) fn repeats_on_rollback(&self, key: &ServiceKey) -> bool {
+        let services = self.services_of_revision(&key.stack);
+        let stack = StackSpec {
+            name: key.stack.clone(),
+            services: services
+                .map(|(key, service)| (key.service, service.spec.clone()))
+                .collect(),
+            networks: Default::default(),
+            volumes: Default::default(),
+        };
+        let history = self.histories.get(&key.stack);
+        history.is_some_and(|history| history.repeats_on_rollback(&stack, &key.service))
+    }
+}
+
 impl StackSpec {
+    /// Returns whether another service waits until this one has completed.
+    #[must_use]
+    pub fn is_awaited(&self, name: &str) -> bool {
+        self.services
+            .values()
+            .any(|other| other.awaits_completion_of(name))
+    }
+
     /// Returns whether a service runs once, needs no server, and writes files that the servers can only read.
     fn is_setup(&self, name: &str) -> bool {
-        let is_awaited = |name: &str| {
-            let mut all = self.services.values();
-            all.any(|other| other.awaits_completion_of(name))
-        };
-        let Some(spec) = self.services.get(name).filter(|_| is_awaited(name)) else {
+        let Some(spec) = self.services.get(name).filter(|_| self.is_awaited(name)) else {
             return false;
         };
         let mut dependencies = spec.compose.depends_on.values();
@@ -35,12 +57,23 @@ impl StackSpec {
             return false;
         }
         let written = Vec::from_iter(spec.locations().filter(|(_, is_read_only)| !is_read_only));
-        let servers = self.services.iter().filter(|(name, _)| !is_awaited(name));
-        let mut shared = servers
-            .flat_map(|(_, server)| server.locations())
-            .filter(|(location, _)| written.iter().any(|(own, _)| overlap(own, location)))
-            .peekable();
-        shared.peek().is_some() && shared.all(|(_, is_read_only)| is_read_only)
+        let servers = self
+            .services
+            .iter()
+            .filter(|(name, _)| !self.is_awaited(name));
+        let mut shared = Vec::from_iter(servers.flat_map(|(_, server)| server.locations()));
+        shared.retain(|(read, _)| {
+            written
+                .iter()
+                .any(|(target, _)| contains(read, target) || contains(target, read))
+        });
+        // A migration may mount the whole project, of which a server reads one file.
+        let is_output = |read: &Location| {
+            matches!(read, Location::Volume(..))
+                || written.iter().any(|(target, _)| contains(read, target))
+        };
+        shared.iter().any(|(read, _)| is_output(read))
+            && shared.iter().all(|(_, is_read_only)| *is_read_only)
     }
 }
 
@@ -52,13 +85,13 @@ impl ServiceSpec {
     }
 }
 
-fn overlap(a: &Location, b: &Location) -> bool {
-    let is_nested = |a: &String, b: &String| {
-        std::path::Path::new(a).starts_with(b) || std::path::Path::new(b).starts_with(a)
-    };
-    match (a, b) {
-        (Location::Volume(a, in_a), Location::Volume(b, in_b)) => a == b && is_nested(in_a, in_b),
-        (Location::Host(a), Location::Host(b)) => is_nested(a, b),
+fn contains(outer: &Location, inner: &Location) -> bool {
+    let is_below = |outer: &String, inner: &String| std::path::Path::new(inner).starts_with(outer);
+    match (outer, inner) {
+        (Location::Volume(a, outer), Location::Volume(b, inner)) => {
+            a == b && is_below(outer, inner)
+        }
+        (Location::Host(outer), Location::Host(inner)) => is_below(outer, inner),
         _ => false,
     }
 }

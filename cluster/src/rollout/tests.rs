@@ -196,6 +196,49 @@ fn a_rollback_restores_the_exact_image() {
 }
 
 #[test]
+fn a_rollback_after_a_rotation_restores_the_exact_image_with_the_new_secret() {
+    let key_of_file = || "secret/token".to_owned();
+    let file = |digest: &str| crate::StoredFile {
+        digest: digest.into(),
+        size: 1,
+        created_at: Timestamp(0),
+    };
+    let services = json!({"web": {"image": "x", "secrets": [{"source": "token"}]}});
+    let project = json!({"name": key("web").stack, "services": services, "secrets": {"token": {"external": true}}});
+    let digests = crate::FileDigests {
+        secrets: [("token".to_owned(), key_of_file())].into(),
+        ..Default::default()
+    };
+    let spec = crate::StackSpec::from_project(&serde_json::from_value(project).unwrap(), &digests)
+        .unwrap();
+    let mut state = running();
+    let create = crate::ResourceAction::CreateFile {
+        key: key_of_file(),
+        file: file("old"),
+    };
+    apply(&mut state, ChangeKind::SetResource(create)).unwrap();
+    for id in ["sha256:good", "sha256:bad"] {
+        let mut request = ApplyStack::new(spec.clone());
+        std::sync::Arc::make_mut(request.spec.services.get_mut("web").unwrap()).image_id =
+            Some(id.to_owned().into());
+        request.force_recreate.insert("web".to_owned());
+        up(&mut state, request).unwrap();
+    }
+    let rotate = crate::ResourceAction::UpdateFile {
+        key: key_of_file(),
+        file: file("new"),
+        author: String::new(),
+    };
+    apply(&mut state, ChangeKind::SetResource(rotate)).unwrap();
+    let request = restore(&state, 2);
+    assert!(request.force_recreate.contains("web"));
+    up(&mut state, request).unwrap();
+    let spec = &state.service(&key("web")).unwrap().spec;
+    assert_eq!(spec.image_id, Some("sha256:good".to_owned().into()));
+    assert_eq!(spec.files[0].digest, "new");
+}
+
+#[test]
 fn a_further_replica_gets_the_image_of_the_first_until_the_next_deployment() {
     let old = Some("sha256:old");
     for (image, is_deployed_again, expect) in [

@@ -23,6 +23,9 @@ pub(crate) struct Assessment {
     /// reported its success.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_late: bool,
+    /// Since when a route that worked before the newest revision has been failing, and how.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) route_fault: Option<(Timestamp, String)>,
 }
 
 /// The time after a rollout in which its revision can still fail.
@@ -37,9 +40,6 @@ pub(crate) struct Watch {
     /// See [`crate::Supervision::AwaitReports`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reports_due_at: Option<Timestamp>,
-    /// Since when a route that worked before the revision has been failing, and how.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) route_fault: Option<(Timestamp, String)>,
 }
 
 impl Watch {
@@ -151,7 +151,7 @@ impl State {
             }
             times.extend(verdict.look_again().into_iter().chain([until]));
         }
-        if let Some((since, fault)) = &watch.route_fault {
+        if let Some((since, fault)) = self.route_fault(stack) {
             let limit = since.end_after(WATCH_DOWN_MS, now);
             if limit <= now {
                 return Some(WatchProgress::Failed(fault.clone()));
@@ -178,7 +178,7 @@ impl State {
     /// Returns why a revision should count as failed although its watch is cut short.
     pub(crate) fn suspicion(&self, stack: &StackName, now: Timestamp) -> Option<String> {
         let watch = self.watch_of(stack)?;
-        if let Some((_, fault)) = &watch.route_fault {
+        if let Some((_, fault)) = self.route_fault(stack) {
             return Some(fault.clone());
         }
         self.watched_tasks(stack, now).find_map(|task| {

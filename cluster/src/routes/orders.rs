@@ -160,7 +160,8 @@ impl State {
         self.files.get(file).map_or(file, |stored| &stored.digest)
     }
 
-    pub(crate) fn served_routes(&self) -> BTreeMap<String, Served> {
+    #[must_use]
+    pub fn served_routes(&self) -> BTreeMap<String, Served> {
         let successors = self
             .lookup
             .routes

@@ -35,10 +35,7 @@ impl State {
         if let Some(reason) = self.stranded_service(name) {
             return Status::new(SyncState::Unhealthy, reason);
         }
-        if let Some((_, fault)) = self
-            .watch_of(name)
-            .and_then(|watch| watch.route_fault.as_ref())
-        {
+        if let Some((_, fault)) = self.route_fault(name).filter(|_| is_watched) {
             return Status::new(SyncState::Updating, fault);
         }
         let Some((reason, until)) = self.instability(name, now) else {

@@ -252,17 +252,24 @@ pub(crate) fn check(
     replicas: usize,
     requirements: &Requirements,
 ) -> Result<(), Reason> {
-    match (node.state, node.member.availability) {
-        (NodeState::Down { .. }, _) => return Err(Reason::Down),
-        (NodeState::Suspect { .. }, _) => return Err(Reason::Suspect),
-        (_, Availability::Cordoned) => return Err(Reason::Cordoned),
-        (_, Availability::Drained) => return Err(Reason::Drained),
-        (NodeState::Ready, Availability::Active) => {}
-    }
     for selector in &requirements.selectors {
         selector.check(node)?;
     }
     requirements.needs.check(node)?;
+    let absence = match (node.state, node.member.availability) {
+        (NodeState::Down { .. }, _) => Some(Reason::Down),
+        (NodeState::Suspect { .. }, _) => Some(Reason::Suspect),
+        (_, Availability::Cordoned) => Some(Reason::Cordoned),
+        (_, Availability::Drained) => Some(Reason::Drained),
+        (NodeState::Ready, Availability::Active) => None,
+    };
+    if let Some(absence) = absence {
+        // A task waits only for a node that could run it.
+        if !is_single_machine(state) {
+            check_resources(state, node, &Demand::default(), &requirements.demand)?;
+        }
+        return Err(absence);
+    }
     if let Some(pin) = requirements.pins.iter().find(|pin| pin.node != node.id) {
         return Err(Reason::Elsewhere(pin.cause.clone()));
     }

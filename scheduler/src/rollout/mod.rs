@@ -179,6 +179,7 @@ fn judge_watch<'a>(
 /// Returns whether a failed revision works after all. One that crash-loops is ready between its crashes.
 fn has_recovered(round: &mut Round<'_>, stack: &StackName) -> bool {
     let state = round.state;
-    is_ready(round, stack)
+    state.route_fault(stack).is_none()
+        && is_ready(round, stack)
         && (state.instability(stack, round.now)).is_none_or(|(_, until)| has_passed(round, until))
 }

@@ -196,9 +196,7 @@ fn skipped_migrations<'a>(put: &'a ApplyStack, view: Option<&StackView>) -> Vec<
     let is_skipped = |name: &&String| {
         let service = view.and_then(|view| view.services.get(*name));
         service.is_some_and(|service| service.replicas == 0 && service.spec.replicas() > 0)
-            && services
-                .values()
-                .any(|other| other.awaits_completion_of(name))
+            && put.spec.is_awaited(name)
     };
     services.keys().filter(is_skipped).collect()
 }

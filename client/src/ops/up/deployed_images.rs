@@ -24,7 +24,7 @@ impl Client {
                 let old = view.iter().filter_map(|view| view.services.get(name));
                 let mut others =
                     BTreeMap::from_iter(old.flat_map(|old| old.spec.other_images.clone()));
-                others.retain(|name, _| spec.other_names().any(|own| own == name));
+                others.retain(|name, _| spec.other_names().any(|used| used == name));
                 let spec = Arc::make_mut(spec);
                 (spec.image_id, spec.other_images) = (Some(id), others);
             }
@@ -73,24 +73,13 @@ impl Client {
         output: &dyn Report,
     ) -> Outcome {
         let view = self.stack(&put.spec.name.0).await?;
-        let services = &put.spec.services;
-        for (name, spec) in services {
-            // Completed migrations do not run again.
-            let is_migration = services
-                .values()
-                .any(|other| other.awaits_completion_of(name))
-                && !history.repeats_on_rollback(&put.spec, name);
-            let replicas = put.scale.get(name).copied().unwrap_or(spec.replicas());
-            let starts = put.selects(name) && replicas > 0 && !is_migration;
-            let (Some(id), Some(tag)) = (&spec.image_id, pin::tag_of(spec).filter(|_| starts))
-            else {
-                continue;
-            };
+        for (name, spec, tag, id) in started_images(put, history) {
             // A failed lookup must not block a rollback.
             if !matches!(pin::exists(self, view.as_ref(), name, id).await, Ok(false)) {
                 continue;
             }
-            let reason = if !may_be_in_registry(spec, &tag) {
+            let reason = if !may_be_in_registry(spec, &tag) && !spec.other_images.contains_key(&tag)
+            {
                 "no node has its image any longer".to_owned()
             } else if dry_run {
                 output.warning(&format!(
@@ -148,6 +137,30 @@ impl Client {
         }
         Ok(false)
     }
+}
+
+/// Returns the images that a rollback needs, each with its service and its tag.
+fn started_images<'a>(
+    put: &'a ApplyStack,
+    history: &History,
+) -> Vec<(&'a str, &'a ServiceSpec, String, &'a PinnedImage)> {
+    let mut images = Vec::new();
+    for (name, spec) in &put.spec.services {
+        // Completed migrations do not run again.
+        let is_migration =
+            put.spec.is_awaited(name) && !history.repeats_on_rollback(&put.spec, name);
+        let replicas = put.scale.get(name).copied().unwrap_or(spec.replicas());
+        if put.selects(name) && replicas > 0 && !is_migration {
+            let main = pin::tag_of(spec).zip(spec.image_id.as_ref());
+            let others = spec.other_images.iter().map(|(tag, id)| (tag.clone(), id));
+            images.extend(
+                main.into_iter()
+                    .chain(others)
+                    .map(|(tag, id)| (name.as_str(), &**spec, tag, id)),
+            );
+        }
+    }
+    images
 }
 
 /// The default name of a built image has no registry.

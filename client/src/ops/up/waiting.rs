@@ -77,7 +77,7 @@ impl Up {
                 .services
                 .get(name)
                 .into_iter()
-                .flat_map(|own| own.tasks.values());
+                .flat_map(|service| service.tasks.values());
             let running = tasks.map(|view| &view.task).find(|task| task.is_serving());
             let earlier = history.revisions.iter().rev().skip(1).find_map(|revision| {
                 let (service, task) = revision.services.get(name).zip(running)?;
@@ -103,6 +103,9 @@ impl Up {
             if mixed.services.get(name) == newest.services.get(name) {
                 return Ok(false);
             }
+            // The running container may have a secret that has been rotated since.
+            let spec = put.spec.services.entry(name.clone());
+            spec.and_modify(|spec| *spec = spec.unresolved().into());
             put.scale.extend(
                 self.before
                     .iter()

@@ -167,6 +167,7 @@ impl Step<'_> {
             last.rollout = Rollout::Succeeded;
         }
         history.assessment.watch = watch;
+        history.assessment.route_fault = None;
         self.state
             .lookup
             .update_history(name, self.state.histories.get(name));
@@ -232,6 +233,7 @@ impl State {
 fn end_rollout(history: &mut History, progress: Option<RolloutProgress>) {
     let was_watched = history.assessment.watch.take().is_some();
     history.assessment.excused.clear();
+    history.assessment.route_fault = None;
     let Some(last) = history.revisions.last_mut() else {
         return;
     };

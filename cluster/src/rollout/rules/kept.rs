@@ -22,7 +22,8 @@ impl StackView {
             }
             let is_started = old.run == RunState::Started && old.stopped_slots.is_empty();
             // A rollback with a dump creates the new containers stopped, so its last step must start a changed job.
-            let is_unchanged = old.spec.hash == spec.hash && !request.force_recreate.contains(name);
+            let is_unchanged = old.spec.hash_of_file() == spec.hash_of_file()
+                && !request.force_recreate.contains(name);
             if is_started && is_unchanged && health.has_completed(old) {
                 request.not_started.insert(name.clone());
             }

@@ -51,10 +51,7 @@ impl Step<'_> {
         let was_skipped = old.is_some_and(Service::is_skipped);
         let had_migrated = is_unchanged && old.is_some_and(|old| old.has_migrated);
         let is_awaited = |spec: &ServiceSpec| {
-            let mut others = request.spec.services.values();
-            spec.can_complete()
-                && !spec.is_global()
-                && others.any(|other| other.awaits_completion_of(&key.service))
+            spec.can_complete() && !spec.is_global() && request.spec.is_awaited(&key.service)
         };
         let (skips_service, skips_steps) = match request.note.origin {
             RevisionOrigin::Rollback => {
@@ -182,10 +179,10 @@ impl State {
                 .peekable();
             needed.peek().is_none() || needed.any(has_storage)
         };
-        let migrations = stack.services.iter().filter(|(name, spec)| {
-            let mut all = stack.services.values();
-            spec.has_shared_pre_start() || all.any(|other| other.awaits_completion_of(name))
-        });
+        let migrations = stack
+            .services
+            .iter()
+            .filter(|(name, spec)| spec.has_shared_pre_start() || stack.is_awaited(name));
         let mut volumes = stack
             .services
             .values()

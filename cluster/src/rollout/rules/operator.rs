@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::apply::Step;
-use crate::{ApplyStack, ClusterVersion, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, State};
+use crate::{ApplyStack, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, State};
 
 impl Step<'_> {
     /// Gives the specs of a rollback the present secrets and backup rules, and decides which one-time work it repeats.
     pub(crate) fn complete_rollback(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
         let state = &*self.state;
-        if request.note.origin != RevisionOrigin::Rollback || state.predates(ClusterVersion::V0_6) {
+        if request.note.origin != RevisionOrigin::Rollback || state.is_replaying() {
             return Ok(());
         }
         let mut services = request.spec.services.clone();

@@ -113,7 +113,10 @@ impl Step<'_> {
                 (update.state, update.started_at) = (UpdateState::RollingBack(reason), self.at);
                 update.failed.clear();
                 self.return_to_spec(key, &mut service, &failed);
-                self.skip_previous_migration(key, &mut service);
+                match self.state.repeats_on_rollback(key) {
+                    true => service.has_migrated = false,
+                    false => self.skip_previous_migration(key, &mut service),
+                }
             }
             UpdateStep::Finish => {
                 service.update = match service.update.take() {

@@ -8,8 +8,9 @@ use crate::limits::{NODE_LOSS_MS, WATCH_MS};
 use crate::rollout::watch::Watch;
 use crate::stack::rules::up::request_start;
 use crate::{
-    DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPolicy, RunState,
-    ServiceKey, ServiceSpec, StackName, Supervision, Task, Update, UpdateState,
+    DesiredState, Guard, History, Pause, Refusal, RevisionOrigin, Rollout, RolloutPhase,
+    RolloutPolicy, RunState, ServiceKey, ServiceSpec, StackName, Supervision, Task, Update,
+    UpdateState,
 };
 
 impl Step<'_> {
@@ -37,7 +38,6 @@ impl Step<'_> {
             policy: state.guard_of(name).map(|guard| guard.policy),
             restarts: Default::default(),
             reports_due_at: None,
-            route_fault: None,
         })
     }
 
@@ -81,6 +81,7 @@ impl Step<'_> {
         let history = self.state.histories.get(name);
         let history = history.filter(|history| is_newest(history, revision));
         let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
+        let has_failed = history.is_some_and(|history| history.phase() == RolloutPhase::Failed);
         let is_guarded =
             (history.and_then(History::guard)).is_some_and(|guard| guard.failure.is_none());
         match step {
@@ -103,10 +104,9 @@ impl Step<'_> {
                     watch.period_ms = watch.period_ms.max(at.ms_since(watch.since) + WATCH_MS);
                 }
             }
-            Supervision::RouteFault(fault) if is_watched => {
-                let at = self.at;
-                if let Some(watch) = self.watch_mut(name) {
-                    watch.route_fault = fault.map(|fault| (at, fault));
+            Supervision::RouteFault(fault) if is_watched || has_failed => {
+                if let Some(history) = self.state.histories.get_mut(name) {
+                    history.assessment.route_fault = fault.map(|fault| (self.at, fault));
                 }
             }
             Supervision::AwaitReports if is_watched => {

@@ -305,6 +305,16 @@ fn a_release_waits_for_the_drained_node_that_has_its_data() {
 }
 
 #[test]
+fn a_drained_node_is_no_excuse_for_a_release_that_fits_nowhere() {
+    let mut shop = settled(2, json!({"web": {"image": "one"}}));
+    shop.bench.set_node(2, Availability::Drained, &[]);
+    let placement = json!({"constraints": ["node.labels.typo==true"]});
+    shop.deploy(json!({"web": {"image": "two", "deploy": {"placement": placement}}}));
+    shop.run_for(2 * TIMEOUT_MS);
+    assert_eq!(shop.results()[1], "rolled back");
+}
+
+#[test]
 fn a_drain_moves_a_server_but_lets_a_job_finish() {
     for (mode, starts) in [("replicated", 2), ("replicated-job", 1)] {
         let mut shop = Shop::new(2);

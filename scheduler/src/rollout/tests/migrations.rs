@@ -348,6 +348,24 @@ fn a_rollback_runs_a_setup_service_again_but_no_possible_migration() {
 }
 
 #[test]
+fn a_migration_that_mounts_the_project_is_no_setup_service() {
+    for (written, runs) in [("/shop", false), ("/shop/conf", true)] {
+        let services = |job: &str, web: &str| {
+            let mut services = release("once", job, web);
+            services["once"]["depends_on"] = json!({});
+            services["once"]["volumes"] =
+                json!([{"type": "bind", "source": written, "target": "/app"}]);
+            services["web"]["volumes"] = json!([{"type": "bind", "source": "/shop/conf", "target": "/conf", "read_only": true}]);
+            services
+        };
+        let mut shop = established(1, services("job-0:1", "one"));
+        shop.deploy(services("job-0:2", "crash-3000"));
+        shop.run_for(100_000);
+        assert_eq!(shop.starts.contains(&"once job-0:1".to_owned()), runs);
+    }
+}
+
+#[test]
 fn a_rollback_after_down_migrates_only_a_database_that_has_lost_its_data() {
     for (db, runs) in [(database(), false), (json!({"image": "db"}), true)] {
         let services = |migration: &str, web: &str| {

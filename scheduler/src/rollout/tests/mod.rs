@@ -5,6 +5,7 @@ mod deadlines;
 mod evidence;
 mod migrations;
 mod roles;
+mod routes;
 mod watch;
 
 use cluster::{
