@@ -107,6 +107,8 @@ pub(crate) struct Machine {
     pub(crate) data_records: BTreeMap<String, agent::core::DataRecord>,
     /// The content of mounted directories.
     pub(crate) markers: BTreeMap<PathBuf, u64>,
+    /// The image of the last setup service that has completed.
+    pub(crate) assets: Option<String>,
     pub(crate) records: BTreeMap<TaskId, Record>,
     /// The actions that wait for the exit of a container. They do not survive the agent.
     pub(crate) watchers: BTreeMap<TaskId, ActionId>,
@@ -447,6 +449,9 @@ impl Machine {
             started_at_ms: started.started_at_ms,
             finished_at_ms: now.0.saturating_add_signed(self.clock_error_ms),
         };
+        if planned.code == 0 && container.app().is_some_and(App::copies_assets) {
+            self.assets = Some(container.config.image.clone());
+        }
         container.state = FoundState::Exited(exit.clone());
         self.seen.push(Seen::Ended(planned.task, planned.code));
         Some((self.watchers.remove(&planned.task)?, Outcome::Exited(exit)))

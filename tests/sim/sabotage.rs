@@ -57,6 +57,8 @@ pub(crate) enum Sabotage {
     RulesSeeWrappers,
     /// A rollback keeps the number of replicas of global services, too.
     RollbacksScaleAll,
+    /// The leader does not ask whether routes work.
+    UnjudgedRoutes,
     /// The list of problems is always empty.
     HiddenProblems,
     /// Problems never leave the list.

@@ -2,23 +2,31 @@
 
 mod apps;
 mod roles;
+mod visitors;
 
 use cluster::convergence::{Convergence, Goal, convergence};
 use cluster::health::StackHealth;
+use cluster::problems::Problem;
 use cluster::{
-    ApplyStack, ChangeKind, History, Rollout, RolloutPhase, RolloutPolicy, RunAction, ServiceKey,
-    StackName, StackSpec, TaskId, Timestamp,
+    ApplyStack, Availability, ChangeKind, FileDigests, History, ResourceAction, Rollout,
+    RolloutPhase, RolloutPolicy, RunAction, ServiceKey, StackName, StackSpec, StoredFile, TaskId,
+    Timestamp,
 };
 use serde_json::{Value, json};
 
 pub(crate) use self::apps::App;
-use self::apps::{CATALOG, Kind};
+use self::apps::{CATALOG, Kind, PORT, route};
+pub(crate) use self::visitors::Visits;
 use crate::check::Violation;
 use crate::machine::HOST_CODE;
 use crate::sabotage::Sabotage;
 use crate::world::{Setup, World};
 
 const MINUTE_MS: u64 = 60_000;
+/// The time after a deployment in which a fault occurs.
+const FAULT_MS: u64 = 55_000;
+/// The external secret of the application.
+const SECRET: &str = "secret/key";
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -27,6 +35,8 @@ enum Fault {
     LostNode,
     EngineRestart,
     DatabaseRestart,
+    Drain,
+    Rotation,
 }
 
 fn key(service: &str) -> ServiceKey {
@@ -35,12 +45,16 @@ fn key(service: &str) -> ServiceKey {
 
 /// Returns the request of `orc up --wait --rollback`.
 fn request(services: &Value) -> ApplyStack {
-    let project = json!({"name": "shop", "services": services, "volumes": {"data": {}}});
+    let project = json!({"name": "shop", "services": services, "volumes": {"data": {}, "pages": {}}, "secrets": {"key": {"external": true}}});
+    let files = FileDigests {
+        secrets: [("key".to_owned(), SECRET.to_owned())].into(),
+        ..FileDigests::default()
+    };
     let project = serde_json::from_value(project).expect("a project");
     let timeout = cluster::compose_spec::manifest::DEFAULT_TIMEOUT.to_std();
     ApplyStack {
         rollout: Some(RolloutPolicy::new(timeout, true)),
-        ..ApplyStack::new(StackSpec::from_project(&project, &Default::default()).expect("a spec"))
+        ..ApplyStack::new(StackSpec::from_project(&project, &files).expect("a spec"))
     }
 }
 
@@ -64,12 +78,53 @@ impl World {
         self.run_for(100)
     }
 
+    /// Deploys the first release, with its secret and its visitors.
+    fn open_shop(&mut self, services: &Value, kind: Kind) -> Result<(), Violation> {
+        let (key, file) = self.secret("leaked");
+        self.submit(&ChangeKind::SetResource(ResourceAction::CreateFile {
+            key,
+            file,
+        }));
+        if kind == Kind::Client {
+            self.disconnect_clients();
+        }
+        if services["app"].get("x-routes").is_some() {
+            self.visit();
+            self.judge_routes();
+        }
+        self.deploy_shop(request(services))?;
+        let is_settled = self.settle_shop()?;
+        is_settled.then_some(()).ok_or_else(|| {
+            format!(
+                "the first release is {:?}: {services}",
+                self.newest_result()
+            )
+        })
+    }
+
     fn shop_history(&self) -> Option<&History> {
         self.leader_state().ok()?.histories.get(&key("").stack)
     }
 
-    fn result_of(&self, number: u64) -> Option<Rollout> {
-        Some(self.shop_history()?.revision(number)?.rollout.clone())
+    fn newest_result(&self) -> Option<Rollout> {
+        Some(self.shop_history()?.newest()?.rollout.clone())
+    }
+
+    fn rollback_reason(&self) -> Option<String> {
+        let mut revisions = self.shop_history()?.revisions.iter();
+        revisions.find_map(|revision| match &revision.rollout {
+            Rollout::RolledBack(reason) => Some(reason.clone()),
+            _ => None,
+        })
+    }
+
+    fn secret(&self, content: &str) -> (String, StoredFile) {
+        let file = StoredFile {
+            digest: content.to_owned(),
+            size: 0,
+            created_at: self.now,
+        };
+        (SECRET.to_owned(), file)
     }
 
     /// Returns the running containers with their hosts.
@@ -120,11 +175,26 @@ impl World {
                 let is_lost = matches!(fault, Fault::LostNode) && host > 0;
                 self.kill_engine(host, if is_lost { 8 * MINUTE_MS } else { 20_000 });
                 self.agents[host].machine.reboot(self.now);
+                self.checks.visits.forget(host);
             }
             Fault::DatabaseRestart => self.submit(&ChangeKind::SetRun {
                 services: vec![key("db")],
                 action: RunAction::Restart(Default::default()),
             }),
+            Fault::Drain => {
+                self.set_availability(host, Availability::Drained);
+                self.later(8 * MINUTE_MS, move |world| {
+                    world.set_availability(host, Availability::Active)
+                });
+            }
+            Fault::Rotation => {
+                let ((key, file), author) = (self.secret("rotated"), String::new());
+                self.submit(&ChangeKind::SetResource(ResourceAction::UpdateFile {
+                    key,
+                    file,
+                    author,
+                }));
+            }
         }
     }
 
@@ -135,7 +205,13 @@ impl World {
             let is_settled = self
                 .shop_history()
                 .is_some_and(|history| history.phase() == RolloutPhase::Settled);
-            if is_settled && self.agents.iter().all(|agent| agent.core.is_some()) {
+            let are_active = self.leader_state().is_ok_and(|state| {
+                state
+                    .nodes
+                    .values()
+                    .all(|node| node.member.availability == Availability::Active)
+            });
+            if is_settled && are_active && self.agents.iter().all(|agent| agent.core.is_some()) {
                 return Ok(true);
             }
         }
@@ -174,6 +250,45 @@ impl World {
             .ok_or_else(|| format!("the views say {answers:?} instead of {works}: {problems:?}"))
     }
 
+    /// Checks that the containers of the application run a release, with its static files and the present secret, and that
+    /// requests work.
+    fn check_containers(&self, image: &str) -> Result<(), Violation> {
+        let secret = &self.leader_state()?.files[SECRET].digest;
+        for (host, task, kind) in self.running_apps() {
+            let machine = &self.agents[host].machine;
+            let config = &machine.containers[&task].config;
+            if matches!(kind, Kind::Database | Kind::Setup) {
+                continue;
+            }
+            if !config.image.ends_with(image) {
+                return Err(format!("{task} runs {} instead of {image}", config.image));
+            }
+            if !config
+                .files
+                .iter()
+                .any(|file| file.content == secret.as_bytes())
+            {
+                return Err(format!("{task} has a revoked secret"));
+            }
+            let tag = |image: &str| image.rsplit(':').next().map(str::to_owned);
+            let has_assets = config.mounts.iter().any(|mount| mount.target == "/pages");
+            if has_assets && machine.assets.as_deref().and_then(tag) != tag(image) {
+                return Err(format!("{image} serves the files of {:?}", machine.assets));
+            }
+        }
+        match self.checks.visits.has_failed {
+            true => Err("a request has failed".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    fn check_works(&mut self, image: &str) -> Result<(), Violation> {
+        self.converge(3 * MINUTE_MS, |world| {
+            world.check_containers(image)?;
+            world.check_views(true)
+        })
+    }
+
     /// Makes all containers of the application crash, now and at each start.
     fn break_app(&mut self) {
         for agent in &mut self.agents {
@@ -198,7 +313,7 @@ impl World {
         self.run_for(silence_ms)?;
         self.break_app();
         self.run_for(30_000)?;
-        match self.result_of(2) {
+        match self.newest_result() {
             // These have no run that could crash.
             Some(Rollout::Succeeded) if matches!(kind, Kind::Init | Kind::Periodic) => Ok(()),
             Some(Rollout::Succeeded) => {
@@ -206,6 +321,22 @@ impl World {
             }
             other => Err(format!("after a late failure, the result is {other:?}")),
         }
+    }
+}
+
+/// Gives the application and its setup service the images of a release.
+fn set_release(services: &mut Value, app: App, release: u8) {
+    services["app"]["image"] = app.image(release).into();
+    if let Some(assets) = services.get_mut("assets") {
+        assets["image"] = App {
+            kind: Kind::Setup,
+            ms: 500,
+        }
+        .image(release)
+        .into();
+    }
+    if app.kind == Kind::Misrouted {
+        services["app"]["x-routes"] = route(PORT + 1);
     }
 }
 
@@ -227,55 +358,73 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<(), Violation> {
             ms: 0,
         }
     };
-    services["app"]["image"] = first.image(1).into();
+    set_release(&mut services, first, 1);
     services["db"]["image"] = database.image(1).into();
-    if kind == Kind::Client {
-        world.disconnect_clients();
-    }
-    world.deploy_shop(request(&services))?;
-    if !world.settle_shop()? {
-        return Err(format!(
-            "the first release is {:?}: {services}",
-            world.result_of(1)
-        ));
-    }
+    world.open_shop(&services, kind)?;
 
     let changes_database = world.rng.percent(40);
     if changes_database {
         services["db"]["image"] = database.image(2).into();
     }
     if !is_good || !changes_database || world.rng.percent(50) {
-        services["app"]["image"] = app.image(2).into();
+        set_release(&mut services, app, 2);
     }
     if world.has(Sabotage::EndlessWatches) {
         services["app"]["deploy"]["update_config"] = json!({"monitor": "24h"});
     }
     world.deploy_shop(request(&services))?;
-    let fault = world
-        .rng
-        .choose(&[KilledShim, Reboot, LostNode, EngineRestart, DatabaseRestart]);
-    let fault = Some(fault).filter(|_| world.rng.percent(70));
-    world.within(55_000, move |world| {
+    let fault = world.rng.choose(&[
+        KilledShim,
+        Reboot,
+        LostNode,
+        EngineRestart,
+        DatabaseRestart,
+        Drain,
+        Rotation,
+    ]);
+    let fault = Some(fault).filter(|_| world.rng.percent(80));
+    world.within(FAULT_MS, move |world| {
         fault.into_iter().for_each(|fault| world.suffer(fault))
     });
-    check_result(&mut world, kind, is_good)
-        .map_err(|why| format!("{why}\n  {app:?}, {fault:?}, {nodes} nodes: {services}"))
+    world.run_for(FAULT_MS)?;
+    let result = match is_good {
+        true => check_good_release(
+            &mut world,
+            kind,
+            services["app"]["image"].as_str().expect("an image"),
+        ),
+        false => {
+            let may_forget =
+                app.breaks_route() && nodes == 1 && matches!(fault, Some(Reboot | LostNode));
+            check_bad_release(&mut world, &first.image(1), may_forget)
+        }
+    };
+    result.map_err(|why| format!("{why}\n  {app:?}, {fault:?}, {nodes} nodes: {services}"))
 }
 
-fn check_result(world: &mut World, kind: Kind, is_good: bool) -> Result<(), Violation> {
+fn check_good_release(world: &mut World, kind: Kind, image: &str) -> Result<(), Violation> {
     let is_settled = world.settle_shop()?;
-    match world.result_of(2) {
-        Some(Rollout::RolledBack(reason)) if is_good => {
-            return Err(format!("a good release was rolled back: {reason}"));
-        }
-        Some(Rollout::RolledBack(_)) => {}
-        other if !is_good => return Err(format!("a bad release is {other:?}")),
-        _ => {}
+    if let Some(reason) = world.rollback_reason() {
+        return Err(format!("a good release was rolled back: {reason}"));
     }
-    world.converge(3 * MINUTE_MS, |world| world.check_views(true))?;
-    if is_good {
-        world.check_late_failure(kind)?;
+    world.check_works(image)?;
+    world.check_late_failure(kind)?;
+    check_end(world, is_settled)
+}
+
+/// `may_forget` is set if the only proxy that knows the route to have worked may restart before it has reported that.
+fn check_bad_release(world: &mut World, image: &str, may_forget: bool) -> Result<(), Violation> {
+    let is_settled = world.settle_shop()?;
+    let is_reported = |problem: &Problem| problem.kind == cluster::problems::Kind::RouteBroken;
+    if world.rollback_reason().is_some() {
+        world.check_works(image)?;
+    } else if !(may_forget && world.problems().iter().any(is_reported)) {
+        return Err(format!("a bad release is {:?}", world.newest_result()));
     }
+    check_end(world, is_settled)
+}
+
+fn check_end(world: &World, is_settled: bool) -> Result<(), Violation> {
     is_settled.then_some(()).ok_or_else(|| {
         format!(
             "the rollout does not end: {:?}",
@@ -293,20 +442,27 @@ fn only_bad_releases_are_rolled_back() {
 #[ignore = "slow"]
 fn wrong_rollbacks_are_caught() {
     type Run = fn(u64, Option<Sabotage>) -> Result<(), Violation>;
-    for (sabotage, run, expected) in [
+    let erroring = CATALOG
+        .iter()
+        .position(|entry| entry.0 == Kind::Erroring)
+        .expect("an entry");
+    for (sabotage, run, entry, expected) in [
         (
             Sabotage::HiddenHostFaults,
             run as Run,
+            0,
             "a good release was rolled back",
         ),
-        (Sabotage::EndlessWatches, run, "after a late failure"),
+        (Sabotage::EndlessWatches, run, 0, "after a late failure"),
+        (Sabotage::UnjudgedRoutes, run, erroring, "a bad release"),
         (
             Sabotage::UncheckedRollbacks,
             roles::run,
+            0,
             "a privileged container",
         ),
     ] {
-        let mut seeds = (0..200).map(|round| round * CATALOG.len() as u64);
+        let mut seeds = (0..200).map(|round| (round * CATALOG.len() + entry) as u64);
         let caught = seeds.find_map(|seed| run(seed, Some(sabotage)).err());
         assert!(
             caught.as_ref().is_some_and(|why| why.contains(expected)),

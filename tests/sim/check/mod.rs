@@ -41,6 +41,7 @@ struct Known {
 pub(crate) struct Checks {
     pub(crate) group: group::GroupChecks,
     pub(crate) markers: crate::data::Markers,
+    pub(crate) visits: crate::catalog::Visits,
     problems: problems::ProblemChecks,
     pub(crate) reasons: reasons::Reasons,
     /// Set in runs whose requests pass followers.

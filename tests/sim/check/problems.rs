@@ -30,8 +30,12 @@ impl World {
             return Vec::new();
         };
         let checks = &self.checks.problems;
+        let observed = Observations {
+            proxies: self.proxy_reports(),
+            ..Observations::default()
+        };
         let mut problems = Survey::run(self.clock(host), |survey| {
-            survey.check_state(core.state(), core.waits(), &Observations::default())
+            survey.check_state(core.state(), core.waits(), &observed)
         });
         problems.extend(checks.stale.iter().cloned());
         problems
