@@ -32,6 +32,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo build --locked
       - run: tests/client/smoke target/aarch64-apple-darwin/debug/orc

@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: packaging/build target/packages
       - run: sudo packaging/check target/packages/*.{deb,tar.gz}
       - uses: actions/upload-artifact@v4
@@ -36,7 +36,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo build --locked --profile dist
       - run: tests/client/smoke target/aarch64-apple-darwin/dist/orc
       - uses: actions/upload-artifact@v4
@@ -56,7 +56,7 @@ jobs:
         with:
           name: macos-binary
           path: target
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - name: Create the archive
         run: |
           name=orc_${GITHUB_REF_NAME#v}_macos_arm64

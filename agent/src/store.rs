@@ -15,8 +15,8 @@ use cluster::view::{Assignments, AssignmentsDelta};
 use cluster::{NetworkName, NodeId, ServiceKey, TaskId, Version, VolumeName};
 use host_ops::space::Headroom;
 use redb::{
-    Database, ReadableDatabase, ReadableTable, StorageBackend, Table, TableDefinition, TableHandle,
-    WriteTransaction,
+    BackendError, Database, ReadableDatabase, ReadableTable, StorageBackend, Table,
+    TableDefinition, TableHandle, WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -133,30 +133,30 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.headroom.set_len(&self.file, &self.directory, length)
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.headroom.set_len(&self.file, &self.directory, length)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.headroom.restore(&self.file);
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_all_at(data, offset)?)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         // A child process that is being started has a copy of the descriptor.
-        self.file.unlock()
+        Ok(self.file.unlock()?)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Bytes as hexadecimal digits. Fields use it with `#[serde(with = "api::hex")]`.
 
+pub use cluster::sha256;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Deserializer, Serializer};
-use sha2::{Digest, Sha256};
 
 /// Returns bytes as lower-case hexadecimal digits.
 #[must_use]
@@ -24,12 +24,6 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
         .replace('+', "-")
         .replace('/', "_");
     data_encoding::BASE64URL_NOPAD.decode(text.as_bytes()).ok()
-}
-
-/// Returns the SHA-256 digest of bytes in such digits.
-#[must_use]
-pub fn sha256(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {
-    encode(&Sha256::digest(bytes))
 }
 
 /// Returns the bytes of a text of hexadecimal digits, or `None` if it is something else.

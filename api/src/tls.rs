@@ -84,6 +84,10 @@ pub fn is_refused_by_clock(error: &(dyn std::error::Error + 'static)) -> bool {
 
 /// Returns the implementation of the cryptography. The process has no default one, because two crates could compete
 /// for it.
+#[expect(
+    deprecated,
+    reason = "the other provider, AWS-LC, is a large C library"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

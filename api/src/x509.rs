@@ -43,7 +43,7 @@ pub fn check_for_host(pem: &[u8], host: &str) -> Result<(), String> {
     let Leaf(leaf) = Leaf::of_pem(pem).ok_or("has no PEM-encoded certificate")?;
     let key = PrivateKeyDer::from_pem_slice(pem)
         .map_err(|_| "has no unencrypted PEM-encoded private key")?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = crate::tls::provider();
     rustls::sign::CertifiedKey::from_der(vec![leaf.clone()], key, &provider)
         .map_err(|_| "has a key that does not belong to its first certificate")?;
     // Only a wildcard covers an arbitrary label.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::{ServiceKey, ServiceSpec, State, Task};
 
@@ -16,7 +15,7 @@ impl ServiceSpec {
     /// Returns the hash under which the spec is stored.
     #[must_use]
     pub fn id(&self) -> SpecId {
-        SpecId(format!("{:.32x}", Sha256::digest(crate::json(self))).into())
+        SpecId(crate::sha256(crate::json(self))[..32].into())
     }
 }
 

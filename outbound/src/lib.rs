@@ -20,7 +20,7 @@ pub use failure::{Cause, Failure};
 pub use limits::CONNECT_TIMEOUT;
 pub use proxy::is_loopback;
 use reqwest::redirect::Policy;
-pub use tls::{Identity, Tls, Trust};
+pub use tls::{Identity, Tls, Trust, provider};
 
 /// Returns the builder of an HTTP client that uses the proxies in the environment, and does not follow redirects.
 pub fn http_client(tls: &Tls) -> reqwest::ClientBuilder {

@@ -7,14 +7,13 @@ use p521::ecdsa::{Signature, VerifyingKey};
 use ring::digest::{self, SHA256, SHA384, SHA512};
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
 };
 
 /// The default algorithms, and ECDSA with the curve P-521, which some company authorities use.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let default = default_provider().signature_verification_algorithms;
+    let default = crate::provider().signature_verification_algorithms;
     let handshake = (
         SignatureScheme::ECDSA_NISTP521_SHA512,
         &P521_ALGORITHMS[..1],

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
@@ -48,7 +47,7 @@ fn server(params: &CertificateParams, issuer: Option<&CertifiedIssuer<'_, KeyPai
 /// Returns the result of a handshake, which must be the same with both versions of TLS.
 async fn handshake(server: &Server, trust: Trust) -> Result<(), (Cause, String)> {
     let key = PrivateKeyDer::try_from(server.key.serialize_der()).unwrap();
-    let key = default_provider().key_provider.load_private_key(key);
+    let key = crate::provider().key_provider.load_private_key(key);
     let chain = crate::tls::certificates(server.pem.as_bytes());
     let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(
         chain,
@@ -58,7 +57,9 @@ async fn handshake(server: &Server, trust: Trust) -> Result<(), (Cause, String)>
     let tls = Tls { trust, identity };
     let mut results = Vec::new();
     for version in [&TLS12, &TLS13] {
-        let config = ServerConfig::builder_with_protocol_versions(&[version])
+        let config = ServerConfig::builder_with_provider(crate::provider())
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(resolver.clone());
         let (near, far) = tokio::io::duplex(1 << 16);

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -13,6 +12,15 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::verifier::Verifier;
+
+/// Returns the implementation of the cryptography.
+#[expect(
+    deprecated,
+    reason = "the other provider, AWS-LC, is a large C library"
+)]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// Whom a client trusts, and how it identifies itself. The default trusts the system's certificates.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +66,7 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| {
             io::Error::other("the client key is not a PEM key without a passphrase")
         })?;
-        let key = default_provider().key_provider.load_private_key(key);
+        let key = provider().key_provider.load_private_key(key);
         let key = key.map_err(|_| io::Error::other("the client key has an unsupported type"))?;
         // The certificate's field lacks the header that the key's encoding begins with.
         let is_match = (key.public_key())
@@ -87,7 +95,7 @@ impl Tls {
     }
 
     pub(crate) fn config(&self) -> ClientConfig {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider has the default versions")
             .dangerous()

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::crypto::ring::Ticketer;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -23,6 +23,15 @@ use crate::host;
 use crate::routing::Routing;
 use crate::table::Certificate;
 
+/// Returns the implementation of the cryptography.
+#[expect(
+    deprecated,
+    reason = "the other provider, AWS-LC, is a large C library"
+)]
+pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Parses a certificate, and checks that the key belongs to it.
 pub(crate) fn parse(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     // The parser's errors quote their input.
@@ -30,7 +39,7 @@ pub(crate) fn parse(certificate: &Certificate) -> Result<Arc<CertifiedKey>, Stri
     let chain = Result::from_iter(chain).map_err(|_| "the chain is not valid PEM")?;
     let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes());
     let key = key.map_err(|_| "the key is not an unencrypted private key in PEM")?;
-    match CertifiedKey::from_der(chain, key, &default_provider()) {
+    match CertifiedKey::from_der(chain, key, &provider()) {
         Ok(key) => Ok(Arc::new(key)),
         Err(rustls::Error::InconsistentKeys(_)) => Err("the key does not match the chain".into()),
         Err(rustls::Error::NoCertificatesPresented) => Err("the chain is empty".into()),
@@ -40,7 +49,7 @@ pub(crate) fn parse(certificate: &Certificate) -> Result<Arc<CertifiedKey>, Stri
 
 /// Creates the acceptor for all workers, so that each can resume the sessions of the others.
 pub(crate) fn acceptor(routing: watch::Receiver<Arc<Routing>>) -> io::Result<TlsAcceptor> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
@@ -75,7 +84,7 @@ pub(crate) async fn connect(
     offers_http2: bool,
 ) -> io::Result<BackendStream> {
     static CONNECTOR: LazyLock<TlsConnector> = LazyLock::new(|| {
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("the provider has the default versions")
             .dangerous()
@@ -169,7 +178,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         algorithms.supported_schemes()
     }
 }

@@ -51,11 +51,14 @@ pub(crate) fn oci(bundle: &Bundle, process: &Process, devices: &Devices, externa
     let directories = bundle.directories();
     let mut linux = json!({
         "namespaces": namespaces(bundle),
-        "cgroupsPath": bundle.abilities.cgroup(&bundle.cgroup).as_ref().unwrap_or(&bundle.cgroup),
-        "resources": resources(config, devices),
         "sysctl": sysctls(bundle),
         "rootfsPropagation": mounts::propagation(config),
     });
+    // A runtime works without a cgroup only if it gets neither a path nor limits.
+    if let Some(cgroup) = bundle.abilities.cgroup(&bundle.cgroup) {
+        linux["cgroupsPath"] = cgroup.into();
+        linux["resources"] = resources(config, devices);
+    }
     if !config.privileged && !config.unmasked {
         linux["maskedPaths"] = json!(MASKED);
         linux["readonlyPaths"] = json!(READ_ONLY);

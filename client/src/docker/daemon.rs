@@ -33,12 +33,10 @@ impl Daemon {
         let socket = [named, DOCKER_SOCKETS[0].to_owned()]
             .into_iter()
             .find(is_other)?;
-        let api = bollard::Docker::connect_with_unix(
-            &socket,
-            DOCKER_SILENCE.as_secs(),
-            bollard::API_DEFAULT_VERSION,
-        )
-        .ok()?;
+        // Unlike `connect_with_unix`, this uses the daemon's own version of the API.
+        let api = bollard::Docker::connect_with_host(&format!("unix://{socket}"))
+            .ok()?
+            .with_timeout(DOCKER_SILENCE);
         Some(Self {
             socket: std::path::absolute(socket).ok()?,
             api,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{OWNER, READ_ONLY_KEY, Role, User, check_user_name};
 use crate::apply::conflict_with_hint;
@@ -30,7 +29,7 @@ impl Credential {
     /// Returns the form in which the state keeps a token.
     #[must_use]
     pub fn hash(token: &str) -> String {
-        format!("{:x}", Sha256::digest(token))
+        crate::sha256(token)
     }
 }
 

@@ -5,7 +5,6 @@ use std::fmt;
 
 use compose_spec::{Consistency, Keep};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{BackupWarnings, Destination, JobKey, RepositoryName, Snapshot, Verdict};
 use crate::{ServiceKey, TaskId, Timestamp, VolumeName};
@@ -27,7 +26,7 @@ impl Repository {
     pub fn below(&self, path: &str) -> Self {
         Self {
             location: format!("{}/{path}", self.location.trim_end_matches('/')),
-            key: format!("{:x}", Sha256::digest(format!("{}/{path}", self.key))),
+            key: crate::sha256(format!("{}/{path}", self.key)),
             variables: self.variables.clone(),
         }
     }

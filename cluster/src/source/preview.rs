@@ -9,7 +9,6 @@ use std::fmt;
 
 use compose_spec::manifest::{PreviewRule, StackEntry};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::permit::Kind;
 use super::{Permit, Source, SourceAction};
@@ -168,7 +167,7 @@ fn label_of(branch: &str) -> String {
         "" => "branch".to_owned(),
         name => name.to_ascii_lowercase(),
     };
-    let hash = format!("{:x}", Sha256::digest(branch));
+    let hash = crate::sha256(branch);
     format!("{name}-{}", &hash[..LABEL_HASH_CHARS])
 }
 

@@ -52,6 +52,8 @@ pub(super) fn hint_for(info: &str) -> Option<&'static str> {
         Some("a `:` may be missing after the key, or the indentation is off")
     } else if info.contains("quoted scalar") {
         Some("a quote may not be closed")
+    } else if info.contains("unprintable") {
+        Some("remove the character, or write it as an escape in double quotes, such as \"\\u0080\"")
     } else if info.contains("unknown anchor") {
         Some("define it first with `&name`")
     } else {

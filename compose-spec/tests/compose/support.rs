@@ -94,10 +94,9 @@ pub(crate) fn unwrapped(text: &str) -> String {
 /// Returns the path of an example program, which cargo builds together with the tests.
 pub(crate) fn example(name: &str) -> PathBuf {
     let tests = std::env::current_exe().expect("the path of the tests");
-    let program = tests.with_file_name(format!("../examples/{name}"));
-    assert!(
-        program.is_file(),
-        "`cargo build --examples` builds `{name}`"
-    );
-    program
+    let mut candidates = tests
+        .ancestors()
+        .map(|directory| directory.join("examples").join(name));
+    let program = candidates.find(|program| program.is_file());
+    program.expect("`cargo build --examples` builds it")
 }

@@ -171,7 +171,7 @@ impl Server {
         let mut roots = rustls::RootCertStore::empty();
         let ca = CertificateDer::from_pem_slice(include_bytes!("tls/clients.crt"));
         roots.add(ca.unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = outbound::provider();
         let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
         Server::secure(content, |_, response| response, clients.build().unwrap())
     }
@@ -185,7 +185,7 @@ impl Server {
             .map(|certificate| certificate.unwrap())
             .collect();
         let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls/server.key")).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = outbound::provider();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -7,7 +7,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use host_ops::space::Headroom;
-use redb::{Database, OwnedRange, ReadableDatabase, StorageBackend, TableDefinition, TableError};
+use redb::{
+    BackendError, Database, OwnedRange, ReadableDatabase, StorageBackend, TableDefinition,
+    TableError,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -59,7 +62,7 @@ impl DataFile {
     ) -> Result<Option<(Header, Reader)>, DiskError> {
         let begin = |database: &Database| match database.begin_read()?.open_table(VALUES) {
             Err(TableError::TableDoesNotExist(_)) => Ok(None),
-            table => Ok(Some(table?.range_owned::<Bytes>(..)?)),
+            table => Ok(Some(table?.range_owned(..)?)),
         };
         let values = self.database().and_then(begin);
         let Some(values) = values.map_err(|error| failure("read", &self.path, error))? else {
@@ -187,26 +190,26 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file()?.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file()?.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file()?.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.headroom
-            .set_len(&*self.file()?, &self.directory, length)
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        let file = self.file()?;
+        Ok(self.headroom.set_len(&file, &self.directory, length)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let file = self.file()?;
         self.headroom.restore(&file);
-        file.sync_data()
+        Ok(file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file()?.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file()?.write_all_at(data, offset)?)
     }
 }

@@ -143,7 +143,7 @@ impl Links {
             ],
         );
         inner.attributes.extend(mtu.map(LinkAttribute::Mtu));
-        let pair = link_info(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(inner)));
+        let pair = link_info(InfoKind::Veth, InfoData::Veth(vec![InfoVeth::Peer(inner)]));
         let mut port = named(name, [pair]);
         port.attributes
             .extend(bridge.map(LinkAttribute::Controller));

@@ -47,7 +47,7 @@ impl Policy {
     fn message(self, names: &Names) -> RuleMessage {
         let from = |address: Ipv4Addr| RuleAttribute::Source(address.into());
         let (rank, v6, table, selector) = match self {
-            Policy::Arriving { v6 } => (0, v6, MAIN_TABLE, RuleAttribute::Iifname(names.overlay())),
+            Policy::Arriving { v6 } => (0, v6, MAIN_TABLE, RuleAttribute::IifName(names.overlay())),
             Policy::Answer { v6, mark } => (1, v6, mark, RuleAttribute::FwMark(mark)),
             Policy::Encrypt(address) => (2, false, wireguard_table(names), from(address)),
             Policy::Block(address) => (3, false, wireguard_table(names), from(address)),
@@ -64,7 +64,7 @@ impl Policy {
             0
         };
         message.header.action = match self {
-            Policy::Block(_) => RuleAction::Blackhole,
+            Policy::Block(_) => RuleAction::BlackHole,
             _ => RuleAction::ToTable,
         };
         message.attributes = vec![

@@ -54,8 +54,8 @@ impl Requests {
     /// link scope, so that they are not used for other destinations.
     pub(crate) fn address(&mut self, index: u32, address: IpNet, on_link: bool) {
         // Duplicate address detection would delay the use of an IPv6 address by one or two seconds.
-        let mut flags = AddressFlags::Nodad;
-        flags.set(AddressFlags::Noprefixroute, !on_link);
+        let mut flags = AddressFlags::NoDad;
+        flags.set(AddressFlags::NoPrefixRoute, !on_link);
         let (ip, mut message) = (address.addr(), AddressMessage::default());
         message.header.family = ip.into();
         message.header.prefix_len = address.prefix_len();
@@ -208,15 +208,13 @@ fn address_scope(ip: IpAddr) -> AddressScope {
 /// Describes a direct route through a link, in the main table.
 pub(super) fn route_message(to: IpNet, index: u32) -> RouteMessage {
     let mut message = RouteMessage::default();
-    message.header = RouteHeader {
-        address_family: to.addr().into(),
-        destination_prefix_length: to.prefix_len(),
-        table: RouteHeader::RT_TABLE_MAIN,
-        protocol: RouteProtocol::Static,
-        scope: RouteScope::Link,
-        kind: RouteType::Unicast,
-        ..RouteHeader::default()
-    };
+    let header = &mut message.header;
+    header.address_family = to.addr().into();
+    header.destination_prefix_length = to.prefix_len();
+    header.table = RouteHeader::RT_TABLE_MAIN;
+    header.protocol = RouteProtocol::Static;
+    header.scope = RouteScope::Link;
+    header.kind = RouteType::Unicast;
     message.attributes.push(RouteAttribute::Oif(index));
     if to.prefix_len() > 0 {
         message

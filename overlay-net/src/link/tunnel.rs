@@ -11,7 +11,7 @@ use netlink_packet_core::DefaultNla;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, GetAddress, GetRoute, NewRoute};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkInfo};
 use netlink_packet_route::route::{
-    RouteAttribute, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
+    RouteAttribute, RouteLwEncapType, RouteLwTunnelEncap, RouteMessage,
 };
 
 use super::requests::{CREATE_OR_REPLACE, Requests, octets, route_message};
@@ -111,9 +111,9 @@ impl Links {
         let settings = vec![
             InfoVxlan::Learning(false),
             InfoVxlan::Port(port),
-            InfoVxlan::UDPZeroCsumRX(true),
+            InfoVxlan::UdpZeroCsumRx(true),
             InfoVxlan::CollectMetadata(true),
-            InfoVxlan::Gpe(true),
+            InfoVxlan::Gpe,
         ];
         let info = link_info(InfoKind::Vxlan, InfoData::Vxlan(settings));
         self.create(named(name, [info]), format!("create the device {name}"))
@@ -207,9 +207,9 @@ impl Requests {
         source: IpAddr,
     ) {
         let kind = if tunnel.to.is_ipv4() {
-            RouteLwEnCapType::Ip
+            RouteLwEncapType::Ip
         } else {
-            RouteLwEnCapType::Ip6
+            RouteLwEncapType::Ip6
         };
         let end = |kind, ip| RouteLwTunnelEncap::Other(DefaultNla::new(kind, octets(ip)));
         let mut message = destination.message(index);

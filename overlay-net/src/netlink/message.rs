@@ -33,8 +33,9 @@ impl Message {
         flags: u16,
     ) -> Message {
         use netlink_packet_core::Emitable;
-        let mut body = vec![0; message.buffer_len()];
-        message.emit(&mut body);
+        let mut body = Vec::new();
+        let emitted = message.emit(&mut body);
+        emitted.expect("names and addresses are far shorter than the 64 KiB of an attribute");
         Message::new(message.message_type(), super::REQUEST | flags, &body)
     }
 

@@ -23,7 +23,10 @@ async fn to_https(service: &Service) -> Proxy {
 async fn accept_tls(service: &Service) -> TlsStream<TcpStream> {
     let key = crate::tls::parse(&certificate("other.test")).unwrap();
     let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(key));
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(crate::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let mut config = config.with_cert_resolver(resolver);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let (stream, _) = soon(service.listener.accept()).await.unwrap();

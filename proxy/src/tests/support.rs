@@ -241,7 +241,10 @@ impl Proxy {
         roots
             .add(CertificateDer::from_pem_slice(chain).unwrap())
             .unwrap();
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let config = rustls::ClientConfig::builder_with_provider(crate::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
         let mut config = config.with_no_client_auth();
         config.alpn_protocols = vec![protocol.into()];
         let stream = TcpStream::connect(self.process.https).await?;

@@ -201,7 +201,7 @@ fn create_with_libcontainer(
             .with_stdout(stdio.stdout)
             .with_stderr(stdio.stderr);
     }
-    let container = builder
+    let (container, _) = builder
         .as_init(&bundle.run)
         .with_systemd(false)
         .build()

@@ -28,7 +28,9 @@ const MANAGED: [&str; 12] = [
 /// Replaces the mount of cgroups in an OCI configuration with a bind mount of each v1 cgroup. The late mounts make them
 /// read-only. Changes nothing with cgroup v2.
 pub(super) fn bind_each(spec: &mut Value) -> io::Result<()> {
-    let path = spec["linux"]["cgroupsPath"].as_str().unwrap_or_default();
+    let Some(path) = spec["linux"]["cgroupsPath"].as_str() else {
+        return Ok(());
+    };
     let cgroups = directories(path)?;
     let Some(mounts) = spec["mounts"]
         .as_array_mut()

@@ -290,11 +290,11 @@ fn has_rules(network: &File) -> bool {
 /// Counts the nftables tables of this thread's namespace over netlink. Returns `None` if the kernel
 /// does not answer.
 fn count_tables() -> Option<usize> {
-    use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+    use netlink_sys::{Socket, SocketAddr};
     const GET_TABLE: u16 = 10 << 8 | 1;
     const REQUEST_DUMP: u16 = 0x301;
     const DONE: u16 = 3;
-    let mut socket = Socket::new(NETLINK_NETFILTER).ok()?;
+    let socket = Socket::new(super::link::NETLINK_NETFILTER).ok()?;
     socket.bind_auto().ok()?;
     let mut message = Vec::new();
     message.extend(20u32.to_ne_bytes());

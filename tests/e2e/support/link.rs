@@ -11,6 +11,9 @@ use rtnetlink::packet_route::route::RouteType;
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+/// The netlink protocol of nftables.
+pub(crate) const NETLINK_NETFILTER: i32 = 12;
+
 /// Opens the network namespace of a process.
 pub(crate) fn namespace(pid: u32) -> File {
     File::open(format!("/proc/{pid}/ns/net")).expect("the holder of the namespace lives")
@@ -49,7 +52,7 @@ pub(crate) fn cable(near: (&File, &str, Ipv4Addr), far: &File, far_address: Ipv4
             .await
             .expect("a pair of interfaces");
         let index = index(&handle, "far0").await;
-        let moved = LinkUnspec::new_with_index(index)
+        let moved = LinkUnspec::new_with_ifindex(index)
             .setns_by_fd(far_fd)
             .name("eth0".to_owned())
             .build();
@@ -65,7 +68,7 @@ pub(crate) fn cable(near: (&File, &str, Ipv4Addr), far: &File, far_address: Ipv4
     netlink(far, async |handle| {
         address(&handle, "eth0", far_address).await;
         up(&handle, "eth0").await;
-        let default = RouteMessageBuilder::<Ipv4Addr>::new()
+        let default = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .gateway(near_address)
             .build();
         handle
@@ -96,10 +99,10 @@ pub(crate) fn plug_in(switch: &File, bridge: &str, port: &str, machine: (&File, 
     let (far, name, far_address) = machine;
     let far_fd = far.as_raw_fd();
     netlink(switch, async |handle| {
-        let mut old = handle.link().get().match_name(port.to_owned()).execute();
+        let mut old = handle.link().dump().match_name(port.to_owned()).execute();
         if let Ok(Some(old)) = old.try_next().await {
             // The kernel may have removed it in the meantime, with the other end.
-            let _ = handle.link().del(old.header.index).execute().await;
+            let _ = handle.link().del_ifindex(old.header.index).execute().await;
         }
         let pair = LinkVeth::new(port, "far0").build();
         handle
@@ -108,7 +111,7 @@ pub(crate) fn plug_in(switch: &File, bridge: &str, port: &str, machine: (&File, 
             .execute()
             .await
             .expect("a pair of interfaces");
-        let moved = LinkUnspec::new_with_index(index(&handle, "far0").await)
+        let moved = LinkUnspec::new_with_ifindex(index(&handle, "far0").await)
             .setns_by_fd(far_fd)
             .name(name.to_owned())
             .build();
@@ -118,7 +121,7 @@ pub(crate) fn plug_in(switch: &File, bridge: &str, port: &str, machine: (&File, 
             .execute()
             .await
             .expect("one end moves over");
-        let plugged = LinkUnspec::new_with_index(index(&handle, port).await)
+        let plugged = LinkUnspec::new_with_ifindex(index(&handle, port).await)
             .controller(index(&handle, bridge).await)
             .up()
             .build();
@@ -138,7 +141,7 @@ pub(crate) fn plug_in(switch: &File, bridge: &str, port: &str, machine: (&File, 
 /// Sets the size of the largest packet that fits through an interface.
 pub(crate) fn set_mtu(namespace: &File, name: &str, mtu: u32) {
     netlink(namespace, async |handle| {
-        let link = LinkUnspec::new_with_index(index(&handle, name).await);
+        let link = LinkUnspec::new_with_ifindex(index(&handle, name).await);
         let changed = handle.link().set(link.mtu(mtu).build()).execute().await;
         changed.expect("the interface changes");
     });
@@ -147,7 +150,7 @@ pub(crate) fn set_mtu(namespace: &File, name: &str, mtu: u32) {
 /// Takes an interface up or down.
 pub(crate) fn set_link(namespace: &File, name: &str, is_up: bool) {
     netlink(namespace, async |handle| {
-        let link = LinkUnspec::new_with_index(index(&handle, name).await);
+        let link = LinkUnspec::new_with_ifindex(index(&handle, name).await);
         let link = if is_up { link.up() } else { link.down() };
         handle
             .link()
@@ -167,7 +170,7 @@ pub(crate) fn route_loopback(namespace: &File, gateway: Ipv4Addr) {
         }
     });
     netlink(namespace, async |handle| {
-        let message = LinkUnspec::new_with_index(index(&handle, "lo").await)
+        let message = LinkUnspec::new_with_ifindex(index(&handle, "lo").await)
             .down()
             .build();
         handle
@@ -176,7 +179,7 @@ pub(crate) fn route_loopback(namespace: &File, gateway: Ipv4Addr) {
             .execute()
             .await
             .expect("`lo` can be taken down");
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(Ipv4Addr::new(127, 0, 0, 0), 8)
             .gateway(gateway)
             .build();
@@ -190,7 +193,7 @@ pub(crate) fn delete_bridges(namespace: &File) {
         for index in bridges(&handle).await {
             handle
                 .link()
-                .del(index)
+                .del_ifindex(index)
                 .execute()
                 .await
                 .expect("a bridge can be deleted");
@@ -202,7 +205,7 @@ pub(crate) fn delete_bridges(namespace: &File) {
 pub(crate) fn lower_bridges(namespace: &File) {
     netlink(namespace, async |handle| {
         for index in bridges(&handle).await {
-            let message = LinkUnspec::new_with_index(index).down().build();
+            let message = LinkUnspec::new_with_ifindex(index).down().build();
             handle
                 .link()
                 .set(message)
@@ -215,7 +218,7 @@ pub(crate) fn lower_bridges(namespace: &File) {
 
 /// Returns the indexes of all bridges. There must be at least one.
 async fn bridges(handle: &Handle) -> Vec<u32> {
-    let mut links = handle.link().get().execute();
+    let mut links = handle.link().dump().execute();
     let mut bridges = Vec::new();
     while let Some(link) = links.try_next().await.expect("links can be listed") {
         let is_bridge = |info: &LinkInfo| matches!(info, LinkInfo::Kind(InfoKind::Bridge));
@@ -236,7 +239,7 @@ async fn bridges(handle: &Handle) -> Vec<u32> {
 
 /// Deletes all nftables tables of this thread's namespace, with one message that names no table.
 pub(crate) fn flush_packet_filter() {
-    use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+    use netlink_sys::{Socket, SocketAddr};
     const BATCH_BEGIN: u16 = 16;
     const BATCH_END: u16 = 17;
     const DELETE_TABLE: u16 = 10 << 8 | 2;
@@ -257,7 +260,7 @@ pub(crate) fn flush_packet_filter() {
         batch.extend([0; 4]);
         batch.extend(content);
     }
-    let mut socket = Socket::new(NETLINK_NETFILTER).expect("a netlink socket");
+    let socket = Socket::new(NETLINK_NETFILTER).expect("a netlink socket");
     socket.bind_auto().expect("an address for it");
     socket
         .send_to(&batch, &SocketAddr::new(0, 0), 0)
@@ -268,7 +271,7 @@ async fn address(handle: &Handle, name: &str, address: Ipv4Addr) {
     let index = index(handle, name).await;
     handle
         .address()
-        .add(index, IpAddr::V4(address), 24)
+        .add_ip(index, IpAddr::V4(address), 24)
         .execute()
         .await
         .expect("an address");
@@ -276,7 +279,7 @@ async fn address(handle: &Handle, name: &str, address: Ipv4Addr) {
 
 async fn up(handle: &Handle, name: &str) {
     let index = index(handle, name).await;
-    let message = LinkUnspec::new_with_index(index).up().build();
+    let message = LinkUnspec::new_with_ifindex(index).up().build();
     handle
         .link()
         .set(message)
@@ -286,7 +289,7 @@ async fn up(handle: &Handle, name: &str) {
 }
 
 async fn index(handle: &Handle, name: &str) -> u32 {
-    let mut links = handle.link().get().match_name(name.to_owned()).execute();
+    let mut links = handle.link().dump().match_name(name.to_owned()).execute();
     links
         .try_next()
         .await
@@ -313,7 +316,7 @@ fn netlink(namespace: &File, work: impl AsyncFnOnce(Handle) + Send) {
 /// Adds or removes a route that drops all packets to an address.
 pub(crate) fn set_blackhole(namespace: &File, to: Ipv4Addr, exists: bool) {
     netlink(namespace, async |handle| {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(to, 32)
             .kind(RouteType::BlackHole)
             .build();
@@ -329,7 +332,11 @@ pub(crate) fn set_blackhole(namespace: &File, to: Ipv4Addr, exists: bool) {
 pub(crate) fn routing_rules(namespace: &File) -> Vec<u32> {
     let mut priorities = Vec::new();
     netlink(namespace, async |handle| {
-        let mut rules = handle.rule().get(rtnetlink::IpVersion::V4).execute();
+        let mut rules = handle
+            .rule()
+            .dump()
+            .match_family(rtnetlink::packet_route::AddressFamily::Inet)
+            .execute();
         while let Some(rule) = rules.try_next().await.expect("rules can be listed") {
             priorities.extend(
                 rule.attributes

@@ -152,7 +152,7 @@ fn answer(
     }
     let request = String::from_utf8_lossy(&request).into_owned();
     if failures
-        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+        .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
             left.checked_sub(1)
         })
         .is_ok()

@@ -170,6 +170,8 @@ services:
     healthcheck: {{test: [CMD, demo, cat, {0}], interval: 50ms, retries: 1}}
 ",
         serde_json::json!(escape)
+            .to_string()
+            .replace('\u{9b}', "\\u009b")
     ));
     machine.orc(&["up", "-d"]);
     eventually("the check fails", || {

@@ -49,25 +49,11 @@ prepare_arm64_binary() {
     local triple=aarch64-unknown-linux-gnu
     [ -n "${ORC_VM_ARM64_BINARY:-}" ] || (
         cd "$REPOSITORY" || exit
-        if [ ! -d "$(rustc --print target-libdir --target $triple)" ] && ! rustup target add $triple; then
-            install_conda_rust $triple
-            PATH=$CACHE/rust/bin:$PATH
-        fi
+        rustup target add $triple
         CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc CARGO_TARGET_DIR=$CACHE/arm64 \
             cargo build --locked --target $triple
     )
     install "${ORC_VM_ARM64_BINARY:-$CACHE/arm64/$triple/debug/orc}" "$STATE/payload/orc-arm64"
-}
-
-# Installs the oldest supported Rust with the standard library for a target, for hosts on which rustup cannot add it.
-install_conda_rust() {
-    local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$REPOSITORY/Cargo.toml")
-    is_cached "$CACHE/rust" "$version" && return
-    rm -rf "$CACHE/rust"
-    micromamba create --quiet --yes --prefix "$CACHE/rust" --override-channels --channel conda-forge \
-        "rust=$version" "rust-std-$1=$version"
-    mark_cached "$CACHE/rust" "$version"
 }
 
 # Creates an OCI layout with the images of the voting example.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::chunks::{ChunkReader, ChunkWriter};
 use bollard::query_parameters::ImportImageOptions;
+use bollard::query_parameters::{ExportImageOptions, InspectImageOptions};
 use futures_util::{StreamExt, TryStreamExt};
 use images::{ImageStore, PullPolicy, Reference, blocking};
 use runtime::{Error, Result};
@@ -35,7 +36,12 @@ impl Docker {
         let id = image.await.map_err(of_store)?.id;
         let mut known = self.copied.lock().await;
         let in_docker = known.get(&id).unwrap_or(&id).clone();
-        if self.api.inspect_image(&in_docker).await.is_ok() {
+        if self
+            .api
+            .inspect_image(&in_docker, None::<InspectImageOptions>)
+            .await
+            .is_ok()
+        {
             return Ok(in_docker);
         }
         let (parts, archive) = mpsc::channel(STREAM_PARTS);
@@ -108,7 +114,7 @@ impl Export {
         let name = reference.to_string();
         let image = tokio::time::timeout(
             Duration::from_millis(DOCKER_ANSWER_MS),
-            api.inspect_image(&name),
+            api.inspect_image(&name, None::<InspectImageOptions>),
         )
         .await
         .ok()?
@@ -132,7 +138,9 @@ impl Export {
     /// Copies the image into the store.
     pub(crate) async fn copy_to(self, store: ImageStore) -> images::Result<()> {
         let (parts, archive) = mpsc::channel(STREAM_PARTS);
-        let mut exported = self.api.export_image(&self.reference.to_string());
+        let mut exported = self
+            .api
+            .export_image(&self.reference.to_string(), None::<ExportImageOptions>);
         let load = blocking(move || {
             let name = self.reference.into();
             store.load_first(ChunkReader::new(archive), None, Some(&name))?;

@@ -48,14 +48,12 @@ pub(crate) struct Docker {
     copied: Arc<tokio::sync::Mutex<BTreeMap<String, String>>>,
 }
 
-/// Creates a client. It connects with its first request.
+/// Creates a client. It connects with its first request, and uses the daemon's own version of the API.
 pub(crate) fn connect(socket: &Path) -> Result<bollard::Docker> {
-    bollard::Docker::connect_with_unix(
-        &socket.to_string_lossy(),
-        DOCKER_SILENCE_SECONDS,
-        bollard::API_DEFAULT_VERSION,
-    )
-    .map_err(failed(""))
+    let api = bollard::Docker::connect_with_host(&format!("unix://{}", socket.display()));
+    Ok(api
+        .map_err(failed(""))?
+        .with_timeout(std::time::Duration::from_secs(DOCKER_SILENCE_SECONDS)))
 }
 
 impl Docker {
@@ -317,9 +315,9 @@ impl Backend for Docker {
                 },
                 _ => error,
             }),
-            (Ok(()), FoundState::Running(started)) => Ok(started),
+            (Ok(_), FoundState::Running(started)) => Ok(started),
             // The program has exited already, which the watch reports.
-            (Ok(()), _) => Ok(Started {
+            (Ok(_), _) => Ok(Started {
                 pid: 0,
                 started_at_ms: api::now_ms(),
                 joined: Default::default(),

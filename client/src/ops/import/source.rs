@@ -7,7 +7,7 @@ use bollard::models::{
     MountVolumeOptions, RestartPolicy, RestartPolicyNameEnum as Policy,
 };
 use bollard::query_parameters::{
-    CreateContainerOptions, CreateImageOptions, DownloadFromContainerOptions,
+    CreateContainerOptions, CreateImageOptions, DownloadFromContainerOptions, InspectImageOptions,
     ListContainersOptions, RemoveImageOptions,
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -128,7 +128,7 @@ impl Source {
     pub(super) async fn layers(&self, container: &Container) -> Option<Vec<String>> {
         self.daemon
             .api
-            .inspect_image(&container.image)
+            .inspect_image(&container.image, None::<InspectImageOptions>)
             .await
             .ok()?
             .root_fs?
@@ -183,12 +183,15 @@ impl Source {
 
     pub(super) async fn stop(&self, container: &Container) -> Outcome {
         let stopped = self.daemon.api.stop_container(&container.id, None).await;
-        stopped.map_err(|error| failure(&format!("cannot stop `{}`", container.name), &error))
+        stopped
+            .map(drop)
+            .map_err(|error| failure(&format!("cannot stop `{}`", container.name), &error))
     }
 
     pub(super) async fn start(&self, container: &Container) -> Outcome {
         let started = self.daemon.api.start_container(&container.id, None).await;
         started
+            .map(drop)
             .map_err(|error| failure(&format!("cannot start `{}` again", container.name), &error))
     }
 

@@ -15,6 +15,7 @@ use backhand::{
     BackhandError, FilesystemCompressor, FilesystemReader, InnerNode, Node, Squashfs,
     SquashfsFileReader, SuperBlock,
 };
+use digest_io::HashWriter;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
@@ -65,7 +66,7 @@ impl Source {
         header.set_size(size);
         header.set_cksum();
         to.write_all(header.as_bytes())?;
-        let mut layer = Hashed(to, Sha256::new());
+        let mut layer = HashWriter::<Sha256, _>::new(to);
         write_layer(
             &mut Builder::new(&mut layer),
             &nodes,
@@ -83,7 +84,7 @@ impl Source {
                     .ok_or_else(|| damaged(BackhandError::CorruptedOrInvalidSquashfs))
             },
         )?;
-        let Hashed(to, hash) = layer;
+        let (hash, to) = layer.into_parts();
         let config = json!({
             "architecture": self.architecture.as_deref().unwrap_or(crate::architecture()),
             "os": "linux",
@@ -284,20 +285,6 @@ impl Write for Counted {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-struct Hashed<'a>(&'a mut dyn Write, Sha256);
-
-impl Write for Hashed<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0
-            .write(bytes)
-            .inspect(|count| self.1.update(&bytes[..*count]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
     }
 }
 

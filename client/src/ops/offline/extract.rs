@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use digest_io::IoWrapper;
 use dockerfile::IgnoreFile;
 use sha2::{Digest, Sha256};
 
@@ -193,12 +194,12 @@ fn plan(partial: &Path, directory: &Path, force: bool) -> Outcome<Vec<PathBuf>> 
 
 /// Returns the target of a link, and the digest of a file with its right to execute.
 fn identity(path: &Path, found: &Metadata) -> io::Result<(Option<PathBuf>, Vec<u8>)> {
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     if found.is_file() {
-        hash.update((found.mode() & 0o100).to_le_bytes());
+        hash.0.update((found.mode() & 0o100).to_le_bytes());
         io::copy(&mut File::open(path)?, &mut hash)?;
     }
-    Ok((path.read_link().ok(), hash.finalize().to_vec()))
+    Ok((path.read_link().ok(), hash.0.finalize().to_vec()))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use compose_spec::{Files, LoadRequest};
+use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -128,8 +129,8 @@ impl Shown {
 
     async fn checksum(mut self) -> io::Result<String> {
         let hash = move || {
-            let mut hash = Sha256::new();
-            io::copy(&mut self, &mut hash).map(|_| api::hex::encode(&hash.finalize()))
+            let mut hash = IoWrapper(Sha256::new());
+            io::copy(&mut self, &mut hash).map(|_| api::hex::encode(&hash.0.finalize()))
         };
         host_ops::task::spawn_blocking(hash).await?
     }
