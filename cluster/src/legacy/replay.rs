@@ -41,6 +41,7 @@ pub(super) fn replay(state: &mut State, change: Change) {
     if creates_task && is_before_0_5 && matches!(result, Err(Refusal::NotFound { .. })) {
         state.task_count += 1;
     }
+    state.drop_undeclared_addresses();
     state.forget_later_records();
 }
 
@@ -117,6 +118,21 @@ impl Step<'_> {
 }
 
 impl State {
+    /// Only `endpoint_mode: vip` kept a virtual address, and the log gives a free one to the next service.
+    fn drop_undeclared_addresses(&mut self) {
+        let stale = self.services().filter(|(_, service)| {
+            !service.vips.is_empty() && !service.spec.declares_virtual_address()
+        });
+        for key in Vec::from_iter(stale.map(|(key, _)| key)) {
+            let stack = self.stacks.get_mut(&key.stack);
+            if let Some(service) = stack.and_then(|stack| stack.services.get_mut(&key.service)) {
+                self.lookup.remove_service(&key, service);
+                service.vips.clear();
+                self.lookup.add_service(&key, service);
+            }
+        }
+    }
+
     fn correct_effects(&mut self, kind: &ChangeKind) {
         use RunAction::{Restart, RestartNoDeps};
 

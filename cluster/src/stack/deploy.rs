@@ -142,6 +142,12 @@ impl ServiceSpec {
         }
     }
 
+    /// Returns whether the file itself asks for a virtual address.
+    #[must_use]
+    pub fn declares_virtual_address(&self) -> bool {
+        self.endpoint_mode() == Some("vip")
+    }
+
     pub(crate) fn endpoint_mode(&self) -> Option<&str> {
         self.compose.deploy.as_ref()?.endpoint_mode.as_deref()
     }

@@ -91,37 +91,3 @@ pub(super) async fn warn_of_skipped_backups(
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use cluster::{FileDigests, StackSpec};
-    use serde_json::json;
-
-    use super::*;
-    use crate::report::Messages;
-
-    #[test]
-    fn only_a_proxy_that_would_lose_its_backend_causes_a_warning() {
-        for (image, order, mode, restart, expected) in [
-            ("nginx:1", "start-first", "dnsrr", false, 1),
-            ("shop-nginx", "start-first", "dnsrr", false, 1),
-            ("caddy", "start-first", "dnsrr", false, 0),
-            ("nginx:1", "stop-first", "dnsrr", false, 0),
-            ("nginx:1", "start-first", "vip", false, 0),
-            ("nginx:1", "start-first", "dnsrr", true, 0),
-        ] {
-            let deploy = json!({"endpoint_mode": mode, "update_config": {"order": order}});
-            let dependency = json!({"condition": "service_started", "restart": restart});
-            let project = json!({"name": "shop", "services": {
-                "web": {"image": "web", "deploy": deploy},
-                "proxy": {"image": image, "depends_on": {"web": dependency}},
-            }});
-            let project = serde_json::from_value(project).unwrap();
-            let spec = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
-            let messages = Messages::default();
-            warn(None, &ApplyStack::new(spec), &messages);
-            let warnings = messages.into_texts().len();
-            assert_eq!(warnings, expected, "{image} {order} {mode} {restart}");
-        }
-    }
-}

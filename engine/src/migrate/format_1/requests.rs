@@ -312,9 +312,9 @@ pub(super) fn set_spec(service: &mut Service, spec: Arc<ServiceSpec>) {
             .and_then(|entry| entry.parse::<usize>().ok());
         entry.is_some_and(|entry| entry < new.len() && old.get(entry) == new.get(entry))
     });
-    service
-        .vips
-        .retain(|network, _| spec.wants_virtual_address() && spec.networks.contains_key(network));
+    service.vips.retain(|network, _| {
+        spec.declares_virtual_address() && spec.networks.contains_key(network)
+    });
     service.spec = spec;
 }
 

@@ -126,7 +126,7 @@ impl Step<'_> {
         let spec = &old.spec;
         let mut tasks = self.state.tasks_of(key).filter(|task| task.is_wanted());
         if spec.networks != new.networks
-            || spec.wants_virtual_address() != new.wants_virtual_address()
+            || spec.declares_virtual_address() != new.declares_virtual_address()
         {
             Some("its networks have changed, and all replicas share them")
         } else if spec.compose.ports != new.compose.ports {
@@ -189,9 +189,7 @@ impl Step<'_> {
         keeps_containers: bool,
         request: &ApplyStack,
     ) {
-        let Some(old) =
-            old.filter(|_| request.no_start && !self.state.predates(ClusterVersion::V0_3))
-        else {
+        let Some(old) = old.filter(|_| self.only_creates(request)) else {
             return;
         };
         let is_same = keeps_containers
@@ -212,9 +210,14 @@ impl Step<'_> {
         }
     }
 
+    /// Returns whether a request comes from `create`, which leaves unchanged containers running.
+    fn only_creates(&self, request: &ApplyStack) -> bool {
+        request.no_start && !self.state.predates(ClusterVersion::V0_3)
+    }
+
     /// Returns the services that `create` stops, because it replaces a dependency with `restart: true` and does not start it.
     pub(crate) fn dependents_to_stop(&self, request: &ApplyStack) -> Vec<ServiceKey> {
-        if !request.no_start || request.no_recreate || self.state.predates(ClusterVersion::V0_3) {
+        if !self.only_creates(request) || request.no_recreate {
             return Vec::new();
         }
         let key = |name: &String| ServiceKey::new(&request.spec.name, name);
