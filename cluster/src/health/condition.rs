@@ -214,7 +214,7 @@ impl Replica<'_> {
     }
 
     /// Returns whether a container without a health check has not opened a port yet, although its predecessor had.
-    fn lacks_expected_port(&self) -> bool {
+    pub(crate) fn lacks_expected_port(&self) -> bool {
         self.facts().listening == Some(Listening::Expected)
             && (self.task.container()).is_some_and(|container| container.health == Health::None)
             && (!self.spec.published_targets().is_empty()

@@ -82,8 +82,10 @@ impl Observer {
             service.replicas > 0 && !service.removing && service.spec.one_off.is_none()
         });
         let services = services.map(|(name, service)| (name.clone(), health.replicas(service)));
-        let outages = Outages::of(services.clone(), now);
-        for (id, excuse) in outages.excuses(services.flat_map(|(_, replicas)| replicas.all), from) {
+        let mut outages = Outages::of(services.clone(), now);
+        let replicas = services.flat_map(|(_, replicas)| replicas.all);
+        outages.mark_stuck(replicas.clone());
+        for (id, excuse) in outages.excuses(replicas, from) {
             self.facts.entry(id).or_default().excuse(from, excuse);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::facts::Excuse;
 use super::{Cause, Condition, Replica, Replicas, Workload};
 use crate::limits::{BRIEF_OUTAGE_MS, CRASH_LOOP_GAP_MS, RECONNECT_MS, WARM_UP_MS};
-use crate::{Gate, Health, ServiceSpec, TaskId, Timestamp};
+use crate::{Gate, Health, TaskId, Timestamp};
 
 /// Why a service is unavailable, from the weakest excuse for other services to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,13 +133,13 @@ impl Replica<'_> {
         let is_by_host = last.is_some_and(|last| last.cause == Cause::Host);
         let since = match last {
             Some(last) => last.since,
-            None if task.generation > 1 => task
-                .container()
-                .filter(|container| container.generation == task.generation)
-                .and_then(|container| container.started_at)
-                .unwrap_or(now),
+            None if task.generation > 1 => now,
             None => task.created_at,
         };
+        let started_at = task
+            .container()
+            .filter(|container| last.is_none() && container.generation == task.generation)
+            .and_then(|container| container.started_at);
         let (kind, is_brief) = match present {
             Condition::Unknown => (OutageKind::Host, false),
             _ if is_in_doubt => (OutageKind::Host, true),
@@ -162,7 +162,9 @@ impl Replica<'_> {
             _ if task.gate == Gate::Held && task.replaces.is_none() && task.generation == 1 => {
                 (OutageKind::Waiting, false)
             }
-            _ if now.ms_since(since) > BRIEF_OUTAGE_MS => (OutageKind::Waiting, false),
+            _ if now.ms_since(since.min(started_at.unwrap_or(now))) > BRIEF_OUTAGE_MS => {
+                (OutageKind::Waiting, false)
+            }
             _ => (OutageKind::Starting, true),
         };
         Some(Outage {
@@ -181,34 +183,30 @@ impl Outages {
         services: impl Iterator<Item = (String, Replicas<'a>)>,
         now: Timestamp,
     ) -> Self {
-        let (mut outages, mut held) = (BTreeMap::new(), Vec::new());
-        for (name, replicas) in services {
-            let Some(outage) = Outage::of(&replicas, now) else {
-                continue;
-            };
-            let waiting = replicas
-                .all
-                .iter()
-                .find(|replica| replica.task.gate == Gate::Held);
-            held.extend(waiting.map(|replica| (name.clone(), replica.spec)));
-            outages.insert(name, outage);
-        }
-        // A service that waits for a lasting outage does not return without help either.
-        let is_stuck = |outages: &BTreeMap<String, Outage>,
-                        (name, spec): &(String, &ServiceSpec)| {
-            let mut needed = spec
+        let outages =
+            services.filter_map(|(name, replicas)| Some((name, Outage::of(&replicas, now)?)));
+        Self(outages.collect())
+    }
+
+    /// Notes that a service that waits for a lasting outage does not return without help either.
+    pub(crate) fn mark_stuck<'a>(&mut self, replicas: impl Iterator<Item = Replica<'a>>) {
+        let held = Vec::from_iter(replicas.filter(|replica| replica.task.gate == Gate::Held));
+        let is_stuck = |outages: &Self, replica: &Replica<'_>| {
+            let mut needed = replica
+                .spec
                 .compose
                 .depends_on
                 .keys()
                 .filter_map(|name| outages.get(name));
-            outages[name].kind == OutageKind::Starting && needed.any(|outage| !outage.is_brief)
+            let outage = outages.get(&replica.task.service.service);
+            outage.is_some_and(|outage| outage.kind == OutageKind::Starting)
+                && needed.any(|outage| !outage.is_brief)
         };
-        while let Some((name, _)) = held.iter().find(|service| is_stuck(&outages, service)) {
-            outages.entry(name.clone()).and_modify(|outage| {
+        while let Some(replica) = held.iter().find(|replica| is_stuck(self, replica)) {
+            if let Some(outage) = self.0.get_mut(&replica.task.service.service) {
                 (outage.kind, outage.is_brief) = (OutageKind::Waiting, false);
-            });
+            }
         }
-        Self(outages)
     }
 
     /// Returns whether any outage is one that no release can have caused.

@@ -23,7 +23,7 @@ pub struct Replica<'a> {
     pub(super) is_node_silent: bool,
     /// Whether a fault may yet turn out to be the effect of another node's failure.
     pub(crate) has_other_nodes: bool,
-    /// Whether its stack has a rollout with a deadline.
+    /// Whether a rollout or a watch limits the time of its first start.
     pub(super) has_deadline: bool,
     /// See [`crate::view::TaskView::facts`].
     pub(super) facts: Option<&'a Facts>,

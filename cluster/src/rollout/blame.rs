@@ -112,7 +112,16 @@ impl State {
             .filter(|(_, service)| service.size() > 0);
         let replicas =
             services.map(|(key, service)| (key.service.clone(), self.replicas(&key, service)));
-        let mut outages = Outages::of(replicas, now);
+        let replicas = Vec::from_iter(replicas);
+        let all = Vec::from_iter(
+            replicas
+                .iter()
+                .flat_map(|(_, replicas)| replicas.all.iter().copied()),
+        );
+        let mut outages = Outages::of(replicas.into_iter(), now);
+        if !self.is_replaying() {
+            outages.mark_stuck(all.into_iter());
+        }
         outages.0.retain(|name, outage| {
             let key = ServiceKey::new(stack, name);
             let data_wait = || self.data_wait(&key, self.service(&key)?);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::{BRIEF_OUTAGE_MS, WARM_UP_MS};
+use crate::health::OutageKind;
+use crate::limits::{WARM_UP_MS, WATCH_MS};
 use crate::routes::{ProxyStatus, Responses, Served};
 use crate::{
     ChangeKind, NodeId, RolloutPhase, ServiceKey, StackName, State, Supervision, Timestamp,
@@ -45,15 +46,33 @@ impl State {
         }
         let routes = self.served_routes();
         let change = |stack: &StackName| {
-            let mut of_stack = routes
+            let of_stack = routes
                 .iter()
                 .filter(|(_, route)| route.owner.stack == *stack && !route.is_alias);
-            let fault = of_stack.find_map(|(id, route)| self.new_fault(id, route, proxies, now));
-            let is_news = fault.is_some() != self.route_fault(stack).is_some();
-            is_news.then_some(ChangeKind::Supervise {
+            let fault = of_stack
+                .clone()
+                .find_map(|(id, route)| self.new_fault(id, route, proxies, now));
+            let mut errors =
+                of_stack.filter_map(|(id, _)| Responses::of(id, proxies.values()).errors);
+            let step = if fault.is_some() != self.route_fault(stack).is_some() {
+                Supervision::RouteFault(fault)
+            } else if self.watch_of(stack)?.end().ms_since(now) < WATCH_MS / 2
+                && errors.any(|errors| now.ms_since(errors.last_at) < WATCH_MS)
+                && self
+                    .outages(stack, now)
+                    .0
+                    .values()
+                    .any(|outage| outage.kind == OutageKind::Host)
+            {
+                // Whether the release causes the errors shows only after the outage, so the watch goes on.
+                Supervision::Retry(Default::default())
+            } else {
+                return None;
+            };
+            Some(ChangeKind::Supervise {
                 stack: stack.clone(),
                 revision: self.histories.get(stack)?.newest()?.number,
-                step: Supervision::RouteFault(fault),
+                step,
             })
         };
         self.stacks_with_watched_routes()
@@ -84,10 +103,7 @@ impl State {
             let mut reports = proxies.values();
             let closed = reports.find_map(|proxy| proxy.closed_ports.get(&endpoint));
             if let Some(reason) = closed.filter(|_| !self.is_excused(&target.service)) {
-                let is_known = self.route_fault(stack).is_some();
-                let counts =
-                    is_known || !self.may_be_starting_again(&target.service, worked_at, now);
-                return counts.then(|| format!("{url}: {reason}"));
+                return Some(format!("{url}: {reason}"));
             }
         }
         let errors = errors.filter(|errors| errors.are_lasting())?;
@@ -103,25 +119,6 @@ impl State {
             .filter_map(|replica| replica.undisturbed_since())
             .max()?;
         (errors.last_at > calm_since.plus_ms(WARM_UP_MS)).then(|| format!("{url}: {errors}"))
-    }
-
-    /// Returns whether something other than the release has restarted or moved a service since its route last worked.
-    fn may_be_starting_again(
-        &self,
-        key: &ServiceKey,
-        worked_at: Timestamp,
-        now: Timestamp,
-    ) -> bool {
-        let Some(watch) = self.watch_of(&key.stack) else {
-            return false;
-        };
-        let mut tasks = self
-            .judged_tasks(&key.stack)
-            .filter(|task| task.service == *key);
-        tasks.any(|task| {
-            let since = self.replica(task).undisturbed_since().unwrap_or(now);
-            since > watch.since.max(worked_at) && now.ms_since(since) < BRIEF_OUTAGE_MS
-        })
     }
 
     /// Returns whether an unavailable service is meant to have no replicas, or was already down when a route last worked.

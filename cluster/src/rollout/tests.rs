@@ -477,6 +477,16 @@ fn a_rollback_keeps_the_present_backup_rule() {
     let rule = json!({"to": "vault", "schedule": "0 3 * * *"});
     for (old, new) in [(None, Some(&rule)), (Some(&rule), None)] {
         let mut state = running();
+        let target = crate::jobs::Target {
+            location: "/vault".into(),
+            digest: "00".into(),
+        };
+        let add = crate::jobs::Action::Target("vault".into(), Some(target));
+        apply(
+            &mut state,
+            ChangeKind::SetResource(crate::ResourceAction::Jobs(add.into())),
+        )
+        .unwrap();
         for (image, rule) in [("one", old), ("two", new)] {
             let mut request = web(image);
             let spec = request.spec.services.get_mut("web").unwrap();

@@ -84,7 +84,7 @@ impl Replica<'_> {
     fn followed_until(&self, watch: &Watch, end: Timestamp) -> Option<Timestamp> {
         let limit = end.plus_ms(FOLLOW_UP_MS);
         let task = self.task;
-        let has_moved = task.replaces.is_some() && task.created_at > watch.since;
+        let has_moved = task.created_at > watch.since;
         let downtimes = self
             .downtimes()
             .iter()
@@ -152,7 +152,18 @@ impl State {
             times.extend(verdict.look_again().into_iter().chain([until]));
         }
         if let Some((since, fault)) = self.route_fault(stack) {
-            let limit = since.end_after(WATCH_DOWN_MS, now);
+            // A server that was restarted or moved may need long to open its port.
+            let replicas = self.judged_tasks(stack).map(|task| self.replica(task));
+            let mut starts = replicas.map(|replica| replica.undisturbed_since());
+            let is_disturbed = starts.any(|at| at.is_none_or(|at| at > watch.since));
+            let limit = since.end_after(
+                if is_disturbed {
+                    FOLLOW_UP_MS
+                } else {
+                    WATCH_DOWN_MS
+                },
+                now,
+            );
             if limit <= now {
                 return Some(WatchProgress::Failed(fault.clone()));
             }

@@ -178,12 +178,19 @@ impl<'a> Round<'a> {
 
     /// Returns a wait of a reconciled service that only a new spec can end.
     pub(crate) fn permanent_wait(&self, service: &ServiceKey) -> Option<&str> {
-        let mut waits = self
+        // A task that cannot leave a drained node keeps running there.
+        let is_draining = |blocked: &Blocked| {
+            let task = blocked.task.and_then(|id| self.state.tasks.get(&id));
+            let node = task.and_then(|task| self.state.nodes.get(&task.node));
+            node.is_some_and(|node| node.member.availability == cluster::Availability::Drained)
+        };
+        let waits = self
             .blocked
             .get(service)?
             .iter()
-            .map(|blocked| &blocked.wait);
+            .filter(|blocked| !is_draining(blocked));
         waits
+            .map(|blocked| &blocked.wait)
             .find(|wait| wait.permanent)
             .map(|wait| wait.reason.as_str())
     }

@@ -32,10 +32,11 @@ fn nodes_are_counted_by_reason() {
     for (node, availability) in [(1, Availability::Cordoned), (2, Availability::Drained)] {
         bench.set_node(node, availability, &[("disk", "ssd")]);
     }
+    bench.set_node(3, Availability::Active, &[("disk", "ssd")]);
     let version = bench.state.nodes[&NodeId(3)].version;
     let node = NodeId(3);
     bench.apply(ChangeKind::NodeDown { node, version }).unwrap();
-    bench.set_node(4, Availability::Active, &[("disk", "ssd")]);
+    bench.set_node(4, Availability::Active, &[("disk", "ssd"), ("busy", "yes")]);
     let check = |service: serde_json::Value, expect: &str| {
         let mut bench = Bench {
             state: bench.state.clone(),
@@ -49,12 +50,12 @@ fn nodes_are_counted_by_reason() {
     let gpus = json!([{"discrete_resource_spec": {"kind": "gpu", "value": 1}}]);
     let resources = json!({"reservations": {"generic_resources": gpus}});
     check(
-        json!({"image": "x", "deploy": {"placement": constraint, "resources": resources}}),
-        "2 without `disk=ssd`, 1 down, 1 cordoned, 1 being drained, 1 without 1 free `gpu`",
+        json!({"image": "x", "deploy": {"placement": {"constraints": ["node.labels.disk==ssd", "node.labels.busy!=yes"]}}}),
+        "2 without `disk=ssd`, 1 down, 1 cordoned, 1 being drained, 1 without `busy!=yes`",
     );
     check(
-        json!({"image": "x", "deploy": {"placement": {"constraints": ["node.hostname==z"]}}}),
-        "3 without `node.hostname=z`, 1 down, 1 cordoned, 1 being drained",
+        json!({"image": "x", "deploy": {"placement": constraint, "resources": resources}}),
+        "4 without 1 free `gpu`, 2 without `disk=ssd` (permanent)",
     );
 }
 

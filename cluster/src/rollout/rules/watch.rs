@@ -220,10 +220,11 @@ impl Step<'_> {
         });
         let started = BTreeMap::from_iter(started.map(|(key, service)| (key, service.clone())));
         for (key, mut service) in started {
-            let crashed = ids(self
-                .state
-                .tasks_of(&key)
-                .filter(|task| self.is_backing_off(task)));
+            // An agent looks for a port only for a while after a start.
+            let has_failed = |task: &&Task| {
+                self.is_backing_off(task) || self.state.replica(task).lacks_expected_port()
+            };
+            let crashed = ids(self.state.tasks_of(&key).filter(has_failed));
             let completed = ids(self
                 .state
                 .tasks_of(&key)

@@ -87,7 +87,7 @@ fn a_kept_release_stays_failed_until_its_route_works() {
         assert_eq!(visited.shop.results()[1], "failed");
         visited.visit(1_000, Answer::Error);
     }
-    visited.visit(3_000, Answer::Success);
+    visited.visit(70_000, Answer::Success);
     assert_eq!(visited.shop.results()[1], "succeeded");
 }
 
