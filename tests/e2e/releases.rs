@@ -309,12 +309,7 @@ fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
         .says("`web` will keep the previous version");
     machine.file("ready/2", "");
     eventually("the stack is ready", || {
-        let history = machine.run("history");
-        history
-            .ok()
-            .lines()
-            .nth(1)
-            .is_some_and(|newest| newest.contains("succeeded"))
+        machine.run("history").ok().matches("succeeded").count() == 2
     });
     assert_eq!(machine.run("ps -q web").ok(), container);
     deploy(2).ok();

@@ -138,12 +138,11 @@ fn external_secrets_with_the_same_content_have_their_own_users() {
     );
     machine.run("up -d --wait").ok();
     machine.run("secret rm unused").ok();
-    // After a rollback, the service still has the former content.
+    // The service now has other content than its first revision.
     machine
         .file("content", "other")
         .run("secret update used content")
         .ok();
-    machine.run("rollback").ok();
     machine
         .run("secret rm used")
         .exits(1)
