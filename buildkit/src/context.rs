@@ -115,7 +115,7 @@ impl Directory<'_> {
             )));
         }
         files.iter_mut().for_each(forget_details);
-        let key = sha256(&format!("{:?}", (&self.place, self.name, &self.filter)));
+        let key = sha256(format!("{:?}", (&self.place, self.name, &self.filter)));
         let (listing, path) = (Listing { files }, server.listings.join(&key));
         let before = host_ops::file::read_regular(&path, LISTING_BYTES).unwrap_or_default();
         let now = listing.encode_to_vec();

@@ -50,7 +50,7 @@ impl Progress {
     fn step(&self, name: &str) -> Step<'_> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let vertex = Vertex {
-            digest: format!("sha256:{}", sha256(&format!("{} {number}", self.job))),
+            digest: format!("sha256:{}", sha256(format!("{} {number}", self.job))),
             name: name.to_owned(),
             started: now(),
             error: CANCELLED.to_owned(),

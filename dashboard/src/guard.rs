@@ -82,7 +82,7 @@ fn refusal(ui: &Ui, request: &Request) -> Option<(StatusCode, &'static str)> {
     let difference = ui
         .root
         .bytes()
-        .chain([b'/'])
+        .chain(*b"/")
         .zip(given)
         .fold(0, |sum, (own, given)| sum | (own ^ given));
     // Any other name may belong to a site that has pointed its DNS record at this host.

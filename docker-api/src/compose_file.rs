@@ -113,7 +113,7 @@ impl Files for ComposeFile {
         let lines = self
             .0
             .iter()
-            .flat_map(|(_, line)| line.bytes().chain([b'\n']));
+            .flat_map(|(_, line)| line.bytes().chain(*b"\n"));
         self.is_file(path)
             .then(|| lines.collect())
             .ok_or_else(|| io::ErrorKind::NotFound.into())

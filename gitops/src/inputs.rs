@@ -47,7 +47,13 @@ impl Inputs {
     /// Returns the inputs that are in the repository.
     pub(crate) fn committed(&self) -> Self {
         let is_committed = |input: &Input| !matches!(input, Input::Host(_) | Input::Key(_));
-        Self(self.0.iter().cloned().filter(is_committed).collect())
+        Self(
+            self.0
+                .iter()
+                .filter(|input| is_committed(input))
+                .cloned()
+                .collect(),
+        )
     }
 
     /// Returns a text that is the same for two commits if and only if the inputs are.

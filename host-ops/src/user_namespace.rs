@@ -97,7 +97,7 @@ fn parse_map(text: &str) -> Option<(u32, u32)> {
         text.split_whitespace()
             .filter_map(|word| word.parse::<u32>().ok()),
     );
-    let starting_at = |id| numbers.chunks_exact(3).find(|line| line[0] == id);
+    let starting_at = |id| numbers.as_chunks::<3>().0.iter().find(|line| line[0] == id);
     let (own, mut count) = (starting_at(0)?[1], 0_u32);
     while let Some(line) = starting_at(count) {
         count = count.checked_add(line[2]).filter(|sum| *sum > count)?;

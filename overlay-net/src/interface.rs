@@ -41,7 +41,7 @@ pub(crate) fn configure_interface(links: &mut Links, interface: &Interface) -> R
         requests.address(index, *address, true);
     }
     requests.up(index);
-    let table = Some(FIRST_TABLE + index).filter(|_| !interface.has_default_route);
+    let table = (!interface.has_default_route).then_some(FIRST_TABLE + index);
     for (address, gateway) in &interface.addresses {
         let everywhere = everywhere(*gateway);
         if gateway.is_ipv6() {

@@ -233,6 +233,7 @@ async fn open_http1(
 
 impl Lease {
     /// Sends a request that has a path and a `Host`. An error returns the request if no byte of it was sent.
+    #[expect(clippy::result_large_err, reason = "the response is about as large")]
     pub(crate) async fn send(
         &mut self,
         mut request: Request<Upload>,

@@ -247,7 +247,7 @@ impl<'a> Preview<'a> {
             None => below(self.root, path),
             Some((None, _)) => return Entry::Unknown,
             Some((Some(source), rest)) => match rustix::fs::open(source, flags, Mode::empty()) {
-                Ok(top) if rest != "" => below(&top, rest),
+                Ok(top) if !rest.is_empty() => below(&top, rest),
                 whole => whole,
             },
         };

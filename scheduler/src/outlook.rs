@@ -232,8 +232,8 @@ fn ways(
     let empty = (!places.is_empty()).then(|| format!("to start empty: {}", all(&forget)));
     Some(
         // The lost nodes of a drill are production.
-        Some(wait)
-            .filter(|_| !round.state.is_drill())
+        (!round.state.is_drill())
+            .then_some(wait)
             .into_iter()
             .chain([format!("to use a backup: {restore}")])
             .chain(empty)

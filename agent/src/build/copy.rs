@@ -250,7 +250,7 @@ pub(super) fn find_owner(
     let mut find = |name: &str, text: String| match runtime::find_owner(files, &text) {
         Err(reason) if name.parse::<u64>().is_err() => {
             // Root needs no `/etc/passwd`.
-            unknown = unknown.take().or(Some(reason).filter(|_| name != "root"));
+            unknown = unknown.take().or((name != "root").then_some(reason));
             Ok((0, 0))
         }
         found => found,

@@ -196,7 +196,7 @@ impl Call {
         let mut part: node::ContextPart = incoming.decode()?;
         match &mut part.kind {
             Some(Kind::Start(start)) if !start.key.is_empty() => {
-                start.key = crate::hex::sha256(&format!("{}\0{}", self.caller.name, start.key));
+                start.key = crate::hex::sha256(format!("{}\0{}", self.caller.name, start.key));
             }
             _ => return Err(self.needs_admin("a context that is not a directory")),
         }

@@ -80,7 +80,7 @@ impl Dispatch for Whoami {
         assert!(request.remote_addr().unwrap().ip().is_loopback());
         let peer = request.extensions().get::<Peer>();
         let client = peer.map_or_else(String::new, |peer| {
-            format!(" {} {} {}", peer.node, peer.role, &peer.key)
+            format!(" {} {} {}", peer.node, peer.role, peer.key)
         });
         let data = format!("{}{client}", self.name).into_bytes();
         Ok(Response::new(tokio_stream::iter(vec![Ok(BlobData {

@@ -113,8 +113,8 @@ impl BuildOptions {
         );
         let is_elsewhere = client.site.host().is_some() || client.target.is_some();
         for (directory, _) in held.iter().filter(|_| is_elsewhere) {
-            let dockerfile = Some(directory.join(name))
-                .filter(|_| *directory == self.context && name.is_relative());
+            let dockerfile =
+                (*directory == self.context && name.is_relative()).then(|| directory.join(name));
             let own = dockerfile
                 .into_iter()
                 .flat_map(|path| [path.with_added_extension("dockerignore"), path]);

@@ -105,7 +105,7 @@ pub(super) fn split_port(host: &str) -> (&str, Option<&str>) {
     match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, rest)) => (
             address,
-            Some(rest.strip_prefix(':').unwrap_or(rest)).filter(|_| !rest.is_empty()),
+            (!rest.is_empty()).then(|| rest.strip_prefix(':').unwrap_or(rest)),
         ),
         None => host
             .split_once(':')

@@ -86,6 +86,13 @@ pub(super) fn service_spec(
     };
     bind_ports(names, &mut spec)?;
     spec.hash_inserted_labels();
+    check_extensions(&spec)?;
+    spec.compose.effective_pull_policy()?;
+    Ok(spec)
+}
+
+/// Checks the settings that orc parses only when it needs them.
+fn check_extensions(spec: &ServiceSpec) -> Result<(), String> {
     spec.probe()?;
     let rules = spec.compose.autoscale().and(spec.compose.balance());
     rules.map_err(|error| error.to_string())?;
@@ -96,8 +103,7 @@ pub(super) fn service_spec(
         .map_err(|error| error.to_string())?;
     spec.check_deploy()?;
     spec.check_backup()?;
-    spec.compose.effective_pull_policy()?;
-    Ok(spec)
+    Ok(())
 }
 
 /// Checks the routes of a service, and returns the digests of their secrets if it has any routes.

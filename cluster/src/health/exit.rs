@@ -146,7 +146,7 @@ impl TaskView {
     pub fn failed_condition(&self, condition: compose_spec::Condition) -> Option<String> {
         use compose_spec::Condition::{CompletedSuccessfully, Healthy, Started};
 
-        let task = Some(&self.task).filter(|_| self.current)?;
+        let task = self.current.then_some(&self.task)?;
         let is_unhealthy =
             task.is_running() && matches!(task.container()?.health, Health::Unhealthy { .. });
         match (condition, task.final_exit()) {

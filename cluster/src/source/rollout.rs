@@ -66,6 +66,7 @@ impl State {
             return Status::new(SyncState::Failed, "it does not exist");
         };
         let commit = short_commit(&applied.commit);
+        let stalls_at = history.guard().and_then(Guard::stalls_at);
         let own = history.revision(applied.revision);
         if own.is_none_or(|own| !history.has_same_content(own, newest)) {
             let note = &history.deployment().unwrap_or(newest).note;
@@ -79,7 +80,6 @@ impl State {
             if applied.has_waiting_variables {
                 detail += "; the changed variables wait for a new commit, or for `orc git sync`, which retries this one";
             }
-            let stalls_at = history.guard().and_then(Guard::stalls_at);
             return Status {
                 is_progressing: history.guard().is_some() && stalls_at.is_none_or(|at| now < at),
                 look_again: stalls_at.filter(|at| now < *at),
@@ -108,14 +108,11 @@ impl State {
                 is_progressing: false,
                 ..Status::new(SyncState::Updating, reason)
             },
-            progress if is_guarded => {
-                let stalls_at = history.guard().and_then(Guard::stalls_at);
-                Status {
-                    is_progressing: stalls_at.is_none_or(|at| now < at),
-                    look_again: stalls_at.filter(|at| now < *at),
-                    ..Status::new(SyncState::Updating, progress.reason())
-                }
-            }
+            progress if is_guarded => Status {
+                is_progressing: stalls_at.is_none_or(|at| now < at),
+                look_again: stalls_at.filter(|at| now < *at),
+                ..Status::new(SyncState::Updating, progress.reason())
+            },
             RolloutProgress::Starting { reason, look_again }
                 if now < patience && history.excused().is_empty() =>
             {

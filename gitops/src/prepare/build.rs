@@ -165,7 +165,7 @@ impl Build {
             section.platforms.clone_from(&build.options.platforms);
         }
         let ids: Vec<&String> = build.inputs.iter().map(|(_, id)| id).collect();
-        let hash = sha256(&api::convert::to_json(&(
+        let hash = sha256(api::convert::to_json(&(
             section,
             ids,
             &build.options.args,

@@ -209,7 +209,7 @@ impl Spool {
                 .map(|name| name.parse::<Reference>())
                 .transpose()?;
             // Without its other platforms, an image is still the one that a registry has under the digest.
-            let digest = Some(digest).filter(|_| manifests.len() == 1);
+            let digest = (manifests.len() == 1).then_some(digest);
             for (position, (processor, manifest)) in manifests.into_iter().enumerate() {
                 let processor = Some(processor).filter(|own| position > 0 && own != ARCHITECTURE);
                 let name = name.clone().map(|reference| Variant {

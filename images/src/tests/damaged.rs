@@ -35,7 +35,7 @@ fn every_kind() -> Vec<u8> {
 /// Corrects the checksums of headers, which would refuse nearly each change.
 fn with_checksums(input: &[u8]) -> Vec<u8> {
     let mut archive = input.to_vec();
-    for block in archive.chunks_exact_mut(512) {
+    for block in archive.as_chunks_mut::<512>().0 {
         if block[257..].starts_with(b"ustar") {
             let mut header = Header::from_byte_slice(block).clone();
             header.set_cksum();

@@ -82,7 +82,9 @@ impl<R: Read> Reader<R> {
         }
         let mut map = SparseMap::default();
         numbers[1..]
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .try_for_each(|part| map.add_part(part[0], part[1]))?;
         Ok(Entry {
             sparse: Some(map.check(entry.size.saturating_sub(read), size)?),

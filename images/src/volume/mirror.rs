@@ -176,7 +176,7 @@ impl Update<'_> {
             return Ok(());
         }
         match &found.file {
-            Some(file) => self.write_file(&entry, Some(file).filter(|_| !is_placeholder)),
+            Some(file) => self.write_file(&entry, (!is_placeholder).then_some(file)),
             None => self.create(&entry),
         }
     }

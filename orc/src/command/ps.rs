@@ -160,17 +160,28 @@ pub(crate) async fn list(
         Form::Table => output.data(&as_table()),
         Form::Template(template) => {
             let labels = Vec::from_iter(rows.iter().map(|row| about(row).labels(row)));
-            match template.render(&objects(), &labels) {
-                Err(_) if args.format.0.is_none() => {
-                    output.warning("ignoring `psFormat` in Docker's `config.json`: it uses a field that orc lacks");
-                    output.data(&as_table());
-                }
-                text => output.data(&text?),
-            }
+            let text = template.render(&objects(), &labels);
+            output.data(&or_table(args, text, as_table, output)?);
         }
         format => format.objects(&objects(), output)?,
     }
     Ok(())
+}
+
+/// Falls back to the table if a template has failed that comes from Docker's configuration.
+fn or_table<E>(
+    args: &Args,
+    text: Result<String, E>,
+    table: impl FnOnce() -> String,
+    output: &Output,
+) -> Result<String, E> {
+    if text.is_err() && args.format.0.is_none() {
+        output.warning(
+            "ignoring `psFormat` in Docker's `config.json`: it uses a field that orc lacks",
+        );
+        return Ok(table());
+    }
+    text
 }
 
 /// Returns `psFormat` from Docker's configuration file, or the table if there is none.

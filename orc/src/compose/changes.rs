@@ -218,7 +218,7 @@ fn awaited_dependencies(task: &Task, stack: Option<&StackView>) -> Vec<Event> {
                 match failure.filter(|_| dependency.required && task.gate == Gate::Held) {
                     Some(failure) => Object::Container
                         .event(&view.container_name, action, Status::Failed)
-                        .with_details(&format!("dependency {name} {failure}")),
+                        .with_details(format!("dependency {name} {failure}")),
                     None => container_event(view, action, is_met),
                 },
             );

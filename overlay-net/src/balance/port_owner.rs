@@ -92,7 +92,7 @@ fn listener(line: &str, protocol: Protocol) -> Option<(SocketAddr, u64)> {
         parse_address(address)?,
         u16::from_str_radix(number, 16).ok()?,
     );
-    Some((bound, fields.get(9)?.parse().ok()?)).filter(|_| waits)
+    waits.then_some((bound, fields.get(9)?.parse().ok()?))
 }
 
 /// Parses an address in groups of four bytes, each in the host's byte order.

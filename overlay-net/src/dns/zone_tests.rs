@@ -19,7 +19,7 @@ fn service(id: &str, text: &str) -> (String, Option<Names>) {
             None => names.names.insert(name.to_owned(), ips.collect()),
         };
     }
-    (id.to_owned(), Some(names).filter(|_| !text.is_empty()))
+    (id.to_owned(), (!text.is_empty()).then_some(names))
 }
 
 fn directory() -> Directory {

@@ -81,26 +81,7 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
         let replaced = returned.filter(|task| task.outdated);
         services.extend(replaced.map(|task| task.service.clone()));
     }
-    // A stack may create its network once another stack's network of the same name is gone, or once
-    // the last container has left an outdated one.
-    let due = |name: &&NetworkName| {
-        let network = state.networks.get(*name);
-        network.is_none_or(|network| network.removing || !state.is_as_declared(network))
-    };
-    let joined = services.iter().filter_map(|key| state.service(key));
-    let joined = joined.flat_map(|service| service.spec.networks.keys());
-    let stopped_in = joined.filter(|name| state.networks.contains_key(*name));
-    let names = BTreeSet::from_iter(touched.networks.iter().chain(stopped_in));
-    for name in names.into_iter().filter(due) {
-        let declares = |stack: &Stack| stack.networks.values().any(|spec| spec.name == *name);
-        stacks.extend(
-            state
-                .stacks
-                .iter()
-                .filter(|(_, stack)| declares(stack))
-                .map(|(name, _)| name.clone()),
-        );
-    }
+    stacks.extend(stacks_with_due_networks(state, touched, &services));
     for stack in &stacks {
         allocate::networks(&mut round, stack);
     }
@@ -128,6 +109,30 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
         wake_at: round.wake_at,
         blocked: round.blocked,
     }
+}
+
+/// Returns the stacks that may create a network now: another stack's network of the same name is gone, or the last container
+/// has left an outdated one.
+fn stacks_with_due_networks(
+    state: &State,
+    touched: &Touched,
+    services: &BTreeSet<ServiceKey>,
+) -> Vec<cluster::StackName> {
+    let due = |name: &&NetworkName| {
+        let network = state.networks.get(*name);
+        network.is_none_or(|network| network.removing || !state.is_as_declared(network))
+    };
+    let joined = services.iter().filter_map(|key| state.service(key));
+    let joined = joined.flat_map(|service| service.spec.networks.keys());
+    let stopped_in = joined.filter(|name| state.networks.contains_key(*name));
+    let names = BTreeSet::from_iter(touched.networks.iter().chain(stopped_in));
+    let mut stacks = Vec::new();
+    for name in names.into_iter().filter(due) {
+        let declares = |stack: &Stack| stack.networks.values().any(|spec| spec.name == *name);
+        let declaring = state.stacks.iter().filter(|(_, stack)| declares(stack));
+        stacks.extend(declaring.map(|(name, _)| name.clone()));
+    }
+    stacks
 }
 
 /// Decides about all objects. A new leader starts with this. The result is the same as that of

@@ -382,7 +382,7 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<(), Violation> {
         Drain,
         Rotation,
     ]);
-    let fault = Some(fault).filter(|_| world.rng.percent(80));
+    let fault = world.rng.percent(80).then_some(fault);
     world.within(FAULT_MS, move |world| {
         fault.into_iter().for_each(|fault| world.suffer(fault))
     });

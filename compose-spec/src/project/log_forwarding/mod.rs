@@ -152,8 +152,8 @@ impl Logging {
                 Some("orc forwards from the container's log, so it always stores one")
             }
             "labels" | "labels-regex" | "env" | "env-regex" if is_syslog => {
-                Some("syslog messages have no fields for labels or environment variables")
-                    .filter(|_| !forwarding.tag.contains("ExtraAttributes"))
+                (!forwarding.tag.contains("ExtraAttributes"))
+                    .then_some("syslog messages have no fields for labels or environment variables")
             }
             _ if name.contains("-tls-") && !has_tls => Some("the address does not use TLS"),
             _ => None,

@@ -166,8 +166,7 @@ pub(super) async fn wait(
     let mut shown = BTreeSet::new();
     while view.mistake.is_none() {
         let commit = view.commit.clone().unwrap_or_default();
-        let subject =
-            Some(format!(" \"{}\"", commit.subject)).filter(|_| !commit.subject.is_empty());
+        let subject = (!commit.subject.is_empty()).then(|| format!(" \"{}\"", commit.subject));
         let note = format!(
             "at {}{}",
             short_commit(&commit.id),

@@ -40,11 +40,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         // Providers run all of the named services.
         return Ok(());
     }
-    let watched = args
-        .later
-        .watch
-        .then(|| Watched::start(&loaded, &options, output))
-        .transpose()?;
+    let watch = || Watched::start(&loaded, &options, output);
+    let watched = args.later.watch.then(watch).transpose()?;
     if watched.as_ref().is_some_and(Watched::builds) {
         options.images.build = BuildPolicy::Always;
     }
@@ -55,18 +52,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         output.planned(&up.planned_events(&request.put, &reply), plan::text(&reply));
         return Ok(());
     }
-    up.refuse_paused(&request.put)?;
-    up.pull_for_create(&request.put, output).await?;
-    if args.pulls_first {
-        up.pull_before_start(&request.put, output).await?;
-    }
-    let confirm = |name: &str| {
-        let question =
-            format!("The options of volume `{name}` have changed. Recreate it without its data?");
-        global.ask(&question).unwrap_or(false)
-    };
-    up.remove_changed_volumes(&request.put, confirm, output)
-        .await?;
+    make_way(&mut up, &request.put, args, global, output).await?;
     let since_ms = client::now_ms();
     let renewal = up.begin_renewal(&request.put).await?;
     up.apply(&request, output).await?;
@@ -95,8 +81,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
     let attached = first_result(attached, timeout);
     let Some(watched) = watched else {
-        let result = attached.await;
-        return waiting::finish(result, &mut up, &condition, output).await;
+        return waiting::finish(attached.await, &mut up, &condition, output).await;
     };
     let to_load = project::request(global, &args.services)?;
     let options = develop::Options {
@@ -116,6 +101,27 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         super::watch::follow(watched, up.client.clone(), &to_load, &options, output).await
     };
     first_result(attached, watching).await
+}
+
+/// Does what must precede the request: refusals, pulls, and the removal of volumes whose options have changed.
+async fn make_way(
+    up: &mut Up,
+    put: &client::cluster::ApplyStack,
+    args: &Args,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    up.refuse_paused(put)?;
+    up.pull_for_create(put, output).await?;
+    if args.pulls_first {
+        up.pull_before_start(put, output).await?;
+    }
+    let confirm = |name: &str| {
+        let question =
+            format!("The options of volume `{name}` have changed. Recreate it without its data?");
+        global.ask(&question).unwrap_or(false)
+    };
+    up.remove_changed_volumes(put, confirm, output).await
 }
 
 /// A user's build would confine a followed stack, although the engine then refuses the deployment.

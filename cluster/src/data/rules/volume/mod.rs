@@ -27,6 +27,14 @@ impl Step<'_> {
         }
     }
 
+    fn store_declared_volume(&mut self, mut volume: Volume) {
+        let name = volume.spec.name.clone();
+        volume.version = self.version;
+        self.state.mark_volume(&name, |marks| marks.left_by = None);
+        self.state.volumes.insert(name.clone(), volume);
+        self.touch_volume(&name);
+    }
+
     pub(crate) fn apply_volumes(&mut self, request: &ApplyStack) -> bool {
         let keeps_both = !self.state.predates(ClusterVersion::V0_4);
         let name = &request.spec.name;
@@ -92,17 +100,7 @@ impl Step<'_> {
                 spec,
             };
             if old != Some(&new) || self.state.left_by(&new.spec.name).is_some() {
-                let volume = new.spec.name.clone();
-                self.state
-                    .mark_volume(&volume, |marks| marks.left_by = None);
-                self.state.volumes.insert(
-                    volume.clone(),
-                    Volume {
-                        version: self.version,
-                        ..new
-                    },
-                );
-                self.touch_volume(&volume);
+                self.store_declared_volume(new);
                 changed = true;
             }
         }

@@ -150,7 +150,7 @@ impl Step<'_> {
                 .state
                 .tasks_of(key)
                 .any(|task| task.is_wanted() && former.runs_as(task));
-            new.former = Some(former).filter(|_| runs);
+            new.former = runs.then_some(former);
         }
         if replaced && new.run != RunState::Started {
             // The service is stopped, so no task has to keep running until the new one is prepared.
