@@ -277,7 +277,7 @@ fn a_commit_that_breaks_a_working_route_is_rolled_back() {
     machine.run("-p shop stop store").ok();
     let is_reported = || {
         status();
-        machine.run("status").stdout.contains("all requests fail")
+        machine.run("status").stdout.contains("route_broken")
     };
     eventually("the route is a problem", is_reported);
     machine.run("-p shop start store").ok();
@@ -307,6 +307,9 @@ fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
     deploy(2)
         .exits(1)
         .says("`web` will keep the previous version");
+    // The broken database must not become the target of a rollback.
+    let history = machine.run("history");
+    assert_eq!(history.ok().matches("succeeded").count(), 1);
     machine.file("ready/2", "");
     eventually("the stack is ready", || {
         machine.run("history").ok().matches("succeeded").count() == 2

@@ -475,7 +475,12 @@ fn a_rollback_does_not_repeat_an_unchanged_job() {
 #[test]
 fn a_rollback_keeps_the_present_backup_rule() {
     let rule = json!({"to": "vault", "schedule": "0 3 * * *"});
-    for (old, new) in [(None, Some(&rule)), (Some(&rule), None)] {
+    for (old, new, is_automatic, expected) in [
+        (None, Some(&rule), false, Some(&rule)),
+        (None, Some(&rule), true, Some(&rule)),
+        (Some(&rule), None, false, None),
+        (Some(&rule), None, true, Some(&rule)),
+    ] {
         let mut state = running();
         let target = crate::jobs::Target {
             location: "/vault".into(),
@@ -496,11 +501,12 @@ fn a_rollback_keeps_the_present_backup_rule() {
             up(&mut state, request).unwrap();
             finish(&mut state);
         }
-        let request = restore(&state, 2);
+        let mut request = restore(&state, 2);
+        request.note.failure = is_automatic.then(|| "it crashes".to_owned());
         up(&mut state, request).unwrap();
         let spec = &state.service(&key("web")).unwrap().spec;
         assert_eq!(spec.compose.image.as_deref(), Some("one"));
-        assert_eq!(spec.backup_rule(), new);
+        assert_eq!(spec.backup_rule(), expected);
         assert_eq!(newest(&state).change, "same as r2");
     }
 }

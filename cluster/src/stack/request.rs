@@ -75,6 +75,9 @@ pub struct ApplyStack {
     /// For a rollback: the services whose one-time work runs again. The state fills this in.
     #[serde(skip)]
     pub repeated: BTreeSet<String>,
+    /// Whether the request only withdraws updates, so that the services that the last one has broken still count against it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawal: bool,
     /// For a rollback: whether the stack is down, but its databases have kept their data. The state fills this in.
     #[serde(skip)]
     pub finds_data: bool,
@@ -120,6 +123,7 @@ impl ApplyStack {
             without_data: BTreeSet::new(),
             left_data: Vec::new(),
             repeated: BTreeSet::new(),
+            is_withdrawal: false,
             finds_data: false,
         }
     }

@@ -114,6 +114,7 @@ impl Up {
         }
         (put.services, put.partial, put.remove_orphans) = (services.to_vec(), true, false);
         put.not_started = services.iter().cloned().collect();
+        put.is_withdrawal = true;
         let reply = self.client.apply(&put, false).await?;
         self.watch.wait_for_version(reply.version).await?;
         Ok(true)

@@ -36,9 +36,12 @@ impl Step<'_> {
     }
 
     /// Adds a revision if a request has changed the spec of its stack. Returns whether it did.
-    pub(crate) fn record_request(&mut self, request: &ApplyStack, before: Before) -> bool {
+    pub(crate) fn record_request(&mut self, request: &ApplyStack, mut before: Before) -> bool {
         self.record_left_places(request);
         let name = &request.spec.name;
+        if request.is_withdrawal {
+            self.keep_blame(name, &mut before);
+        }
         let content = content(self.state, name);
         let new_images = &request.newer_images;
         let history = self.state.histories.entry(name.clone()).or_default();
@@ -100,12 +103,16 @@ impl Step<'_> {
         let content = content(self.state, name);
         let note = RevisionNote::automatic_rollback(failure);
         let mut before = self.before_change(name, &note.origin);
-        // Only the service that is rolled back has changed, so the others keep their excuse or their blame.
+        self.keep_blame(name, &mut before);
+        self.add_revision(name, content, &BTreeSet::new(), note, before);
+        self.touch_stack(name);
+    }
+
+    /// For a revision that undoes only a part of the last one: the other services keep their excuse or their blame.
+    fn keep_blame(&self, name: &StackName, before: &mut Before) {
         before
             .broken
             .retain(|service, _| self.state.is_excused(&ServiceKey::new(name, service)));
-        self.add_revision(name, content, &BTreeSet::new(), note, before);
-        self.touch_stack(name);
     }
 
     fn add_revision(

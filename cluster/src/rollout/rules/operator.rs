@@ -16,7 +16,9 @@ impl Step<'_> {
         for (name, spec) in &mut services {
             if request.selects(name) {
                 let key = ServiceKey::new(&request.spec.name, name);
-                if let Some(note) = state.keep_operator_state(&key, spec)? {
+                if let Some(note) =
+                    state.keep_operator_state(&key, spec, request.note.failure.is_some())?
+                {
                     request.note.add_note(&note);
                 }
             }
@@ -42,6 +44,7 @@ impl State {
         &self,
         key: &ServiceKey,
         restored: &mut Arc<ServiceSpec>,
+        is_automatic: bool,
     ) -> Result<Option<String>, Refusal> {
         let mut resolved = Arc::new(restored.unresolved());
         self.resolve_files(&mut resolved)?;
@@ -51,7 +54,12 @@ impl State {
         let Some(present) = self.last_spec(key) else {
             return Ok(None);
         };
-        if present.backup_rule() == restored.backup_rule() {
+        // A release that has failed must not end the backups.
+        let has_target = restored
+            .backup()
+            .is_some_and(|rule| self.targets.contains_key(&rule.to));
+        let resumes = is_automatic && has_target && present.backup_rule().is_none();
+        if resumes || present.backup_rule() == restored.backup_rule() {
             return Ok(None);
         }
         let adapted = ServiceSpec::clone(restored).with_backup_rule(present.backup_rule());

@@ -97,7 +97,7 @@ impl Step<'_> {
                     )));
                 }
                 let mut restored = update.previous_spec.clone();
-                let note = match self.state.keep_operator_state(key, &mut restored) {
+                let note = match self.state.keep_operator_state(key, &mut restored, true) {
                     Ok(note) => note,
                     Err(refusal) => {
                         let reason = format!("{reason}; cannot roll back: {refusal}");
