@@ -23,7 +23,7 @@ pub struct Replica<'a> {
     pub(super) is_node_silent: bool,
     /// Whether a fault may yet turn out to be the effect of another node's failure.
     pub(crate) has_other_nodes: bool,
-    /// Whether a rollout or a watch limits the time of its first start.
+    /// Whether a rollout or a watch limits the time of its start.
     pub(super) has_deadline: bool,
     /// See [`crate::view::TaskView::facts`].
     pub(super) facts: Option<&'a Facts>,
@@ -77,20 +77,37 @@ impl<'a> Replica<'a> {
 
     /// Returns the downtimes that only the container itself can have caused.
     pub(crate) fn faults(&self) -> impl DoubleEndedIterator<Item = &'a Downtime> + use<'a> {
-        let ready_at = self.task.ready_at;
+        let replica = *self;
         let may_start_slowly = self.has_deadline && self.evidence_from.is_some();
-        let is_slow_start = move |downtime: &Downtime| {
-            matches!(downtime.cause, Cause::FailedCheck | Cause::Unhealthy)
-                && may_start_slowly
-                && ready_at.is_none_or(|at| downtime.since < at)
+        let downtimes = self.downtimes().iter().enumerate();
+        let faults = downtimes.filter(move |(index, downtime)| {
+            downtime.is_own_fault() && !(may_start_slowly && replica.is_slow_start(*index))
+        });
+        faults.map(|(_, downtime)| downtime)
+    }
+
+    /// Returns whether a downtime consists of failed checks before the first success, since the container was created or since
+    /// something else stopped it.
+    fn is_slow_start(&self, index: usize) -> bool {
+        let (downtimes, ready_at) = (self.downtimes(), self.task.ready_at);
+        let downtime = &downtimes[index];
+        let continues = |previous: usize| match &downtimes[previous] {
+            stop if matches!(stop.cause, Cause::Host | Cause::Requested) => {
+                let recovered_at = self.facts().recovered_at;
+                recovered_at.is_none_or(|at| !(stop.since..downtime.since).contains(&at))
+            }
+            earlier => earlier.until == Some(downtime.since) && self.is_slow_start(previous),
         };
-        let downtimes = self.downtimes().iter();
-        downtimes.filter(move |downtime| downtime.is_own_fault() && !is_slow_start(downtime))
+        matches!(downtime.cause, Cause::FailedCheck | Cause::Unhealthy)
+            && (ready_at.is_none_or(|at| downtime.since < at)
+                || index.checked_sub(1).is_some_and(continues))
     }
 
     /// Returns whether the container has failed all its health checks so far, but may pass one until its rollout's deadline.
     pub(super) fn may_start_slowly(&self) -> bool {
-        self.has_deadline && self.task.ready_at.is_none()
+        let last = self.downtimes().len().checked_sub(1);
+        self.has_deadline
+            && (self.task.ready_at.is_none() || last.is_some_and(|last| self.is_slow_start(last)))
     }
 
     /// Returns the excuse for the present downtime.

@@ -111,9 +111,7 @@ impl State {
                 .is_some_and(|node| node.state != crate::NodeState::Ready),
             has_other_nodes: self.nodes.len() > 1,
             has_deadline: self.guard_of(&key.stack).is_some()
-                || self
-                    .watch_of(&key.stack)
-                    .is_some_and(|watch| task.created_at > watch.since),
+                || self.watch_of(&key.stack).is_some(),
             facts: Some(self.facts.get(&task.id).unwrap_or(Facts::NONE)),
             evidence_from: None,
         }
