@@ -61,7 +61,10 @@ pub(super) fn fill(machine: &Machine) {
     check_health(machine);
 
     machine.run("-p tools stop files").ok();
-    machine.shell("mv /run/media/shared /run/rights/away").ok();
+    // A directory whose parent is still there would count as deleted by the user, and block nothing.
+    machine
+        .shell("mv /run/media/shared /run/rights/away && rmdir /run/media")
+        .ok();
     machine.run("-p tools start files").exits(1);
     machine
         .shell(&format!(
