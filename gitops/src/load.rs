@@ -297,7 +297,7 @@ impl CommitReader<'_> {
         // Interpolation cannot shorten a value. Secrets and build arguments may only name the variable.
         let text = match &loaded {
             Ok((loaded, _)) => serde_json::to_string(&loaded.project).unwrap_or_default(),
-            Err(mistake) => mistake.clone(),
+            Err(error) => error.clone(),
         };
         if text.contains(commit) || text.contains(COMMIT_VARIABLE) {
             files.depend_on_commit();

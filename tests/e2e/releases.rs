@@ -210,7 +210,7 @@ fn a_client_that_has_resolved_a_name_once_survives_start_first_updates() {
             .run("up -d --wait")
             .ok();
     };
-    // The first address is that of a replica, and the later ones are virtual.
+    // The first address belongs to a replica, and the later ones are virtual.
     let mut cached = Vec::new();
     for (number, order) in [
         (1, "stop-first"),

@@ -167,7 +167,7 @@ impl Build {
         let id = self.obtain(name, processor, pull, location).await?;
         let checked = self.builder.check_signature(name, id.clone(), processor);
         (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
-        let foreign = Some(processor).filter(|processor| *processor != images::ARCHITECTURE);
+        let foreign = (processor != images::ARCHITECTURE).then_some(processor);
         locked(&self.bases).insert(units::variant(name, foreign), id.clone());
         Ok(id)
     }

@@ -83,7 +83,7 @@ impl Target {
             services.retain(|(name, service)| {
                 let containers = service.tasks.values().map(|view| &view.container_name);
                 let mut own = containers.chain([*name]);
-                !scope::is_run(view, service) || own.any(|own| names.contains(own))
+                !scope::is_run(view, service) || own.any(|name| names.contains(name))
             });
         }
         let services = services.into_iter().map(|(name, _)| name.clone()).collect();

@@ -38,14 +38,16 @@ struct Service {
 pub struct ProviderVariables(BTreeMap<String, BTreeMap<String, String>>);
 
 impl ProviderVariables {
-    /// Warns about the variables that replace those of a service.
+    /// Warns about the variables that override a service's environment.
     pub fn warn_of_overrides(&self, project: &Project, output: &dyn Report) {
         for (name, variables) in &self.0 {
             let own = project
                 .services
                 .get(name)
                 .map(|service| &service.environment);
-            let is_set = |variable: &&String| own.is_some_and(|own| own.contains_key(*variable));
+            let is_set = |variable: &&String| {
+                own.is_some_and(|environment| environment.contains_key(*variable))
+            };
             for variable in variables.keys().filter(is_set) {
                 output.warning(&format!(
                     "a provider overrides the variable `{variable}` of `{name}`"

@@ -237,7 +237,7 @@ impl Volume {
             let hash = (volume.spec.name.0.rsplit('.')).nth(usize::from(owner.generation > 0))?;
             Some((&owner.service, hash))
         }
-        path(self).is_some_and(|own| Some(own) == path(other))
+        path(self).is_some_and(|target| Some(target) == path(other))
     }
 
     /// Returns whether this is an anonymous volume at a path that each node has for itself.

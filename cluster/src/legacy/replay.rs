@@ -50,7 +50,7 @@ impl Step<'_> {
     fn end_released(&mut self, key: &ServiceKey) {
         let service = self.state.service(key).filter(|service| !service.removing);
         let Some((mut service, one_off)) =
-            service.and_then(|own| Some((own.clone(), own.spec.one_off.clone()?)))
+            service.and_then(|service| Some((service.clone(), service.spec.one_off.clone()?)))
         else {
             return;
         };

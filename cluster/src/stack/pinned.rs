@@ -79,7 +79,7 @@ impl PinnedImage {
 }
 
 impl ServiceSpec {
-    /// Returns the images of a service's containers by name: its own, and those of its hooks and mounts.
+    /// Returns the images of a service's containers by name: its main image, hook images and mounted images.
     pub fn images(&self) -> impl Iterator<Item = &str> {
         self.compose
             .image

@@ -35,7 +35,7 @@ pub(crate) struct Args {
     rmi: Option<Rmi>,
     /// Services to remove [default: all, except those in disabled profiles]
     ///
-    /// If you name services, `-v` removes only their volumes, and those of dependencies without containers.
+    /// If you name services, `-v` removes only the volumes of these services and of dependencies without containers.
     services: Vec<String>,
 }
 

@@ -17,7 +17,7 @@ Examples:
   orc prune                 Remove what no stack needs, except volumes and tagged images
   orc prune -a --volumes    Also remove unused tagged images and anonymous volumes")]
 pub(crate) struct Args {
-    /// Also remove unused tagged images, including those of stacks that are down
+    /// Also remove unused tagged images, even if a stack that is down needs them
     #[arg(short, long)]
     all: bool,
     /// Also move unused anonymous volumes to the trash

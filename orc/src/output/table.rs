@@ -65,7 +65,7 @@ impl Table {
             let column = self
                 .rows
                 .first()
-                .and_then(|row| row.iter().position(|own| own == heading));
+                .and_then(|row| row.iter().position(|cell| cell == heading));
             if let Some(column) = column.filter(|_| !limit.is_none_or(fits)) {
                 self.rows
                     .iter_mut()

@@ -40,7 +40,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Returns the limit for processes and threads. The default keeps a fork bomb from using up those of the host.
+    /// Returns the limit for processes and threads. The default keeps a fork bomb from exhausting the host's limit.
     pub(crate) fn pids_or_default(&self) -> i64 {
         let read = |name: &&str| {
             let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;

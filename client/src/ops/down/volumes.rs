@@ -31,7 +31,7 @@ pub(super) struct Selection<'a> {
     pub(super) scope: &'a Scope,
     /// The stored services whose containers stay.
     pub(super) kept: BTreeSet<String>,
-    /// The services and slots of the removed containers, except those of orphans.
+    /// The services and slots of the removed containers, without orphans.
     slots: BTreeSet<(String, u32)>,
 }
 

@@ -9,7 +9,7 @@ use cluster::view::StackView;
 use super::pin;
 use crate::Client;
 
-/// Gives each service that keeps its image the same bases as before, and looks up those of new images. `resolved` are the
+/// Gives each service that keeps its image the same bases as before, and looks up the bases of new images. `resolved` are the
 /// services whose images this deployment has chosen.
 pub(super) async fn record(
     client: &mut Client,

@@ -25,13 +25,13 @@ pub(super) fn warn(view: Option<&StackView>, output: &dyn Report) {
 
 /// Removes the containers of `orc run` that have exited. Returns their services.
 pub async fn remove_exited_runs(client: &mut Client, view: &StackView) -> Outcome<Vec<String>> {
-    // The engine removes those of `run --rm`.
+    // The engine removes the containers of `run --rm`.
     let is_left = |service: &ServiceView| {
         let stays = service
             .spec
             .one_off
             .as_ref()
-            .is_some_and(|own| !own.auto_remove);
+            .is_some_and(|one_off| !one_off.auto_remove);
         stays && !service.removing && is_exited_run(view, service)
     };
     let left = view.services.iter().filter(|(_, service)| is_left(service));

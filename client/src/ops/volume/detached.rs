@@ -69,7 +69,7 @@ pub(crate) async fn mention_detached(
     }
 }
 
-/// Says how to use those of the restored volumes in whose place a container has another one.
+/// Says how to use each restored volume that a container has replaced with another one.
 pub(crate) fn mention_replaced(resources: &Resources, names: &[VolumeName], output: &dyn Report) {
     for VolumeView { volume, .. } in &resources.volumes {
         let name = &volume.spec.name;

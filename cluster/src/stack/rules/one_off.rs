@@ -39,7 +39,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Handles the exit of `orc run` before that of its container, for example because its terminal was closed. As in Docker
+    /// Handles an `orc run` that exits before its container, for example because its terminal was closed. As in Docker
     /// Compose, the container keeps running. One that was never started is removed.
     pub(crate) fn release_one_off(&mut self, key: &ServiceKey) {
         let is_left = |service: &&Service| !service.removing && service.spec.one_off.is_some();

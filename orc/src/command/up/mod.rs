@@ -195,7 +195,7 @@ async fn load(
     Ok((request, loaded))
 }
 
-/// Asks for the file's number of replicas. The engine would keep that of the existing containers.
+/// Asks for the file's number of replicas. The engine would keep the current number.
 fn scale_to_file(put: &mut ApplyStack) {
     for (name, spec) in &put.spec.services {
         if put.selects(name) && !spec.is_global() && spec.autoscale().is_none() {
