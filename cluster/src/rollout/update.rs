@@ -53,6 +53,8 @@ pub enum UpdateStep {
     RollBack(String),
     /// Ends the update: all tasks were replaced and monitored for long enough.
     Finish,
+    /// Gives up a release that `up --no-recreate --scale` has begun, because a user has removed all its replicas.
+    Withdraw,
 }
 
 impl ServiceSpec {

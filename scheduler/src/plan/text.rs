@@ -52,6 +52,7 @@ fn line(state: &State, change: &ChangeKind) -> String {
             UpdateStep::Pause(_) => format!("pause update of {}", service.service),
             UpdateStep::RollBack(_) => format!("roll {} back", service.service),
             UpdateStep::Finish => format!("finish update of {}", service.service),
+            UpdateStep::Withdraw => format!("withdraw the release of {}", service.service),
         },
         ChangeKind::AssignSlots {
             service,

@@ -33,7 +33,13 @@ pub(crate) fn reconcile_service(round: &mut Round<'_>, key: ServiceKey) {
     };
     let rollout = update::plan_rollout(round.state, &key, service, round.now);
     round.wake_at(rollout.wake_at);
-    if let Some(step) = rollout.step {
+    let withdrawal = || {
+        round
+            .state
+            .task_before_rejected_release(&key, service)
+            .map(|_| cluster::UpdateStep::Withdraw)
+    };
+    if let Some(step) = rollout.step.clone().or_else(withdrawal) {
         // The step changes the service, so everything else is decided in the next round.
         let version = service.version;
         return round.changes.push(ChangeKind::Update {

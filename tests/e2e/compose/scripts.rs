@@ -223,6 +223,18 @@ services:
         let details = api("GET", &format!("{}/json", ids()[1])).json();
         details[0]["State"]["Health"]["Status"] == "unhealthy"
     });
+    // The script rejects the release, so no further replica may get it.
+    api("DELETE", &format!("{}?force=1", ids()[1])).ok();
+    eventually("the release is withdrawn", || {
+        machine
+            .run("history")
+            .ok()
+            .contains("all new replicas of `web` were removed")
+    });
+    machine.run("-p shop scale web=2").ok();
+    for id in ids() {
+        api("GET", &format!("{id}/json")).says("RELEASE=3");
+    }
     machine.leaves_nothing();
 }
 

@@ -7,6 +7,7 @@ mod migration;
 mod operator;
 mod update;
 mod watch;
+mod withdrawal;
 
 use std::collections::BTreeSet;
 

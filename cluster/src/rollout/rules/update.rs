@@ -80,6 +80,9 @@ impl Step<'_> {
         let service = decision::find_service(self.state, key)?;
         check_version(|| format!("service {key}"), version, service.version)?;
         let mut service = service.clone();
+        if step == UpdateStep::Withdraw {
+            return self.withdraw_release(key, service);
+        }
         let Some(update) = service.update.as_mut().filter(|update| update.is_active()) else {
             return Err(conflict(format!("service {key} is not being updated")));
         };
@@ -118,7 +121,7 @@ impl Step<'_> {
                     false => self.skip_previous_migration(key, &mut service),
                 }
             }
-            UpdateStep::Finish => {
+            UpdateStep::Finish | UpdateStep::Withdraw => {
                 service.update = match service.update.take() {
                     Some(Update {
                         state: UpdateState::RollingBack(reason),

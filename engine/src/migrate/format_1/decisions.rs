@@ -190,6 +190,8 @@ impl Replay {
                 update.state = UpdateState::RolledBack(reason)
             }
             (UpdateStep::Finish, _) => service.update = None,
+            // No release with this format had such a step.
+            (UpdateStep::Withdraw, _) => {}
         }
         let is_done = service.update.is_none();
         self.change_service(key, |old| *old = service)?;
