@@ -221,3 +221,6 @@ pub(crate) const AUDIT_REPEAT_MS: u64 = 60_000;
 pub const COMPARED_NAMES: usize = 64;
 /// The time after its join within which a node reports the volumes that it has brought.
 pub(crate) const FIRST_REPORT_MS: u64 = 600_000;
+
+/// How long `orc status` reports lost notifications.
+pub(crate) const LOST_MESSAGES_MS: u64 = 24 * 3_600_000;

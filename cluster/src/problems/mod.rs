@@ -31,7 +31,7 @@ pub use self::kind::{Alert, Kind};
 pub use self::logs::LogLoss;
 pub use self::nodes::port_conflict_text;
 pub use self::routes::route_faults;
-pub use self::state::Observations;
+pub use self::state::{LostMessages, Observations};
 pub use self::subject::Subject;
 use crate::{NodeId, TaskId, Timestamp};
 

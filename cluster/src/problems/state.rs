@@ -22,8 +22,25 @@ pub struct Observations {
     pub sources: BTreeMap<String, SourceCheck>,
     /// The result of the last notification for each receiver.
     pub deliveries: BTreeMap<String, Result<(), String>>,
+    /// The notifications that each receiver has missed.
+    pub lost_messages: BTreeMap<String, LostMessages>,
     /// When the leader's engine started.
     pub started_at: Timestamp,
+}
+
+/// Notifications that a receiver has refused, or that have waited for it too long.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LostMessages {
+    pub count: usize,
+    pub last_at: Timestamp,
+}
+
+impl LostMessages {
+    /// Returns when they are no longer reported.
+    #[must_use]
+    pub fn expires_at(&self) -> Timestamp {
+        self.last_at.plus_ms(crate::limits::LOST_MESSAGES_MS)
+    }
 }
 
 impl Survey {
@@ -111,6 +128,16 @@ impl Survey {
             self.add(
                 problem.hint("see `orc notify ls`; `orc notify add URL` sends a test message"),
             );
+            return;
+        }
+        let mut lost = observed.lost_messages.clone();
+        lost.retain(|_, loss| !self.has_passed(loss.expires_at()));
+        if let Some(since) = lost.values().map(|loss| loss.last_at).min() {
+            let count: usize = lost.values().map(|loss| loss.count).sum();
+            let message = format!("a receiver has missed {count} of its notifications");
+            let mut problem = Problem::new(Kind::ReceiverFailing, Subject::Cluster, since, message);
+            problem.detail = Vec::from_iter(lost.into_keys()).join(", ");
+            self.add(problem.hint("check `orc audit` and `orc git ls` for what has happened"));
         }
     }
 

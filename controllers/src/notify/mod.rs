@@ -15,17 +15,20 @@ pub(crate) use self::core::receivers;
 use self::core::{Delivery, DeliveryError, Message, NotifyController};
 use crate::Context;
 use crate::drive::{Executor, Trigger, drive, trigger};
-use crate::limits::WAITING_MESSAGES;
 use crate::problems::{ProblemList, Problems};
 
 /// The result of the last delivery, by the receiver's name.
 pub(crate) type Deliveries = watch::Sender<BTreeMap<String, Result<(), String>>>;
+
+/// The messages that were given up lately, by the receiver's name.
+pub(crate) type Losses = watch::Sender<BTreeMap<String, cluster::problems::LostMessages>>;
 
 #[derive(Clone)]
 pub(crate) struct Notifications {
     context: Context,
     problems: watch::Receiver<Option<Arc<ProblemList>>>,
     pub(crate) deliveries: Deliveries,
+    losses: Losses,
 }
 
 impl Notifications {
@@ -34,6 +37,7 @@ impl Notifications {
             context,
             problems: problems.lists(),
             deliveries: problems.deliveries.clone(),
+            losses: problems.lost_messages.clone(),
         }
     }
 
@@ -116,10 +120,8 @@ impl Executor<NotifyController> for Notifications {
                 results.remove(name);
             });
         }
-        for name in &controller.overflowed {
-            tracing::warn!(
-                "notifications for {name} are dropped, because {WAITING_MESSAGES} are waiting"
-            );
-        }
+        self.losses.send_if_modified(|losses| {
+            std::mem::replace(losses, controller.losses.clone()) != controller.losses
+        });
     }
 }

@@ -27,6 +27,7 @@ pub(crate) struct Problems {
     started_at: Timestamp,
     checked: watch::Sender<Checked>,
     pub(crate) deliveries: crate::notify::Deliveries,
+    pub(crate) lost_messages: crate::notify::Losses,
     /// `None` while another manager leads.
     list: watch::Sender<Option<Arc<ProblemList>>>,
 }
@@ -50,6 +51,7 @@ impl Problems {
             started_at: api::now(),
             checked: watch::Sender::default(),
             deliveries: watch::Sender::default(),
+            lost_messages: watch::Sender::default(),
             list: watch::Sender::default(),
         }
     }
@@ -167,6 +169,7 @@ impl Problems {
             proxies: checked.proxies.clone(),
             sources,
             deliveries,
+            lost_messages: self.lost_messages.borrow().clone(),
             started_at: self.started_at,
         }
     }
@@ -190,6 +193,7 @@ impl Executor<ProblemController> for Problems {
         let mut triggers = vec![
             trigger(self.checked.subscribe()),
             trigger(self.deliveries.subscribe()),
+            trigger(self.lost_messages.subscribe()),
             trigger(self.context.full_disks.reports()),
             trigger(self.git.fetch_results()),
         ];

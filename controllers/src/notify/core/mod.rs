@@ -9,7 +9,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cluster::problems::{Kind, Survey};
+use cluster::problems::{Kind, LostMessages, Survey};
 use cluster::view::GroupView;
 use cluster::{FileKind, NodeId, State};
 use serde_json::Value;
@@ -55,9 +55,27 @@ struct Queue {
     failures: usize,
     /// The uptime of its next attempt, once a decision has set that.
     due: Option<u64>,
+    /// The messages that the receiver has refused since the last decision.
+    refused: usize,
 }
 
 impl Queue {
+    /// Drops the messages that have expired or do not fit. Returns how many were lost since the last call.
+    fn drop_hopeless(&mut self, uptime_ms: u64, is_sending: bool) -> usize {
+        if !is_sending {
+            self.drop_outdated_quorum_messages();
+        }
+        let count = self.bodies.len();
+        if count > WAITING_MESSAGES {
+            // The first message may be on its way.
+            self.bodies.drain(1..=count - WAITING_MESSAGES);
+        }
+        if !is_sending {
+            self.bodies.retain(|(_, expiry)| uptime_ms < *expiry);
+        }
+        count - self.bodies.len() + std::mem::take(&mut self.refused)
+    }
+
     /// Drops a delayed `quorum_lost` together with its `quorum_restored`. A manager that reached neither the other managers
     /// nor the receiver was most likely cut off alone, and its late message would advise a recovery of a healthy cluster.
     fn drop_outdated_quorum_messages(&mut self) {
@@ -88,8 +106,8 @@ pub(super) struct NotifyController {
     pub(super) list: Option<Arc<ProblemList>>,
     /// This manager and its view of the others; `None` on a single machine.
     pub(super) group: Option<(NodeId, GroupView)>,
-    /// The receivers whose queue was full in the last decision.
-    pub(super) overflowed: Vec<String>,
+    /// The messages that each receiver has missed lately.
+    pub(super) losses: BTreeMap<String, LostMessages>,
     /// The receivers that the last decision found removed.
     pub(super) removed: Vec<String>,
     /// What the receivers have heard from the leader; `None` on a follower.
@@ -116,7 +134,8 @@ impl Controller for NotifyController {
             .collect();
         self.queues
             .retain(|receiver, _| receivers.contains(receiver));
-        self.overflowed.clear();
+        self.losses
+            .retain(|name, loss| input.now < loss.expires_at() && !self.removed.contains(name));
         if receivers.is_empty() {
             self.reported = None;
             return;
@@ -133,16 +152,11 @@ impl Controller for NotifyController {
             queue
                 .bodies
                 .extend(bodies.iter().map(|body| (body.clone(), expiry)));
-            if queue.bodies.len() > WAITING_MESSAGES {
-                // The first message may be on its way.
-                queue
-                    .bodies
-                    .drain(1..=queue.bodies.len() - WAITING_MESSAGES);
-                self.overflowed.push(receiver.name.clone());
-            }
-            if !agenda.running().contains(&receiver) {
-                queue.drop_outdated_quorum_messages();
-                queue.bodies.retain(|(_, expiry)| input.uptime_ms < *expiry);
+            let count = queue.drop_hopeless(input.uptime_ms, agenda.running().contains(&receiver));
+            if count > 0 {
+                let loss = self.losses.entry(receiver.name.clone()).or_default();
+                loss.count += count;
+                loss.last_at = input.now;
             }
             let Some((body, _)) = queue.bodies.front() else {
                 *queue = Queue::default();
@@ -171,10 +185,11 @@ impl Controller for NotifyController {
             return;
         };
         queue.due = None;
-        if result.is_err_and(|error| error.can_retry) {
+        if result.as_ref().is_err_and(|error| error.can_retry) {
             queue.failures = (queue.failures + 1).min(REDELIVERY_DELAYS_MS.len());
         } else {
             queue.failures = 0;
+            queue.refused += usize::from(result.is_err());
             queue.bodies.pop_front();
         }
     }

@@ -1,5 +1,7 @@
 //! Follows incidents over time, from the state through the list of problems to the delivered messages.
 
+mod delivery;
+
 use cluster::problems::Observations;
 use cluster::routes::ProxyStatus;
 use cluster::view::{MemberView, Waits};
@@ -383,21 +385,6 @@ fn certificates_routes_and_sources_are_listed_and_reported() {
 }
 
 #[test]
-fn a_message_is_retried_for_a_day_and_keeps_its_place_in_the_queue() {
-    for (hours, expected) in [(23, vec!["node_lost n1", "node_back n1"]), (25, vec![])] {
-        let mut bench = Bench::new();
-        bench.refusals = usize::MAX;
-        bench.node().state = NodeState::Down { since: bench.now };
-        bench.pass(20);
-        bench.node().state = NodeState::Ready;
-        assert_eq!(bench.pass(300), NOTHING);
-        bench.now = bench.now.plus_ms(hours * 3_600_000);
-        bench.refusals = 0;
-        assert_eq!(bench.pass(70), expected);
-    }
-}
-
-#[test]
 fn short_outages_of_a_node_are_reported_only_if_they_keep_happening() {
     let mut bench = Bench::new();
     let outage = |bench: &mut Bench, seconds| {
@@ -426,24 +413,6 @@ fn short_outages_of_a_node_are_reported_only_if_they_keep_happening() {
     assert_eq!(bench.pass(5), ["node_stable n1"]);
     // No timeout would outlast a long outage.
     assert_eq!(outage(&mut bench, 600), ["node_lost n1", "node_back n1"]);
-}
-
-#[test]
-fn a_receiver_is_a_problem_while_its_deliveries_fail() {
-    let mut bench = Bench::new();
-    for (name, result, expected) in [
-        (
-            "chat",
-            Err(String::new()),
-            vec!["warning receiver_failing cluster"],
-        ),
-        ("chat", Ok(()), vec![]),
-        ("removed", Err(String::new()), vec![]),
-    ] {
-        bench.observed.deliveries.insert(name.to_owned(), result);
-        assert_eq!(bench.pass(1), NOTHING);
-        assert_eq!(bench.listed(), expected);
-    }
 }
 
 #[test]
