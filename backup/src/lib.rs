@@ -207,12 +207,13 @@ impl Restic {
         tags.push(labels::COMPLETE.to_owned());
         self.run_alone(&["tag", "--add", &tags.join(","), id])
             .await?;
-        let reply = self
-            .run(&["snapshots", "--no-lock", "--tag", labels::COMPLETE])
-            .await?;
-        let mut entries = reply.iter().filter_map(Value::as_array).flatten();
-        match entries.find(|entry| entry["original"] == id) {
-            Some(entry) => Ok(labels::read(entry).id),
+        let entries = self.entries(&[]).await?.readable;
+        let tagged = entries.iter().filter(|entry| entry["original"] == id);
+        match tagged
+            .map(labels::read)
+            .find(|snapshot| snapshot.is_complete)
+        {
+            Some(snapshot) => Ok(snapshot.id),
             None => Err(Error::new(format!(
                 "cannot mark the new backup as complete, so the earlier backups were kept; check that {} is writable and has free space",
                 self.repository.location
@@ -226,7 +227,7 @@ impl Restic {
             return Ok(());
         }
         // With `--prune`, restic would also remove the data of a snapshot that it has failed to remove.
-        for some in ids.chunks(limits::FORGOTTEN_AT_ONCE) {
+        for some in ids.chunks(limits::IDS_AT_ONCE) {
             self.run_alone(&[&["forget"], some].concat()).await?;
         }
         let remaining = self.list_readable().await?;

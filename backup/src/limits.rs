@@ -17,7 +17,7 @@ pub(crate) const LINE_BYTES: u64 = 32 << 20;
 /// Lines of output that a call keeps, beside those of progress.
 pub(crate) const REPLIES: usize = 16;
 /// Snapshots on one command line.
-pub(crate) const FORGOTTEN_AT_ONCE: usize = 1_000;
+pub(crate) const IDS_AT_ONCE: usize = 1_000;
 /// The newest backups that stay of a volume that its service no longer uses, and from before a service began to fail.
 pub(crate) const LAST_GOOD: usize = 3;
 /// A scheduled check reads one of so many parts of the data, and the next one on the next day.

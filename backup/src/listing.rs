@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use cluster::jobs::{Repository, Snapshot};
 use serde_json::Value;
+use tokio::io::AsyncReadExt;
 
+use crate::limits::{IDS_AT_ONCE, LINE_BYTES};
 use crate::{Error, OLDEST_RESTIC, Restic, Result, labels};
 
 /// The content of a repository.
@@ -16,6 +18,14 @@ pub struct Listing {
     /// The readable snapshots, the oldest first.
     pub snapshots: Vec<Snapshot>,
     /// What is wrong with each of the others, by its ID.
+    unreadable: BTreeMap<String, String>,
+}
+
+/// The output of `restic snapshots`.
+#[derive(Default)]
+pub(crate) struct Entries {
+    pub(crate) readable: Vec<Value>,
+    /// restic's reason for each other snapshot, by its ID.
     unreadable: BTreeMap<String, String>,
 }
 
@@ -74,16 +84,14 @@ impl Restic {
     }
 
     async fn list_once(&self, flags: &[&str]) -> Result<Listing> {
-        let args = [&["snapshots", "--no-lock"], flags].concat();
-        let ended = self.start(&args, None).await?.end().await?;
-        if let Some(failure) = ended.failure {
-            return Err(failure);
-        }
-        let entries = ended.replies.iter().filter_map(Value::as_array).flatten();
+        let Entries {
+            readable,
+            unreadable,
+        } = self.entries(flags).await?;
         let mut listing = Listing::default();
-        listing.snapshots.extend(entries.map(labels::read));
+        listing.snapshots.extend(readable.iter().map(labels::read));
         listing.snapshots.sort_by_key(|snapshot| snapshot.at);
-        for (id, reason) in ended.complaints.unreadable {
+        for (id, reason) in unreadable {
             let file = self.snapshot_file(&id);
             // No command of restic 0.18 deletes a snapshot file that it cannot load.
             let problem = match reason.ends_with("invalid data returned") {
@@ -100,17 +108,81 @@ impl Restic {
         Ok(listing)
     }
 
+    /// Returns what `restic snapshots` prints. From 0.20, that stops at the first unreadable file, so the others are then
+    /// requested by their IDs.
+    pub(crate) async fn entries(&self, flags: &[&str]) -> Result<Entries> {
+        let mut entries = Entries::default();
+        if self.add_entries(&mut entries, flags, &[]).await? {
+            return Ok(entries);
+        }
+        entries = Entries::default();
+        for some in self.snapshot_ids().await?.chunks(IDS_AT_ONCE) {
+            let mut ids = some.to_vec();
+            while !ids.is_empty() && !self.add_entries(&mut entries, flags, &ids).await? {
+                ids.retain(|id| !entries.unreadable.contains_key(id));
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Adds the snapshots with these IDs, or all. Returns false if restic has stopped at an unreadable one.
+    async fn add_entries(
+        &self,
+        entries: &mut Entries,
+        flags: &[&str],
+        ids: &[String],
+    ) -> Result<bool> {
+        let mut args = [&["snapshots", "--no-lock"], flags].concat();
+        args.extend(ids.iter().map(String::as_str));
+        let ended = self.start(&args, None).await?.end().await?;
+        let mut unreadable = ended.complaints.unreadable;
+        let Some(failure) = ended.failure else {
+            let lists = ended.replies.iter().filter_map(Value::as_array);
+            entries.readable.extend(lists.flatten().cloned());
+            entries.unreadable.extend(unreadable);
+            return Ok(true);
+        };
+        let Some((short_id, reason)) = unreadable.pop_first() else {
+            return Err(failure);
+        };
+        if !ids.is_empty() {
+            let id = ids.iter().find(|id| id.starts_with(&short_id));
+            entries
+                .unreadable
+                .insert(id.ok_or(failure)?.clone(), reason);
+        }
+        Ok(false)
+    }
+
+    /// Returns the names of the snapshot files, without reading them.
+    async fn snapshot_ids(&self) -> Result<Vec<String>> {
+        let mut listing = self
+            .start(&["list", "snapshots", "--no-lock"], None)
+            .await?;
+        let (output, mut text) = (listing.output(), String::new());
+        let read = async {
+            if let Some(output) = output {
+                output.take(LINE_BYTES).read_to_string(&mut text).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        tokio::try_join!(read, listing.finish())?;
+        Ok(text.lines().map(str::to_owned).collect())
+    }
+
     pub(crate) fn snapshot_file(&self, id: &str) -> String {
         format!("{}/snapshots/{id}", self.repository.location)
     }
 }
 
-/// Returns the ID of the snapshot file that a listing or a check could not load, and the reason. A check shortens the ID.
+/// Returns the ID of the snapshot file that a listing or a check could not load, and the reason. The ID may be short.
 pub(crate) fn unreadable_snapshot(line: &str) -> Option<(&str, &str)> {
     let (start, rest) = line.split_once("failed to load snapshot ")?;
     let (short_id, reason) = rest.split_once(": ")?;
     match start.strip_prefix("Ignoring \"") {
         Some(quoted) => Some((quoted.split_once('"')?.0, reason)),
-        None => (start == "error: ").then_some((short_id, reason)),
+        None => ["error: ", "Fatal: ", ""]
+            .contains(&start)
+            .then_some((short_id, reason)),
     }
 }

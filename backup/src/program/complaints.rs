@@ -38,7 +38,7 @@ pub(crate) struct Complaints {
     /// The first error about a file that a backup could not read, although it exists.
     unread: Option<String>,
     has_vanished_files: bool,
-    /// Why snapshot files could not be loaded, by their IDs. A listing skips them, and still exits with 0.
+    /// Why snapshot files could not be loaded, by their IDs.
     pub(crate) unreadable: BTreeMap<String, String>,
     /// Whether a check has failed only because of such files.
     pub(super) is_rest_intact: bool,

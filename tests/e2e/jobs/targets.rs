@@ -123,6 +123,38 @@ fn corrupt(machine: &Machine, file: &str) {
 
 #[test]
 #[ignore = "slow"]
+fn backups_continue_if_restic_stops_listing_at_an_unreadable_snapshot_file() {
+    let machine = Machine::new("snapshot-corrupt-0-20");
+    add_directory(&machine, "vault");
+    // As in restic 0.20.
+    let wrapper = r#"#!/bin/sh
+        [ "$4" = snapshots ] || exec "$0.real" "$@"
+        errors=$("$0.real" "$@" 2>&1 >/dev/null | grep -om1 'failed to load snapshot .*') || exec "$0.real" "$@"
+        echo "$errors" >&2; exit 1"#;
+    machine
+        .file("wrapper", wrapper)
+        .shell("install --backup --suffix .real wrapper /usr/local/sbin/restic")
+        .ok();
+    start_box(&machine, "", ", consistency: live");
+    let ids = ["first", "second", "third"].map(|rows| back_up(&machine, rows));
+    for id in &ids[1..] {
+        corrupt(&machine, &format!("{REPOSITORY}/snapshots/{id}"));
+    }
+    machine
+        .run("job run box/backup")
+        .exits(0)
+        .says("2 snapshot files");
+    assert_eq!(
+        machine
+            .run(&format!("backup extract box /data/rows {}", ids[0]))
+            .exits(0)
+            .stdout,
+        "first\n"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_unreadable_snapshot_file_stops_only_retention_and_the_choice_of_the_newest() {
     let machine = Machine::new("snapshot-corrupt");
     add_directory(&machine, "vault");
