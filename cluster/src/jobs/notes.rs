@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use compose_spec::Keep;
+use compose_spec::{Keep, Recipe};
 
 use super::{RepositoryName, Snapshot};
 use crate::{Timestamp, stable_hash};
@@ -13,6 +13,7 @@ const KEPT_UNTIL: &str = "kept-until=";
 const LISTING_GAP: &str = "listing-gap=";
 const MIGRATED: &str = "migrated=";
 const POLICY: &str = "keep=";
+const RECIPE: &str = "recipe=";
 const REPOSITORY: &str = "repository=";
 
 /// A property of a backup.
@@ -143,6 +144,17 @@ impl Snapshot {
     pub fn set_files_id(&mut self, id: &str) {
         self.notes.retain(|note| !note.starts_with(FILES));
         self.notes.push(format!("{FILES}{id}"));
+    }
+
+    /// Returns the recipe that has made its dump.
+    #[must_use]
+    pub fn recipe(&self) -> Option<Recipe> {
+        Recipe::named(self.values(RECIPE).next()?)
+    }
+
+    /// Records that recipe.
+    pub fn set_recipe(&mut self, recipe: Recipe) {
+        self.notes.push(format!("{RECIPE}{}", recipe.name()));
     }
 
     /// Returns how long the schedule and the retention policy at its time would keep it. Backups before 0.5 lack this.

@@ -13,8 +13,10 @@ use crate::canonical::command_line::split_command;
 use crate::limits;
 
 mod fields;
+mod recipe;
 
 pub(super) use fields::{BackupFields, JobFields};
+pub use recipe::Recipe;
 
 pub(crate) const JOBS: &str = "x-jobs";
 pub(crate) const BACKUP: &str = "x-backup";
@@ -45,6 +47,8 @@ pub struct Backup {
     pub keep: Keep,
     /// The way to a copy that the program can open.
     pub consistency: Consistency,
+    /// The recipe that the commands of a dump come from, unless the file has its own.
+    pub recipe: Option<Recipe>,
     /// The paths in the container whose mounts a dump stands for; empty if the file does not say.
     pub dump_covers: Vec<String>,
     /// Whether updates of the stack wait for a backup.
@@ -170,6 +174,11 @@ impl Service {
             schedule,
             keep,
             consistency,
+            recipe: fields
+                .consistency
+                .value
+                .and_then(Value::as_str)
+                .and_then(Recipe::named),
             dump_covers,
             before_update: fields.before_update.flag()?,
             verify: match is_verified {
@@ -284,10 +293,12 @@ fn consistency(backup: &BackupFields<'_>) -> Result<(Consistency, Vec<String>), 
             },
         }
     } else {
-        let expected = "`freeze`, `live` or `{dump: COMMAND, load: COMMAND}`";
+        let expected = "`freeze`, `live`, `postgres`, `mysql` or `{dump: COMMAND, load: COMMAND}`";
         match backup.consistency.optional(expected, keyword)? {
             None | Some(ConsistencyKeyword::Freeze) => freeze.clone(),
             Some(ConsistencyKeyword::Live) => Consistency::Live,
+            Some(ConsistencyKeyword::Postgres) => Recipe::Postgres.consistency(),
+            Some(ConsistencyKeyword::Mysql) => Recipe::Mysql.consistency(),
         }
     };
     match backup.max_pause.value.is_some() && method != freeze {
@@ -352,7 +363,7 @@ mod tests {
         }
         for (rest, expected) in [
             (", keep: {daily: 0}}", "must keep something"),
-            (", consistency: stop}", "`freeze`, `live` or"),
+            (", consistency: stop}", "`freeze`, `live`, `postgres`"),
             (
                 ", consistency: live, max_pause: 1s}",
                 "needs `consistency: freeze`",

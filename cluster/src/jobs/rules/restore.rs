@@ -159,6 +159,7 @@ impl Step<'_> {
         let needs_restart = |service: &Service| {
             let mut emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
             service.run == RunState::Started
+                && snapshot.recipe().is_none()
                 && !emptied.any(|mount| service.spec.is_database_path(&mount.target))
         };
         if !self.state.predates(ClusterVersion::V0_5)

@@ -39,7 +39,7 @@ fields! {
         /// The retention policy. Defaults to `{last: 3, hourly: 24, daily: 14, monthly: 6}`.
         #[schemars(with = "KeepFields<'static>")]
         keep,
-        /// How to get a consistent copy: `freeze` (default) pauses the containers that write the data, `live` copies files while they change, and a mapping with `dump` saves the output of a command.
+        /// How to get a consistent copy: `freeze` (default) pauses the containers that write the data, `live` copies files while they change, `postgres` and `mysql` save a dump of all databases, and a mapping with `dump` saves the output of a command.
         #[schemars(with = "Either<Keyword<ConsistencyKeyword>, DumpFields<'static>>")]
         consistency,
         /// The longest time for which `consistency: freeze` may pause containers. Defaults to `30s`.
@@ -102,4 +102,6 @@ fields! {
 pub(super) enum ConsistencyKeyword {
     Freeze,
     Live,
+    Postgres,
+    Mysql,
 }

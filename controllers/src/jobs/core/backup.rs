@@ -30,7 +30,10 @@ impl Runner<'_> {
             let container = state.tasks.get(&task);
             let container = container.ok_or("its container was removed".to_owned())?;
             let spec = &container.spec;
-            let labels = runner.labels(container);
+            let mut labels = runner.labels(container);
+            if let Some(recipe) = rule.recipe {
+                labels.set_recipe(recipe);
+            }
             // A changed `x-backup` replaces no container, so only the service has the current rule.
             let current_spec = state.service(service).map_or(spec, |service| &service.spec);
             let dump_scope = match rule.dump_covers.is_empty() {

@@ -1,8 +1,8 @@
 //! Loads a dump into a service that has started on an empty directory, for a restore or a test.
 
-use cluster::compose_spec::{Backup, Consistency};
+use cluster::compose_spec::{Backup, Consistency, Recipe};
 use cluster::jobs::{Snapshot, Step};
-use cluster::{ServiceKey, Task};
+use cluster::{ServiceKey, State, Task};
 
 use super::run::{Flow, Runner, ready_replica};
 use super::{Reply, Stage};
@@ -60,18 +60,38 @@ impl Runner<'_> {
     }
 }
 
-/// Returns the command that loads a backup, if that is a dump.
+/// Returns the command that loads a backup, if that is a dump. A recipe reads only its own dumps, so after a change to or
+/// from one, the backup's command still applies.
 pub(super) fn load_command(
+    state: &State,
     service: &ServiceKey,
     rule: &Backup,
     snapshot: &Snapshot,
 ) -> Result<Option<Vec<String>>, String> {
-    match &rule.consistency {
-        _ if !snapshot.is_dump() => Ok(None),
-        Consistency::Dump { load, .. } if !load.is_empty() => Ok(Some(load.clone())),
-        _ => Err(format!(
-            "the backup of `{0}` is a dump; add a `load` command beside `dump`, or print it with `orc backup dump {0}`",
+    if !snapshot.is_dump() {
+        return Ok(None);
+    }
+    let written_in = |rule: &Backup| match &rule.consistency {
+        Consistency::Dump { load, .. } if rule.recipe.is_none() && !load.is_empty() => {
+            Some(load.clone())
+        }
+        _ => None,
+    };
+    let in_history = || {
+        let history = state.histories.get(&service.stack)?;
+        let mut revisions = history.revisions.iter();
+        let revision = revisions.rfind(|revision| revision.at <= snapshot.at)?;
+        let spec = history
+            .specs
+            .get(&revision.services.get(&service.service)?.spec)?;
+        written_in(&spec.backup().filter(|_| snapshot.repository().is_none())?)
+    };
+    let command = snapshot.recipe().map(Recipe::load);
+    match command.or_else(|| written_in(rule)).or_else(in_history) {
+        None => Err(format!(
+            "the backup of `{0}` comes from a `dump` command; put that into `consistency` with a `load` command, or print the dump with `orc backup dump {0}`",
             service.service
         )),
+        found => Ok(found),
     }
 }

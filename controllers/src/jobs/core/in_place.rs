@@ -13,10 +13,15 @@ use super::{Effect, RunError, Stage};
 use crate::jobs::limits::SERVICES_WAIT_MS;
 
 impl Runner<'_> {
-    pub(super) fn restore_in_place(&mut self, rule: &Backup, snapshot: &Snapshot) -> Flow<String> {
+    pub(super) fn restore_in_place(
+        &mut self,
+        rule: &Backup,
+        snapshot: &Snapshot,
+        load: Vec<String>,
+    ) -> Flow<String> {
         let (job, number) = (self.job.clone(), self.run.number);
         let service = &self.job.service;
-        let (dump, load) = commands(rule)?;
+        let (dump, _) = commands(rule)?;
         let replica = ready_replica(self.state, service).map_err(|reason| {
             format!(
                 "{reason} to load the dump into; `orc -p {} why` shows how to start it empty",

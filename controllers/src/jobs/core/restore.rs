@@ -26,9 +26,9 @@ impl Runner<'_> {
             return Err(self.run.detail.clone().into());
         }
         let service = &self.job.service;
-        let load_command = load_command(service, rule, snapshot)?;
+        let load_command = load_command(self.state, service, rule, snapshot)?;
         if self.run.restore.is_in_place {
-            return self.restore_in_place(rule, snapshot);
+            return self.restore_in_place(rule, snapshot, load_command.unwrap_or_default());
         }
         if !self.run.has_switched {
             self.replace_data(snapshot, *node)?;

@@ -30,7 +30,7 @@ impl Runner<'_> {
         for (name, rule) in self.memory.tested_backups.clone() {
             let service = ServiceKey::new(stack, &name);
             let snapshot = self.newest_backup(&service)?;
-            if let Some(command) = load_command(&service, &rule, &snapshot)? {
+            if let Some(command) = load_command(self.state, &service, &rule, &snapshot)? {
                 dumps.push((service.clone(), command));
             }
             backups.insert(name, snapshot);
