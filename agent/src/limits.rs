@@ -350,3 +350,9 @@ pub(crate) const DEFAULT_CPU_SHARES: u64 = 1_024;
 pub(crate) const LARGEST_CHECK: Duration = Duration::from_secs(300);
 /// The volumes and containers that such a report lists.
 pub(crate) const LARGEST_REPORTED: usize = 50;
+/// The wait for the init scripts of a container that is about to load a dump.
+pub(crate) const INITIALIZATION: Duration = Duration::from_secs(15 * 60);
+/// The time between two looks at that container. The kernel has no event for an `exec`.
+pub(crate) const INITIALIZATION_POLL: Duration = Duration::from_millis(200);
+/// The wait for its server afterwards. The dump is then loaded anyway, because `dump` may fail without any data.
+pub(crate) const SERVER_START: Duration = Duration::from_secs(15);

@@ -41,6 +41,7 @@ impl Work {
         let mut labels = order.labels.clone();
         if is_dump {
             labels.mark(Mark::Dump);
+            labels.set_scripts(&self.main_scripts(order.task).await);
         }
         let mut sources = Vec::new();
         for Mounted {

@@ -15,6 +15,7 @@
 mod command;
 mod data;
 mod freeze;
+mod initialization;
 mod kept_dump;
 mod lineage;
 mod output;
@@ -154,6 +155,7 @@ fn name_of(step: &Step) -> Option<String> {
         Step::Fetch(fetch) => format!("fetch {}", fetch.service),
         Step::Switch(service) => format!("switch {service}"),
         Step::Revert { service } => format!("revert {service}"),
+        Step::AwaitInitialization(order) => format!("initialize {}", order.task),
         Step::Load(service, ..) => format!("load {service}"),
         Step::KeepDump { volume, .. } => format!("keep {volume}"),
         Step::LoadKeptDump { volume, .. } => format!("reload {volume}"),
@@ -209,6 +211,7 @@ impl Work {
                 command,
                 volume,
             } => self.load_kept_dump(task, command, &volume).await?,
+            Step::AwaitInitialization(order) => self.await_initialization(order).await?,
             Step::Load(service, task, command, repository, snapshot) => {
                 self.begin_once(&service)?;
                 self.load(task, command, (repository, &snapshot)).await?;

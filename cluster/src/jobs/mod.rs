@@ -31,7 +31,9 @@ pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
 pub use self::coverage::DumpScope;
 pub use self::data::{Destination, Location, Saved, Snapshot};
 pub use self::notes::{Mark, data_id};
-pub use self::orders::{Call, Fetch, Order, OrderResult, Repository, Save, SavedFile, Step};
+pub use self::orders::{
+    Call, Fetch, Initialization, Order, OrderResult, Repository, Save, SavedFile, Step,
+};
 pub use self::recovery::Recovery;
 pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
 pub use self::run::{
@@ -265,7 +267,8 @@ impl ServiceSpec {
     }
 
     /// Returns the rule that a restore follows.
-    pub(crate) fn restore_rule(&self) -> Option<Backup> {
+    #[must_use]
+    pub fn restore_rule(&self) -> Option<Backup> {
         let Some(rule) = self
             .marks
             .restore_rule

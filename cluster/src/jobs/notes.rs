@@ -15,6 +15,7 @@ const MIGRATED: &str = "migrated=";
 const POLICY: &str = "keep=";
 const RECIPE: &str = "recipe=";
 const REPOSITORY: &str = "repository=";
+const SCRIPTS: &str = "scripts=";
 
 /// A property of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +156,19 @@ impl Snapshot {
     /// Records that recipe.
     pub fn set_recipe(&mut self, recipe: Recipe) {
         self.notes.push(format!("{RECIPE}{}", recipe.name()));
+    }
+
+    /// Returns the names of the scripts that the main process was running during the dump. Backups before 0.6 lack this.
+    #[must_use]
+    pub fn scripts(&self) -> Option<BTreeSet<String>> {
+        let names = self.values(SCRIPTS).next()?.split_terminator('/');
+        Some(names.map(str::to_owned).collect())
+    }
+
+    /// Records those scripts.
+    pub fn set_scripts(&mut self, names: &BTreeSet<String>) {
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        self.notes.push(format!("{SCRIPTS}{}", names.join("/")));
     }
 
     /// Returns how long the schedule and the retention policy at its time would keep it. Backups before 0.5 lack this.

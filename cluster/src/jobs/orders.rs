@@ -97,6 +97,8 @@ pub enum Step {
     Revert { service: String },
     /// Checks that the node can open a repository, and has room for a copy of this size.
     CheckRoom { repository: Repository, bytes: u64 },
+    /// Waits until a container on an empty directory can take a dump.
+    AwaitInitialization(Initialization),
     /// Passes the dump in a backup to a command in a service's container.
     Load(String, TaskId, Vec<String>, Repository, String),
     /// Saves the dump of a running service in a new volume, before a backup is loaded into it.
@@ -156,6 +158,19 @@ pub struct Save {
     /// The way to save the files if the dump command fails.
     #[serde(default)]
     pub fallback: Option<Consistency>,
+}
+
+/// The signs that a container has initialized.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Initialization {
+    /// The container.
+    pub task: TaskId,
+    /// The scripts that are no part of its initialization, see [`Snapshot::scripts`].
+    pub lasting_scripts: BTreeSet<String>,
+    /// Whether it is known to run a database server.
+    pub is_database: bool,
+    /// A command that changes nothing, and succeeds once the server accepts connections.
+    pub probe: Vec<String>,
 }
 
 /// The details of a restore.

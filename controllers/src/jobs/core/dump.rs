@@ -1,15 +1,15 @@
 //! Loads a dump into a service that has started on an empty directory, for a restore or a test.
 
 use cluster::compose_spec::{Backup, Consistency, Recipe};
-use cluster::jobs::{Snapshot, Step};
+use cluster::jobs::{Initialization, Snapshot, Step};
 use cluster::{ServiceKey, State, Task};
 
-use super::run::{Flow, Runner, ready_replica};
+use super::run::{Flow, Runner, ignore_failure, ready_replica};
 use super::{Reply, Stage};
 use crate::jobs::limits::SERVICES_WAIT_MS;
 
-impl Runner<'_> {
-    /// Loads the dump of `source` into `target` once that is ready. The node refuses to load it a second time.
+impl<'a> Runner<'a> {
+    /// Loads the dump of `source` into `target` once that has initialized. The node refuses to load it a second time.
     pub(super) fn load_dump(
         &mut self,
         source: &ServiceKey,
@@ -18,45 +18,85 @@ impl Runner<'_> {
         command: Vec<String>,
     ) -> Flow<Reply> {
         let (repository, _) = self.open_repository(source)?;
+        let service = &source.service;
         let stage = Stage::Load {
-            service: source.service.clone(),
+            service: service.clone(),
         };
         self.perform_when(stage.clone(), |runner| {
-            runner.await_images(std::slice::from_ref(target))?;
-            let name = &target.service;
-            let problem = runner
-                .state
-                .tasks_of(target)
-                .filter(|task| !task.is_running())
-                .find_map(Task::problem);
-            let obstacle =
-                problem.map(|problem| format!("`{name}` cannot start: {}", problem.message));
-            let obstacle = obstacle.or_else(|| runner.lasting_wait(std::slice::from_ref(target)));
-            if let Some(obstacle) = obstacle {
-                runner.memory.waiting_for = Some(obstacle.clone());
-                let stage = Stage::AwaitEmptyStart {
-                    service: name.clone(),
-                };
-                return runner.wait_until(&stage, runner.failing_start_ms(), Err(obstacle));
-            }
-            runner.memory.waiting_for = Some(format!("waiting for `{name}` to start empty"));
-            let task = runner.wait_until(
-                &stage,
-                SERVICES_WAIT_MS,
-                ready_replica(runner.state, target),
-            )?;
-            runner.place(task.id)?;
-            Ok(runner.order(
-                task.node,
-                Step::Load(
-                    source.service.clone(),
-                    task.id,
-                    command,
-                    repository,
-                    snapshot.id.clone(),
-                ),
-            ))
+            runner.await_initialization(source, target, snapshot)?;
+            let task = runner.empty_replica(target, &stage)?;
+            let step = Step::Load(
+                service.clone(),
+                task.id,
+                command,
+                repository,
+                snapshot.id.clone(),
+            );
+            Ok(runner.order(task.node, step))
         })
+    }
+
+    fn await_initialization(
+        &mut self,
+        source: &ServiceKey,
+        target: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Flow<()> {
+        let stage = Stage::AwaitInitialization {
+            service: source.service.clone(),
+        };
+        let scripts = snapshot.scripts();
+        let rule = self
+            .state
+            .service(source)
+            .and_then(|service| service.spec.restore_rule());
+        let probe = match rule.map(|rule| rule.consistency) {
+            Some(Consistency::Dump { dump, .. }) => dump,
+            _ => Vec::new(),
+        };
+        // Any script of an unknown program may be meant to keep running.
+        if scripts.is_none()
+            && !self.memory.issued.contains_key(&stage)
+            && self.empty_replica(target, &stage)?.database().is_none()
+        {
+            return Ok(());
+        }
+        let result = self.perform_when(stage.clone(), |runner| {
+            let task = runner.empty_replica(target, &stage)?;
+            let order = Initialization {
+                task: task.id,
+                lasting_scripts: scripts.clone().unwrap_or_default(),
+                is_database: task.database().is_some(),
+                probe,
+            };
+            runner.memory.waiting_for = None;
+            Ok(runner.order(task.node, Step::AwaitInitialization(order)))
+        });
+        match scripts {
+            Some(_) => result.map(drop),
+            None => ignore_failure(result),
+        }
+    }
+
+    /// Waits until a service that has started on an empty directory is ready.
+    fn empty_replica(&mut self, target: &ServiceKey, stage: &Stage) -> Flow<&'a Task> {
+        let (state, name) = (self.state, &target.service);
+        self.await_images(std::slice::from_ref(target))?;
+        let mut stopped = state.tasks_of(target).filter(|task| !task.is_running());
+        let problem = stopped.find_map(Task::problem);
+        let obstacle = problem.map(|problem| format!("`{name}` cannot start: {}", problem.message));
+        let obstacle = obstacle.or_else(|| self.lasting_wait(std::slice::from_ref(target)));
+        if let Some(obstacle) = obstacle {
+            self.memory.waiting_for = Some(obstacle.clone());
+            let stage = Stage::AwaitEmptyStart {
+                service: name.clone(),
+            };
+            return self.wait_until(&stage, self.failing_start_ms(), Err(obstacle));
+        }
+        self.memory.waiting_for = Some(format!("waiting for `{name}` to start empty"));
+        let task = self.wait_until(stage, SERVICES_WAIT_MS, ready_replica(state, target))?;
+        self.place(task.id)?;
+        Ok(task)
     }
 }
 

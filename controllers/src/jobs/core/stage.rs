@@ -30,6 +30,9 @@ pub enum Stage {
         service: String,
     },
     RecordSwitch,
+    AwaitInitialization {
+        service: String,
+    },
     Load {
         service: String,
     },
