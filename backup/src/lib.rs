@@ -178,6 +178,7 @@ impl Restic {
             }
             Parent::None => args.push("--force".to_owned()),
         }
+        args.extend(view.exclusions());
         args.push("--".to_owned());
         args.extend(view.sources.iter().map(|own| own.name.clone()));
         let mut attempt = self.start(&args, Some(view)).await?.written().await;

@@ -14,7 +14,7 @@ pub fn shrinkage(old: &[Snapshot], new: &Snapshot, files_bytes: Option<u64>) -> 
             && !backup.has(Mark::Shrunk)
             && !backup.has(Mark::Damaged)
             && new.series.starts_with(&backup.series)
-            && backup.is_dump() == new.is_dump()
+            && backup.has_dump() == new.has_dump()
             && backup.data_missing_from(new).is_empty()
     })?;
     let last_files = old
@@ -23,7 +23,7 @@ pub fn shrinkage(old: &[Snapshot], new: &Snapshot, files_bytes: Option<u64>) -> 
     let compare = |before: u64, now: u64, factor| {
         (before >= SMALLEST_COMPARED_BYTES && now < before / factor).then_some((before, now))
     };
-    let factor = if new.is_dump() {
+    let factor = if new.has_dump() {
         SHRUNK_DUMP_FACTOR
     } else {
         SHRUNK_FILES_FACTOR

@@ -26,6 +26,8 @@ pub struct Source {
 pub struct View {
     pub directory: PathBuf,
     pub sources: Vec<Source>,
+    /// Directories that are saved empty. Each path begins with the name of its source.
+    pub emptied: Vec<PathBuf>,
 }
 
 impl Source {
@@ -53,6 +55,26 @@ impl Source {
 }
 
 impl View {
+    /// Returns the flags that leave out the contents of the emptied directories.
+    pub(crate) fn exclusions(&self) -> impl Iterator<Item = String> {
+        // restic matches the absolute path from its working directory.
+        let top = self
+            .directory
+            .parent()
+            .and_then(|parent| parent.canonicalize().ok());
+        let top = top
+            .unwrap_or_default()
+            .join(self.directory.file_name().unwrap_or_default());
+        self.emptied.iter().map(move |path| {
+            let mut pattern = String::new();
+            for letter in top.join(path).to_string_lossy().chars() {
+                pattern.extend("\\*?[".contains(letter).then_some('\\'));
+                pattern.push(letter);
+            }
+            format!("--exclude={pattern}/*")
+        })
+    }
+
     /// Moves this thread into a mount namespace in which the directory shows the sources.
     pub(crate) fn enter(&self) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;

@@ -224,3 +224,5 @@ pub(crate) const FIRST_REPORT_MS: u64 = 600_000;
 
 /// How long `orc status` reports lost notifications.
 pub(crate) const LOST_MESSAGES_MS: u64 = 24 * 3_600_000;
+/// The longest pause of a service with a `dump` command whose files are saved.
+pub const FILES_PAUSE_MS: u64 = 30_000;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use backup::{Source, View};
 use cluster::VolumeName;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Location, Mark, Save, Saved, Snapshot, data_id};
+use cluster::jobs::{Coverage, Location, Mark, Save, Saved, Snapshot, data_id};
 use images::volume::{TRACKED, Volume, directory_id};
 use runtime::{ContainerConfig, Found, FoundState, Mount, MountSource};
 use tokio::task::block_in_place;
@@ -27,21 +27,32 @@ pub(super) struct Data {
 
 impl Work {
     pub(super) async fn data_of(&self, order: &Save) -> Done<Data> {
-        let is_dump = matches!(order.consistency, Consistency::Dump { .. });
         let mut mounts = self.mounts_of(order).await?;
         mounts.retain(|mount| mount.metadata.is_dir() || mount.metadata.is_file());
         if mounts.is_empty() {
             return Err(failed("the service has no writable volume or path"));
         }
         let targets = Vec::from_iter(mounts.iter().map(|mount| mount.target.as_str()));
-        let dumped = match is_dump {
-            true => order.dump_scope.select(&targets),
-            false => Vec::new(),
-        };
         let mut labels = order.labels.clone();
-        if is_dump {
-            labels.mark(Mark::Dump);
+        let (mut dumped, mut emptied) = (Vec::new(), Vec::new());
+        if matches!(order.consistency, Consistency::Dump { .. }) {
+            let coverage = match order.is_replicated {
+                true => Coverage::Mounts(order.dump_scope.select(&targets)),
+                false => order.dump_scope.coverage(&targets, order.database.as_ref()),
+            };
+            labels.mark(if coverage == Coverage::Unknown {
+                Mark::SpareDump
+            } else {
+                Mark::Dump
+            });
             labels.set_scripts(&self.main_scripts(order.task).await);
+            match coverage {
+                Coverage::Mounts(mounts) => dumped = mounts,
+                Coverage::Directory { mount, inner } => {
+                    emptied.push(Path::new(&backup::name_of_mount(mount)).join(inner));
+                }
+                Coverage::Unknown => {}
+            }
         }
         let mut sources = Vec::new();
         for Mounted {
@@ -77,7 +88,11 @@ impl Work {
         sources.extend(sources.iter().find_map(|source| self.tracked_files(source)));
         let directory = self.node.data_dir.join("jobs");
         Ok(Data {
-            view: View { directory, sources },
+            view: View {
+                directory,
+                sources,
+                emptied,
+            },
             labels,
         })
     }

@@ -113,8 +113,8 @@ impl Work {
             inner: Default::default(),
         };
         let view = View {
-            directory: data.view.directory.clone(),
             sources: data.view.sources.iter().map(in_mirror).collect(),
+            ..data.view.clone()
         };
         let mut labels = data.labels.clone();
         labels.mark(Mark::Staged);

@@ -1,9 +1,10 @@
 //! Backs up the data of a container: it uploads the data, checks the repository, and then removes old backups.
 
-use backup::{Listing, Parent, ReadData, Restic, View, Written};
+use backup::{Listing, Parent, ReadData, Restic, Written};
 use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
 use cluster::jobs::{BackupWarnings, Mark, Save, Snapshot};
+use cluster::limits::FILES_PAUSE_MS;
 use cluster::step::Transfer;
 use tokio::task::block_in_place;
 
@@ -172,33 +173,71 @@ impl Work {
         data: &Data,
         parent: Parent<'_>,
     ) -> Done<Upload> {
-        let Data { view, labels } = data;
-        let mut upload = Upload::default();
-        match &order.consistency {
-            Consistency::Freeze(limit_ms) if !self.writers(view).await?.is_empty() => {
-                upload = self.upload_frozen(restic, data, parent, *limit_ms).await?;
-            }
-            Consistency::Dump { dump, .. } => {
-                upload.main = self.upload_dump(order, restic, labels, dump).await?;
-                // The files come second, so that they include those that the dump refers to.
-                if !view.sources.is_empty() {
-                    let labels = Snapshot {
-                        series: labels.series.clone(),
-                        ..Snapshot::default()
-                    };
-                    upload.files = Some(upload_files(restic, view, &labels, parent).await?);
-                }
-            }
-            consistency => {
-                upload.main = upload_files(restic, view, labels, parent).await?;
-                if *consistency != Consistency::Live && !self.writers(view).await?.is_empty() {
-                    return Err(failed(
-                        "a container that uses the data started in the meantime",
-                    ));
-                }
-            }
+        let Consistency::Dump { dump, .. } = &order.consistency else {
+            return self
+                .upload_mounts(restic, data, parent, &order.consistency)
+                .await;
+        };
+        let main = self.upload_dump(order, restic, &data.labels, dump).await?;
+        if data.view.sources.is_empty() {
+            return Ok(Upload {
+                main,
+                ..Upload::default()
+            });
         }
-        Ok(upload)
+        // The files come second, so that they include those that the dump refers to.
+        let files = Data {
+            view: data.view.clone(),
+            labels: Snapshot {
+                series: data.labels.series.clone(),
+                ..Snapshot::default()
+            },
+        };
+        let upload = match data.labels.is_dump() {
+            true => {
+                self.upload_mounts(restic, &files, parent, &Consistency::Live)
+                    .await?
+            }
+            false => {
+                let freeze = Consistency::Freeze(FILES_PAUSE_MS);
+                let upload = self.upload_mounts(restic, &files, parent, &freeze).await;
+                upload.map_err(|failure| failed(format!(
+                    "{}; to save the files without a pause, name what the dump replaces with `covers`",
+                    failure.reason
+                )))?
+            }
+        };
+        Ok(Upload {
+            main,
+            files: Some(upload.main),
+            ..upload
+        })
+    }
+
+    async fn upload_mounts(
+        &self,
+        restic: &Restic,
+        data: &Data,
+        parent: Parent<'_>,
+        consistency: &Consistency,
+    ) -> Done<Upload> {
+        let Data { view, labels } = data;
+        if let Consistency::Freeze(limit_ms) = consistency
+            && !self.writers(view).await?.is_empty()
+        {
+            return self.upload_frozen(restic, data, parent, *limit_ms).await;
+        }
+        block_in_place(|| view.sync())?;
+        let main = restic.save(view, labels, parent).await?;
+        if *consistency != Consistency::Live && !self.writers(view).await?.is_empty() {
+            return Err(failed(
+                "a container that uses the data started in the meantime",
+            ));
+        }
+        Ok(Upload {
+            main,
+            ..Upload::default()
+        })
     }
 
     async fn upload_dump(
@@ -251,9 +290,8 @@ impl Work {
         if volume_was_replaced {
             note += "; the last backups of an earlier volume are kept";
         }
-        if backup.is_dump() && backup.mounts.iter().all(|mount| mount.empty.is_none()) {
-            note +=
-                "; all mounts were saved as files too, because `covers` names no mounted directory";
+        if backup.has(Mark::SpareDump) {
+            note += "; a restore uses the files and not the dump, because `covers` is not set";
         }
         if backup.has(Mark::Failing) {
             note +=
@@ -281,7 +319,7 @@ fn size(done_bytes: u64) -> Transfer {
 /// Returns the newest snapshot that was made from the live files, which restic compares by inode and change time.
 fn parent<'a>(listing: &'a Listing, series: &str) -> Parent<'a> {
     let newest = listing.snapshots.iter().rfind(|snapshot| {
-        snapshot.series == series && !snapshot.is_dump() && !snapshot.has(Mark::Staged)
+        snapshot.series == series && !snapshot.has_dump() && !snapshot.has(Mark::Staged)
     });
     match newest {
         Some(snapshot) => Parent::Snapshot { id: &snapshot.id },
@@ -289,14 +327,4 @@ fn parent<'a>(listing: &'a Listing, series: &str) -> Parent<'a> {
         // restic's own search for the latest one fails at an unreadable file.
         None => Parent::None,
     }
-}
-
-async fn upload_files(
-    restic: &Restic,
-    view: &View,
-    labels: &Snapshot,
-    parent: Parent<'_>,
-) -> Done<Written> {
-    block_in_place(|| view.sync())?;
-    Ok(restic.save(view, labels, parent).await?)
 }

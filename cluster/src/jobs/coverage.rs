@@ -6,7 +6,7 @@ use compose_spec::{Consistency, Mount, MountKind};
 use serde::{Deserialize, Serialize};
 
 use super::Location;
-use crate::{PathKind, ServiceSpec, StackSpec};
+use crate::{Database, PathKind, ServiceSpec, StackSpec};
 
 impl ServiceSpec {
     /// Returns which mounts the service's dump covers.
@@ -66,14 +66,52 @@ impl ServiceSpec {
 pub enum DumpScope {
     /// Those at or below the paths in `covers`.
     Declared { paths: Vec<String> },
-    /// The only mount, or else those of a well-known database.
+    /// Those of a well-known database.
     Guessed { database_paths: Vec<String> },
 }
 
+/// What a dump replaces among the files of a container.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Coverage<'a> {
+    /// These mounts, by their paths. It may be none.
+    Mounts(Vec<&'a str>),
+    /// A directory in a mount, whose other files must be saved.
+    Directory { mount: &'a str, inner: String },
+    /// Nobody has said, so all files must be saved as if there were no dump.
+    Unknown,
+}
+
 impl DumpScope {
-    /// Returns the covered mounts among all writable ones, by their paths. The result is empty if they are unknown.
+    /// Returns what the dump of a container with these writable mounts is known to replace.
+    #[must_use]
+    pub fn coverage<'a>(&self, targets: &[&'a str], database: Option<&Database>) -> Coverage<'a> {
+        let served = database.and_then(|database| {
+            let mut targets = targets.iter().copied();
+            let mount = targets.find(|target| Path::new(target) == Path::new(&database.mount))?;
+            Some((mount, database.inner.clone()))
+        });
+        match (self, served, self.named(targets)) {
+            (Self::Declared { .. }, _, mounts) => Coverage::Mounts(mounts),
+            (_, Some((mount, inner)), _) if !inner.is_empty() => {
+                Coverage::Directory { mount, inner }
+            }
+            (_, Some((mount, _)), _) => Coverage::Mounts(vec![mount]),
+            (_, None, mounts) if mounts.is_empty() => Coverage::Unknown,
+            (_, None, mounts) => Coverage::Mounts(mounts),
+        }
+    }
+
+    /// Returns the covered mounts of a backup that can have no files: that of replicas with their own data, or one of
+    /// release 0.3. The result is empty if they are unknown.
     #[must_use]
     pub fn select<'a>(&self, targets: &[&'a str]) -> Vec<&'a str> {
+        match self {
+            Self::Guessed { .. } if targets.len() == 1 => targets.to_vec(),
+            _ => self.named(targets),
+        }
+    }
+
+    fn named<'a>(&self, targets: &[&'a str]) -> Vec<&'a str> {
         let matching = |paths: &[String], matches: fn(&Path, &Path) -> bool| {
             let is_match = |target: &&str| {
                 paths
@@ -85,7 +123,6 @@ impl DumpScope {
         let is_below = |target: &Path, path: &Path| target.starts_with(path);
         match self {
             Self::Declared { paths } => matching(paths, is_below),
-            Self::Guessed { .. } if targets.len() == 1 => targets.to_vec(),
             // Other mounts in a database's home may hold its certificates or its archive.
             Self::Guessed { database_paths } => {
                 let usual = matching(database_paths, |target, path| target == path);
@@ -119,27 +156,7 @@ impl StackSpec {
                 "`{name}` cannot be backed up while it has no replicas; if it never has any, move `x-backup` to a running service that mounts its data"
             ));
         }
-        let Consistency::Dump { load, .. } = &rule.consistency else {
-            return warnings;
-        };
-        let targets = spec.written_targets();
-        let scope = spec.dump_scope();
-        // A path in `covers` may be that of an anonymous volume of the image.
-        if targets.len() > 1 && scope.select(&targets).is_empty() && rule.dump_covers.is_empty() {
-            warnings.push(format!(
-                "orc cannot tell whether the dump of `{name}` covers `{}`, so it also saves their files while they change, and a restore loads the dump on top of them; name the database's mount with `covers` beside `dump`",
-                targets.join("` or `")
-            ));
-        }
-        if let [target] = targets[..]
-            && rule.dump_covers.is_empty()
-            && !spec.is_database_path(target)
-        {
-            warnings.push(format!(
-                "the backups of `{name}` leave out the files in `{target}`, because orc assumes that the dump replaces them; confirm that with `covers: {target}` beside `dump`, or name only the database file in `covers` to save the files too"
-            ));
-        }
-        if load.is_empty() {
+        if matches!(&rule.consistency, Consistency::Dump { load, .. } if load.is_empty()) {
             warnings.push(format!(
                 "the dump of `{name}` cannot be restored or tested without a `load` command beside `dump`"
             ));
@@ -185,48 +202,43 @@ impl StackSpec {
 mod tests {
     use serde_json::json;
 
-    use crate::{FileDigests, StackSpec};
-
-    #[test]
-    fn a_dump_beside_a_single_unknown_mount_gets_a_warning() {
-        for (target, covers, warnings) in [
-            ("/app", None, 1),
-            ("/app", Some("/app"), 0),
-            ("/var/lib/mysql", None, 0),
-        ] {
-            let mut consistency = json!({"dump": ["dump"], "load": ["load"]});
-            if let Some(covers) = covers {
-                consistency["covers"] = json!(covers);
-            }
-            let service = json!({
-                "image": "app",
-                "volumes": [{"type": "volume", "source": "data", "target": target}],
-                "x-backup": {"to": "vault", "schedule": "@daily", "consistency": consistency},
-            });
-            let project =
-                json!({"name": "shop", "services": {"app": service}, "volumes": {"data": {}}});
-            let project = serde_json::from_value(project).unwrap();
-            let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
-            assert_eq!(stack.backup_warnings("app").len(), warnings, "{target}");
-        }
-    }
+    use super::Coverage::{Directory, Mounts, Unknown};
+    use crate::{Database, FileDigests, StackSpec};
 
     #[test]
     fn a_dump_covers_only_what_is_known_to_be_its_database() {
         const DATA: &str = "/var/lib/postgresql/data";
         const CERTIFICATES: &str = "/var/lib/postgresql/certs";
-        for (covers, mounts, expected) in [
-            (None, &["/db"][..], &["/db"][..]),
-            (None, &["/db", "/uploads"], &[]),
-            (None, &[CERTIFICATES, DATA, "/uploads"], &[DATA]),
+        const VERSIONED: &str = "/var/lib/postgresql/18";
+        let beside_files = Directory {
+            mount: "/db",
+            inner: "pg".to_owned(),
+        };
+        for (covers, served, mounts, expected) in [
+            (None, None, &["/db"][..], Unknown),
+            (None, None, &["/db", "/uploads"], Unknown),
+            (None, Some(""), &["/db", "/uploads"], Mounts(vec!["/db"])),
+            (None, Some("pg"), &["/db"], beside_files),
             (
                 None,
-                &["/var/lib/postgresql/18", "/uploads"],
-                &["/var/lib/postgresql/18"],
+                None,
+                &[CERTIFICATES, DATA, "/uploads"],
+                Mounts(vec![DATA]),
             ),
-            (None, &["/var/lib/postgresql/18", CERTIFICATES], &[]),
-            (Some("/db"), &["/db", "/db/wal", DATA], &["/db", "/db/wal"]),
-            (Some("/app.db"), &["/uploads"], &[]),
+            (
+                None,
+                None,
+                &[VERSIONED, "/uploads"],
+                Mounts(vec![VERSIONED]),
+            ),
+            (None, None, &[VERSIONED, CERTIFICATES], Unknown),
+            (
+                Some("/db"),
+                Some("pg"),
+                &["/db", "/db/wal", DATA],
+                Mounts(vec!["/db", "/db/wal"]),
+            ),
+            (Some("/app.db"), None, &["/uploads"], Mounts(Vec::new())),
         ] {
             let mut consistency = json!({"dump": ["dump"]});
             if let Some(covers) = covers {
@@ -237,8 +249,15 @@ mod tests {
                 json!({"name": "shop", "services": {"db": {"image": "db", "x-backup": rule}}});
             let project = serde_json::from_value(project).unwrap();
             let stack = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+            let database = served.map(|inner| Database {
+                mount: "/db".to_owned(),
+                inner: inner.to_owned(),
+                locks_itself: false,
+                is_assumed: false,
+            });
+            let scope = stack.services["db"].dump_scope();
             assert_eq!(
-                stack.services["db"].dump_scope().select(mounts),
+                scope.coverage(mounts, database.as_ref()),
                 expected,
                 "{mounts:?}"
             );

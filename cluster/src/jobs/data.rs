@@ -66,6 +66,12 @@ impl Snapshot {
 
     /// Returns whether it holds the output of a command.
     #[must_use]
+    pub fn has_dump(&self) -> bool {
+        self.is_dump() || self.has(super::Mark::SpareDump)
+    }
+
+    /// Returns whether a restore loads that output.
+    #[must_use]
     pub fn is_dump(&self) -> bool {
         self.mounts.iter().any(|mount| mount.empty.is_some()) || self.has(super::Mark::Dump)
     }

@@ -28,7 +28,7 @@ use compose_spec::{Backup, Schedule};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
-pub use self::coverage::DumpScope;
+pub use self::coverage::{Coverage, DumpScope};
 pub use self::data::{Destination, Location, Saved, Snapshot};
 pub use self::notes::{Mark, data_id};
 pub use self::orders::{

@@ -22,6 +22,8 @@ const SCRIPTS: &str = "scripts=";
 pub enum Mark {
     /// It has a dump. Backups of 0.3 show that only by an empty mount.
     Dump,
+    /// It has a dump that a restore does not load, because it also has all files as they were at one instant.
+    SpareDump,
     /// Its service was crashing or unhealthy.
     Failing,
     /// It was uploaded from a local copy, so its inodes and change times say nothing about the live files.
@@ -42,6 +44,7 @@ impl Mark {
     fn note(self) -> &'static str {
         match self {
             Self::Dump => "dump",
+            Self::SpareDump => "spare-dump",
             Self::Failing => "failing",
             Self::Staged => "staged",
             Self::Damaged => "repaired",

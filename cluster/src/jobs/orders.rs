@@ -124,6 +124,9 @@ pub struct Save {
     pub skipped: BTreeSet<String>,
     /// The mounts that a dump stands for.
     pub dump_scope: super::DumpScope,
+    /// The database server in the container, if its node has recognized one.
+    #[serde(default)]
+    pub database: Option<crate::Database>,
     /// Whether the service is stopped or starting, so that it counts as failing if it did in the last backup.
     #[serde(default)]
     pub is_health_unknown: bool,

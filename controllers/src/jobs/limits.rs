@@ -32,5 +32,3 @@ pub(crate) const STEADY_RUN_MS: u64 = 5_000;
 pub(crate) const LONGEST_STEADY_RUN_MS: u64 = 120_000;
 /// The wait for a registry to confirm that it has an image. Otherwise the image is saved with the site.
 pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
-/// The longest pause of a failing database whose files are saved in place of a dump.
-pub(crate) const FALLBACK_PAUSE_MS: u64 = 30_000;

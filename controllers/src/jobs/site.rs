@@ -259,6 +259,7 @@ impl<'a> Spool<'a> {
                 &View {
                     directory: self.0.join("view"),
                     sources: vec![source],
+                    emptied: Vec::new(),
                 },
                 labels,
                 Parent::None,

@@ -1,9 +1,10 @@
 //! The run that backs up a service.
 
-use crate::jobs::limits::{FALLBACK_PAUSE_MS, RECENT_CRASH_MS, START_WAIT_MS};
+use crate::jobs::limits::{RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
 use cluster::jobs::{Action, Cause, Mark, NoBackup, Save, Snapshot, Step};
+use cluster::limits::FILES_PAUSE_MS;
 use cluster::{DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
 
 use super::run::{Flow, Runner, check_node, ready_replica};
@@ -48,6 +49,10 @@ impl Runner<'_> {
                 task,
                 skipped: spec.targets_without_data(),
                 dump_scope,
+                database: container
+                    .database()
+                    .filter(|database| !database.is_assumed)
+                    .cloned(),
                 is_health_unknown: !state.replica(container).is_proven(runner.input.now),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
@@ -57,7 +62,7 @@ impl Runner<'_> {
                 labels,
                 consistency: match rule.consistency {
                     Consistency::Dump { .. } if runner.must_skip_dump(container) => {
-                        Consistency::Freeze(FALLBACK_PAUSE_MS)
+                        Consistency::Freeze(FILES_PAUSE_MS)
                     }
                     declared => declared,
                 },
@@ -160,7 +165,7 @@ impl Runner<'_> {
     fn fallback(&self) -> Option<Consistency> {
         // The files of one replica cannot be restored.
         (self.run.cause == Cause::Update && !self.state.is_replicated(&self.job.service))
-            .then_some(Consistency::Freeze(FALLBACK_PAUSE_MS))
+            .then_some(Consistency::Freeze(FILES_PAUSE_MS))
     }
 
     /// Returns the revision that has written the data. While an update waits for this backup, that is not the newest.

@@ -182,7 +182,7 @@ async fn write_new_file(client: &mut Client, call: &Call, doing: &str, path: &Pa
 
 pub(super) async fn dump(args: &DumpArgs, global: &Global, output: &Output) -> Outcome {
     let (mut client, backups, snapshot) = open(&args.service, &args.choice, global, output).await?;
-    if !snapshot.is_dump() {
+    if !snapshot.has_dump() {
         let message = format!("backup {} has files, and no dump", snapshot.short_id());
         return Err(Failure::new(message).hint("use `orc backup restore` or `orc backup extract`"));
     }

@@ -114,7 +114,7 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
                 .map(|(path, id)| (path.to_owned(), json!(id)));
             rows.push(json!({
                 "Service": backups.service.service, "ID": backup.id, "At": rfc3339(backup.at), "Bytes": backup.bytes,
-                "Revision": backup.revision, "BeforeUpdate": backup.is_before_update, "Dump": backup.is_dump(),
+                "Revision": backup.revision, "BeforeUpdate": backup.is_before_update, "Dump": backup.has_dump(),
                 "Stack": backups.service.stack, "Target": target, "Name": backups.repository.to_string(),
                 "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
                 "Failing": backup.has(Mark::Failing), "Shrunk": backup.has(Mark::Shrunk),
