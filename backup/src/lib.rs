@@ -36,7 +36,7 @@ pub use limits::OLDEST_RESTIC;
 pub use listing::Listing;
 pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};
-pub use retention::{begins_day, expired, kept_until, leftovers};
+pub use retention::{begins_day, expired, kept_until, leftovers, mark_expired, removable};
 pub use shrinkage::shrinkage;
 pub use view::{Source, View};
 
@@ -62,6 +62,9 @@ pub struct Written {
     /// The size of its files.
     #[serde(rename = "total_bytes_processed")]
     pub bytes: u64,
+    /// Their number.
+    #[serde(rename = "total_files_processed")]
+    pub files: u64,
     /// The bytes that the repository lacked, after compression.
     #[serde(rename = "data_added_packed")]
     pub sent_bytes: u64,

@@ -34,3 +34,9 @@ pub(crate) const SHRUNK_DUMP_FACTOR: u64 = 5;
 pub(crate) const SHRUNK_FILES_FACTOR: u64 = 50;
 /// Smaller backups vary too much for that comparison.
 pub(crate) const SMALLEST_COMPARED_BYTES: u64 = 128;
+/// The same for the number of files.
+pub(crate) const SMALLEST_COMPARED_FILES: u64 = 10;
+/// The last backup that is so many times as large as the newest one stays, whatever `keep` says.
+pub(crate) const LARGE_LOSS_FACTOR: u64 = 2;
+/// How long an expired backup can still be restored.
+pub(crate) const EXPIRED_LIFE_MS: u64 = 7 * 86_400_000;

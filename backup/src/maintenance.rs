@@ -7,7 +7,7 @@ use cluster::jobs::{Mark, Snapshot};
 use serde_json::Value;
 
 use crate::limits::CHECKED_PARTS;
-use crate::{Error, Restic, Result, labels, leftovers};
+use crate::{Error, Restic, Result, labels, leftovers, mark_expired};
 
 /// The series of the snapshot that records a failed check. It stays until a check of all data has passed.
 const DAMAGE_SERIES: &str = "damage";
@@ -175,9 +175,13 @@ impl Restic {
         }
     }
 
-    /// Removes all data that no backup needs, including the leftovers of a series. No backup may be running.
+    /// Removes the expired backups and the leftovers of a series, and all data that no backup needs. No backup may be running.
     pub async fn free_space(&self, series: &str) -> Result {
-        let all = self.list().await?;
+        let mut all = self.list().await?;
+        mark_expired(&mut all);
+        for backup in &mut all {
+            backup.is_complete &= !backup.has(Mark::Expired);
+        }
         let ids = Vec::from_iter(leftovers(&all, series).iter().map(|snapshot| &*snapshot.id));
         self.forget(&ids, false).await?;
         // Repacking needs room, so whole files go first.

@@ -9,11 +9,57 @@ use cluster::Timestamp;
 use cluster::compose_spec::{Keep, Schedule};
 use cluster::jobs::{Mark, Snapshot};
 
-use crate::limits::{BEFORE_UPDATES, LAST_GOOD, UNDATED_LIFE_MS};
+use crate::limits::{
+    BEFORE_UPDATES, EXPIRED_LIFE_MS, LARGE_LOSS_FACTOR, LAST_GOOD, SMALLEST_COMPARED_BYTES,
+    SMALLEST_COMPARED_FILES, UNDATED_LIFE_MS,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Returns the snapshots among `old` that can go, now that `new` is complete. `old` begins with the oldest.
+/// Returns the snapshots to remove now that `new` is complete: those of [`expired`], except for the backups that had not
+/// yet expired a week earlier.
+#[must_use]
+pub fn removable<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'a Snapshot> {
+    let a_week_ago = old.iter().rposition(|backup| {
+        backup.is_complete
+            && backup.series == new.series
+            && backup.at.plus_ms(EXPIRED_LIFE_MS) <= new.at
+    });
+    let long_expired = a_week_ago.into_iter().flat_map(|index| {
+        expired(
+            &old[..index],
+            &old[index],
+            old[index].policy().unwrap_or(keep),
+        )
+    });
+    let long_expired = BTreeSet::from_iter(long_expired.map(|snapshot| &snapshot.id));
+    let spared = old
+        .iter()
+        .filter(|backup| backup.is_complete && !long_expired.contains(&backup.id));
+    let spared = BTreeSet::from_iter(spared.flat_map(Snapshot::part_ids));
+    let mut removable = expired(old, new, keep);
+    removable.retain(|snapshot| !spared.contains(snapshot.id.as_str()));
+    removable
+}
+
+/// Marks the backups that had expired when the last one of their series was made. `all` begins with the oldest snapshot.
+pub fn mark_expired(all: &mut [Snapshot]) {
+    let complete = all
+        .iter()
+        .enumerate()
+        .filter(|(_, backup)| backup.is_complete);
+    let last_of_series =
+        BTreeMap::from_iter(complete.map(|(index, backup)| (&backup.series, index)));
+    let found = last_of_series
+        .into_values()
+        .filter_map(|index| Some(expired(&all[..index], &all[index], all[index].policy()?)));
+    let ids = BTreeSet::from_iter(found.flatten().map(|snapshot| snapshot.id.clone()));
+    for snapshot in all.iter_mut().filter(|snapshot| ids.contains(&snapshot.id)) {
+        snapshot.mark(Mark::Expired);
+    }
+}
+
+/// Returns the snapshots among `old` that are no longer needed, now that `new` is complete. `old` begins with the oldest.
 ///
 /// Periods count only if they have a backup, so a long outage removes nothing by itself. Damaged backups do not count,
 /// and stay because parts of them may still be of use.
@@ -30,6 +76,7 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     let continued = Vec::from_iter(continued);
     kept.extend(kept_by_policy(&continued, keep));
     kept.extend(irreplaceable(good(), new));
+    kept.extend(before_losses(&continued, new));
     let ids = good().map(|snapshot| &snapshot.id);
     kept.extend(ids.filter(|id| new.kept_ids().any(|kept| kept == *id)));
     if new.has(Mark::Shrunk) {
@@ -59,7 +106,7 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
             .filter(|snapshot| {
                 kept.contains(&snapshot.id) || snapshot.is_complete && snapshot.has(Mark::Damaged)
             })
-            .flat_map(|snapshot| [snapshot.id.as_str(), snapshot.files_id()]),
+            .flat_map(Snapshot::part_ids),
     );
     own()
         .filter(|snapshot| !kept.contains(snapshot.id.as_str()))
@@ -149,11 +196,36 @@ fn irreplaceable<'a>(good: impl Iterator<Item = &'a Snapshot>, new: &Snapshot) -
     ids
 }
 
+/// Returns the ids of the last backups from before each large loss that the data has not made up for. `backups` begins
+/// with the newest. Each result is twice as large as the one before, so there are few.
+fn before_losses<'a>(backups: &[&'a Snapshot], new: &Snapshot) -> Vec<&'a String> {
+    const SMALLEST: [u64; 3] = [
+        SMALLEST_COMPARED_BYTES,
+        SMALLEST_COMPARED_BYTES,
+        SMALLEST_COMPARED_FILES,
+    ];
+    let mut largest = new.sizes();
+    let mut ids = Vec::new();
+    // A dump and the files that it replaces differ in size.
+    let kind = |backup: &Snapshot| (backup.has_dump(), backup.is_dump());
+    for backup in backups.iter().filter(|backup| kind(backup) == kind(new)) {
+        let sizes = backup.sizes();
+        let has_lost = |index: usize| {
+            sizes[index] >= SMALLEST[index] && sizes[index] / LARGE_LOSS_FACTOR >= largest[index]
+        };
+        if (0..sizes.len()).any(has_lost) {
+            largest = std::array::from_fn(|index| largest[index].max(sizes[index]));
+            ids.push(&backup.id);
+        }
+    }
+    ids
+}
+
 /// Returns the snapshots of a series that are no part of a backup: first passes, and the remains of failures.
 #[must_use]
 pub fn leftovers<'a>(all: &'a [Snapshot], series: &str) -> Vec<&'a Snapshot> {
     let complete = all.iter().filter(|snapshot| snapshot.is_complete);
-    let needed = BTreeSet::from_iter(complete.flat_map(|backup| [&*backup.id, backup.files_id()]));
+    let needed = BTreeSet::from_iter(complete.flat_map(Snapshot::part_ids));
     all.iter()
         .filter(|snapshot| snapshot.series == series && !needed.contains(&*snapshot.id))
         .collect()

@@ -27,6 +27,15 @@ pub(super) struct Upload {
 }
 
 impl Upload {
+    /// See [`Snapshot::sizes`].
+    fn sizes(&self, has_dump: bool) -> [u64; 3] {
+        match (&self.files, has_dump) {
+            (Some(files), _) => [self.main.bytes, files.bytes, files.files],
+            (None, true) => [self.main.bytes, 0, 0],
+            (None, false) => [0, self.main.bytes, self.main.files],
+        }
+    }
+
     /// Returns a complaint about a file that could not be read.
     fn unread(&self) -> Option<&str> {
         let mut snapshots = self.files.iter().chain([&self.main]);
@@ -149,6 +158,7 @@ impl Work {
             backup.set_files_id(&files.id);
         }
         backup.bytes = upload.main.bytes;
+        backup.set_sizes(upload.sizes(backup.has_dump()));
         let files_bytes = upload.files.as_ref().map(|files| files.bytes);
         let shrinkage = backup::shrinkage(old, &backup, files_bytes).filter(|_| order.checks_size);
         if let Some(sizes) = shrinkage.map(BackupWarnings::shrinkage_text) {
@@ -272,7 +282,7 @@ impl Work {
         self.show("removing old backups".to_owned());
         let Completed { backup, upload, .. } = completed;
         let old = &listing.snapshots;
-        let expired = backup::expired(old, backup, order.keep);
+        let expired = backup::removable(old, backup, order.keep);
         let expired = expired.iter().map(|snapshot| snapshot.id.as_str());
         let ids = Vec::from_iter(expired.chain(upload.superseded.as_deref()));
         let mut note = upload.note.clone();

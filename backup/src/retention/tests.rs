@@ -132,3 +132,61 @@ fn each_period_keeps_its_newest_good_backup() {
         assert_eq!(ids.join(" "), gone, "{keep} of {old}");
     }
 }
+
+#[test]
+fn an_expired_backup_stays_for_a_week_with_its_files() {
+    let keep = serde_json::from_str(r#"{"last": 2}"#).unwrap();
+    let mut all = Vec::new();
+    for day in 0..30_u64 {
+        let mut new = snapshot(&format!("{}", day * 24));
+        let files = snapshot(&format!("{}p", day * 24));
+        new.set_files_id(&files.id);
+        new.set_retention(keep, new.at);
+        let gone = Vec::from_iter(removable(&all, &new, keep).into_iter().cloned());
+        all.retain(|snapshot| !gone.contains(snapshot));
+        all.extend([files, new]);
+        // A backup expires on the second day after it.
+        assert_eq!(all.len() as u64, 2 * (day + 1).min(9), "day {day}");
+    }
+    mark_expired(&mut all);
+    let current = all
+        .iter()
+        .filter(|backup| backup.is_complete && !backup.has(Mark::Expired));
+    assert_eq!(
+        Vec::from_iter(current.map(|backup| &*backup.id)),
+        ["672", "696"]
+    );
+}
+
+#[test]
+fn the_last_backup_before_a_large_loss_stays_until_the_data_has_grown_back() {
+    let keep = serde_json::from_str(r#"{"last": 1}"#).unwrap();
+    for (sizes, kept) in [
+        (
+            &[
+                [0, 9_000, 90],
+                [0, 9_000, 90],
+                [0, 3_000, 90],
+                [0, 3_100, 90],
+            ][..],
+            "1 3",
+        ),
+        (&[[0, 9_000, 90], [0, 8_900, 20], [0, 8_900, 20]], "0 2"),
+        (&[[900, 9_000, 90], [400, 9_000, 90]], "0 1"),
+        (&[[0, 9_000, 90], [0, 3_000, 30], [0, 1_000, 10]], "0 1 2"),
+        (&[[0, 9_000, 90], [0, 3_000, 30], [0, 8_000, 80]], "2"),
+        (&[[0, 9_000, 90], [0, 6_000, 60]], "1"),
+        (&[[0, 100, 9], [0, 0, 0]], "1"),
+    ] {
+        let mut all = Vec::new();
+        for (hour, sizes) in sizes.iter().enumerate() {
+            let mut new = snapshot(&hour.to_string());
+            new.set_sizes(*sizes);
+            let gone = Vec::from_iter(expired(&all, &new, keep).into_iter().cloned());
+            all.retain(|snapshot| !gone.contains(snapshot));
+            all.push(new);
+        }
+        let ids = Vec::from_iter(all.iter().map(|backup| &*backup.id));
+        assert_eq!(ids.join(" "), kept, "{sizes:?}");
+    }
+}

@@ -16,6 +16,7 @@ const POLICY: &str = "keep=";
 const RECIPE: &str = "recipe=";
 const REPOSITORY: &str = "repository=";
 const SCRIPTS: &str = "scripts=";
+const SIZES: &str = "sizes=";
 
 /// A property of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub enum Mark {
     Delegated,
     /// Only in listings: it has a volume that the service no longer uses.
     EarlierVolume,
+    /// Only in listings: the retention policy no longer keeps it.
+    Expired,
     /// Only in listings: the site that this one was restored from has written it.
     OriginalSite,
 }
@@ -51,6 +54,7 @@ impl Mark {
             Self::Shrunk => "shrunk",
             Self::Delegated => "delegated",
             Self::EarlierVolume => "earlier-volume",
+            Self::Expired => "expired",
             Self::OriginalSite => "original-site",
         }
     }
@@ -142,6 +146,28 @@ impl Snapshot {
     #[must_use]
     pub fn files_id(&self) -> &str {
         self.values(FILES).next().unwrap_or(&self.id)
+    }
+
+    /// Returns the ids of all snapshots that it consists of. They may repeat.
+    pub fn part_ids(&self) -> impl Iterator<Item = &str> {
+        [&self.id, self.files_id()].into_iter()
+    }
+
+    /// Returns the bytes of its dump, the bytes of its files, and their number. Backups before 0.6 have only one of those.
+    #[must_use]
+    pub fn sizes(&self) -> [u64; 3] {
+        let numbers = self.values(SIZES).flat_map(|value| value.split('+'));
+        let numbers = Vec::from_iter(numbers.filter_map(|number| number.parse().ok()));
+        numbers.try_into().unwrap_or(match self.has_dump() {
+            true => [self.bytes, 0, 0],
+            false => [0, self.bytes, 0],
+        })
+    }
+
+    /// Records those sizes.
+    pub fn set_sizes(&mut self, [dump_bytes, file_bytes, files]: [u64; 3]) {
+        self.notes
+            .push(format!("{SIZES}{dump_bytes}+{file_bytes}+{files}"));
     }
 
     /// Records the second snapshot of a dump.

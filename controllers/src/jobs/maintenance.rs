@@ -120,11 +120,7 @@ impl Jobs {
         let all = restic.list().await.map_err(refuse)?;
         let (chosen, rest): (Vec<_>, Vec<_>) =
             all.iter().partition(|snapshot| ids.contains(&snapshot.id));
-        let mut removed = BTreeSet::from_iter(
-            chosen
-                .iter()
-                .flat_map(|backup| [&*backup.id, backup.files_id()]),
-        );
+        let mut removed = BTreeSet::from_iter(chosen.iter().flat_map(|backup| backup.part_ids()));
         // The first pass of a backup has nearly the same data. Another site may be using its own, unless it has no backup left.
         for backup in &chosen {
             let is_last = !rest

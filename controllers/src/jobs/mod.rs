@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status};
 
 /// The retention policy that nodes apply, for the simulator.
-pub use backup::{expired, shrinkage};
+pub use backup::{removable, shrinkage};
 
 use self::core::{Effect, JobController, Reply, RunError};
 use crate::Context;

@@ -105,7 +105,8 @@ impl Jobs {
             .restic(repository)
             .list_if_exists(&target.marker())
             .await;
-        let listing = listed.map_err(refuse)?.unwrap_or_default();
+        let mut listing = listed.map_err(refuse)?.unwrap_or_default();
+        backup::mark_expired(&mut listing.snapshots);
         let unreadable = listing.require_whole().err().map(String::from);
         let rank = move |state: &State| {
             let service = name.service();

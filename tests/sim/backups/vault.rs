@@ -128,7 +128,7 @@ impl Vault {
         }
         if new.is_complete {
             let expired = Vec::from_iter(
-                controllers::jobs::expired(snapshots, &new, keep)
+                controllers::jobs::removable(snapshots, &new, keep)
                     .into_iter()
                     .cloned(),
             );

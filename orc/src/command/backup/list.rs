@@ -26,6 +26,9 @@ pub(crate) struct Args {
     /// List all backups in the backup targets, even of renamed or removed stacks
     #[arg(short, long, conflicts_with = "services")]
     all: bool,
+    /// Also list the expired backups, which can be restored for another week
+    #[arg(long)]
+    expired: bool,
     /// Only list the backups in this backup target
     #[arg(long, value_name = "NAME")]
     target: Option<String>,
@@ -106,6 +109,9 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
     ]);
     let mut rows = Vec::new();
     for mut backups in lists {
+        backups
+            .all
+            .retain(|backup| args.expired || !backup.has(Mark::Expired));
         backups.all.sort_by_key(|backup| backup.at);
         let target = &backups.repository.target;
         for backup in backups.all.iter().rev() {
@@ -118,7 +124,7 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
                 "Stack": backups.service.stack, "Target": target, "Name": backups.repository.to_string(),
                 "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
                 "Failing": backup.has(Mark::Failing), "Shrunk": backup.has(Mark::Shrunk),
-                "Damaged": backup.has(Mark::Damaged),
+                "Damaged": backup.has(Mark::Damaged), "Expired": backup.has(Mark::Expired),
             }));
             let time = jiff::Timestamp::from_second((backup.at.0 / 1_000).cast_signed());
             table.row([
