@@ -24,7 +24,7 @@ impl Restic {
     }
 
     /// Saves a snapshot that only carries a note.
-    pub(crate) async fn save_note(&self, series: &str, note: &str) -> Result {
+    pub async fn save_note(&self, series: &str, note: &str) -> Result {
         let labels = Snapshot {
             series: series.to_owned(),
             notes: vec![note.to_owned()],

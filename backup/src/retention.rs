@@ -228,6 +228,7 @@ pub fn leftovers<'a>(all: &'a [Snapshot], series: &str) -> Vec<&'a Snapshot> {
     let needed = BTreeSet::from_iter(complete.flat_map(Snapshot::part_ids));
     all.iter()
         .filter(|snapshot| snapshot.series == series && !needed.contains(&*snapshot.id))
+        .filter(|snapshot| snapshot.restored_id().is_none())
         .collect()
 }
 

@@ -329,7 +329,10 @@ fn size(done_bytes: u64) -> Transfer {
 /// Returns the newest snapshot that was made from the live files, which restic compares by inode and change time.
 fn parent<'a>(listing: &'a Listing, series: &str) -> Parent<'a> {
     let newest = listing.snapshots.iter().rfind(|snapshot| {
-        snapshot.series == series && !snapshot.has_dump() && !snapshot.has(Mark::Staged)
+        snapshot.series == series
+            && !snapshot.has_dump()
+            && !snapshot.has(Mark::Staged)
+            && snapshot.restored_id().is_none()
     });
     match newest {
         Some(snapshot) => Parent::Snapshot { id: &snapshot.id },

@@ -185,6 +185,15 @@ impl Backups {
                 earlier.short_id()
             ));
         }
+        let newer = others().filter(|other| other.at > chosen.at && chosen.has(Mark::Restored));
+        if let Some(newest) = newer.max_by_key(|other| other.at) {
+            output.note(&format!(
+                "backup {} of `{}` was restored last, so orc chooses it over the newer {}",
+                chosen.short_id(),
+                self.name,
+                newest.short_id()
+            ));
+        }
         if let Some(shrunk) = others().find(|other| other.has(Mark::Shrunk) && other.at > chosen.at)
         {
             output.warning(&format!("the newer backup {} has shrunk to {}, so orc does not choose it; to use it, pass its ID", shrunk.short_id(), size_text(shrunk.bytes)));

@@ -26,6 +26,7 @@ pub async fn list(client: &mut Client, key: &ServiceKey) -> Outcome<Vec<Snapshot
 /// Describes what sets a backup apart from an ordinary one.
 pub fn notes(backup: &Snapshot, overview: &Overview) -> String {
     let notes = [
+        (backup.has(Mark::Restored), "restored last"),
         (backup.has(Mark::Expired), "expired"),
         (backup.has(Mark::Damaged), "damaged"),
         (backup.has(Mark::Shrunk), "shrunk"),

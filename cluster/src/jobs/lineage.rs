@@ -8,6 +8,7 @@ use crate::NodeId;
 
 const SERIAL: &str = "serial=";
 const KEEPS: &str = "keeps=";
+const RESTORED: &str = "restored=";
 const AFTER_FAILED_RELEASE: &str = "after-failed-release";
 /// How many of the backups that a node has forgotten stay, whatever `keep` says.
 const FORGOTTEN_KEPT: usize = 3;
@@ -56,6 +57,20 @@ impl Snapshot {
         self.notes
             .iter()
             .filter_map(|note| note.strip_prefix(KEEPS))
+    }
+
+    /// Returns the note of a snapshot that only records that this backup was restored. The next backup removes it.
+    #[must_use]
+    pub fn restore_note(&self) -> String {
+        format!("{RESTORED}{}", self.id)
+    }
+
+    /// Returns the ID of the restored backup, if this is such a record.
+    #[must_use]
+    pub fn restored_id(&self) -> Option<&str> {
+        self.notes
+            .iter()
+            .find_map(|note| note.strip_prefix(RESTORED))
     }
 
     /// Returns whether a release that has failed or was rolled back is the last one to have used its data.

@@ -37,6 +37,8 @@ pub enum Mark {
     Delegated,
     /// Only in listings: it has a volume that the service no longer uses.
     EarlierVolume,
+    /// Only in listings: it was restored, and no backup has been made since.
+    Restored,
     /// Only in listings: the retention policy no longer keeps it.
     Expired,
     /// Only in listings: the site that this one was restored from has written it.
@@ -54,6 +56,7 @@ impl Mark {
             Self::Shrunk => "shrunk",
             Self::Delegated => "delegated",
             Self::EarlierVolume => "earlier-volume",
+            Self::Restored => "restored",
             Self::Expired => "expired",
             Self::OriginalSite => "original-site",
         }

@@ -147,7 +147,7 @@ impl State {
     }
 
     /// Turns the snapshots in a repository into its backups as users see them. The last one is the best choice for a
-    /// restore. `service` is the service that writes to the repository, if any.
+    /// restore. `snapshots` begins with the oldest. `service` is the service that writes to the repository, if any.
     #[must_use]
     pub fn rank_backups(
         &self,
@@ -160,6 +160,7 @@ impl State {
         let rank = |backup: &Snapshot| {
             (
                 !backup.has(Mark::Damaged),
+                backup.has(Mark::Restored),
                 !backup.has(Mark::Shrunk),
                 backup.series == own_series,
                 is_original(&backup.series),
@@ -169,6 +170,19 @@ impl State {
             )
         };
         let mut backups = complete_backups(snapshots);
+        let mut history = snapshots
+            .iter()
+            .filter(|snapshot| snapshot.series == own_series || is_original(&snapshot.series));
+        let last_event = history.rfind(|snapshot| {
+            snapshot.restored_id().is_some() || snapshot.is_complete && !snapshot.has(Mark::Damaged)
+        });
+        let restored_id = last_event.and_then(Snapshot::restored_id);
+        if let Some(backup) = backups
+            .iter_mut()
+            .find(|backup| Some(&*backup.id) == restored_id)
+        {
+            backup.mark(Mark::Restored);
+        }
         backups.sort_by_key(rank);
         let mut current = backups.last().cloned().unwrap_or_default();
         for (target, id) in service.into_iter().flat_map(|key| self.data_ids_of(key)) {

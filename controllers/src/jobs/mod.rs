@@ -85,6 +85,14 @@ impl Executor<JobController> for Jobs {
                     Err(error) => Err(error.into()),
                 }
             }
+            Effect::SaveNote {
+                repository,
+                series,
+                note,
+            } => {
+                let saved = self.restic(repository).save_note(&series, &note).await;
+                saved.map(|()| Reply::DONE).map_err(Into::into)
+            }
             Effect::FindNewestBackup { service } => self.newest_backup(&service).await,
             Effect::CheckTarget {
                 job,

@@ -153,9 +153,10 @@ impl JobDriver {
             Effect::FindNewestBackup { service } => Some(Ok(Reply::Found {
                 snapshot: snapshot_of(&service.service),
             })),
-            Effect::BreakLocks { .. } | Effect::SaveSite { .. } | Effect::CheckTarget { .. } => {
-                Some(Ok(Reply::DONE))
-            }
+            Effect::BreakLocks { .. }
+            | Effect::SaveNote { .. }
+            | Effect::SaveSite { .. }
+            | Effect::CheckTarget { .. } => Some(Ok(Reply::DONE)),
         };
         Flight::Performed { answer }
     }

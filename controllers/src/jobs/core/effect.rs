@@ -35,6 +35,12 @@ pub enum Effect {
     BreakLocks {
         repository: Repository,
     },
+    /// Adds a note to a repository.
+    SaveNote {
+        repository: Repository,
+        series: String,
+        note: String,
+    },
     FindNewestBackup {
         service: ServiceKey,
     },

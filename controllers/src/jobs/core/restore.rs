@@ -25,24 +25,56 @@ impl Runner<'_> {
         if self.run.restore.phase >= RestorePhase::Reverting {
             return Err(self.run.detail.clone().into());
         }
-        let service = &self.job.service;
-        let load_command = load_command(self.state, service, rule, snapshot)?;
-        if self.run.restore.is_in_place {
-            return self.restore_in_place(rule, snapshot, load_command.unwrap_or_default());
+        let summary = match self.memory.restored.clone() {
+            Some(summary) => summary,
+            None => {
+                let load = load_command(self.state, &self.job.service, rule, snapshot)?;
+                match self.run.restore.is_in_place {
+                    true => self.restore_in_place(rule, snapshot, load.unwrap_or_default())?,
+                    false => self.restore_files(snapshot, *node, load)?,
+                }
+            }
+        };
+        self.memory.restored = Some(summary.clone());
+        // A restore must also work with a read-only target.
+        ignore_failure(self.record_as_current(snapshot))?;
+        Ok(summary)
+    }
+
+    /// Makes a backup the first choice for later restores. Its repository has the record, which so outlasts all nodes.
+    fn record_as_current(&mut self, snapshot: &Snapshot) -> Flow<()> {
+        if self.state.is_drill() || snapshot.repository().is_some() {
+            return Ok(());
         }
+        let (repository, _) = self.open_repository(&self.job.service)?;
+        let note = Effect::SaveNote {
+            repository,
+            series: self.state.own_series(),
+            note: snapshot.restore_note(),
+        };
+        self.perform(Stage::RecordCurrent, note).map(drop)
+    }
+
+    fn restore_files(
+        &mut self,
+        snapshot: &Snapshot,
+        node: NodeId,
+        load_command: Option<Vec<String>>,
+    ) -> Flow<String> {
+        let service = &self.job.service;
         if !self.run.has_switched {
-            self.replace_data(snapshot, *node)?;
+            self.replace_data(snapshot, node)?;
             return Err(Halt::Pending);
         }
         // A new leader learns where the replaced data is by repeating the order, which the node answers from its receipt.
-        let switch = self.order(*node, Step::Switch(service.service.clone()));
+        let switch = self.order(node, Step::Switch(service.service.clone()));
         ignore_failure(self.perform(self.switch_stage(), switch))?;
         if let Some(command) = load_command
             && self.run.restore.phase == RestorePhase::Replacing
         {
             self.load_dump(service, service, snapshot, command)?;
         }
-        let status = match self.await_service(snapshot, *node)? {
+        let status = match self.await_service(snapshot, node)? {
             None => self.await_migrations(snapshot)?,
             Some(note) => note.to_owned() + &self.migrations_note(snapshot),
         };
@@ -63,7 +95,7 @@ impl Runner<'_> {
             "restored {}{}{status}{others}{}",
             snapshot.short_id(),
             Vec::from_iter(skipped).join(", and"),
-            self.trash_note("the replaced data", self.kept_data(), *node)
+            self.trash_note("the replaced data", self.kept_data(), node)
         ))
     }
 

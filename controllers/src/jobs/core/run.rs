@@ -45,6 +45,8 @@ pub(super) struct RunMemory {
     pub(super) wait_deadlines: BTreeMap<Stage, u64>,
     pub(super) issued: BTreeMap<Stage, Effect>,
     pub(super) answers: BTreeMap<Stage, Result<Reply, RunError>>,
+    /// The summary of a restore whose service has worked.
+    pub(super) restored: Option<String>,
     /// Set once only the cleanup is left.
     result: Option<Result<String, RunError>>,
     /// For the progress line of a waiting command.
@@ -83,6 +85,7 @@ impl RunMemory {
             wait_deadlines: BTreeMap::new(),
             issued: BTreeMap::new(),
             answers: BTreeMap::new(),
+            restored: None,
             result: None,
             waiting_for: None,
         })

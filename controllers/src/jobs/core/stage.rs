@@ -39,6 +39,7 @@ pub enum Stage {
     Resume,
     /// The wait for a service that crashes or cannot start.
     AwaitRecovery,
+    RecordCurrent,
     Abort,
     Revert,
     RecordRevert,

@@ -24,7 +24,7 @@ pub(crate) struct Choice {
     /// Backup target to read from, if several have backups of the service
     #[arg(long, value_name = "NAME")]
     pub(super) target: Option<String>,
-    /// Backup ID from `orc backup ls` [default: newest backup of the current volume]
+    /// Backup ID from `orc backup ls` [default: the one that was made or restored last]
     backup: Option<String>,
 }
 

@@ -109,9 +109,9 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
     ]);
     let mut rows = Vec::new();
     for mut backups in lists {
-        backups
-            .all
-            .retain(|backup| args.expired || !backup.has(Mark::Expired));
+        backups.all.retain(|backup| {
+            args.expired || !backup.has(Mark::Expired) || backup.has(Mark::Restored)
+        });
         backups.all.sort_by_key(|backup| backup.at);
         let target = &backups.repository.target;
         for backup in backups.all.iter().rev() {
@@ -125,6 +125,7 @@ fn print(args: &Args, lists: Vec<Backups>, overview: &Overview, output: &Output)
                 "Volumes": serde_json::Map::from_iter(volumes), "EarlierVolume": backup.has(Mark::EarlierVolume),
                 "Failing": backup.has(Mark::Failing), "Shrunk": backup.has(Mark::Shrunk),
                 "Damaged": backup.has(Mark::Damaged), "Expired": backup.has(Mark::Expired),
+                "Restored": backup.has(Mark::Restored),
             }));
             let time = jiff::Timestamp::from_second((backup.at.0 / 1_000).cast_signed());
             table.row([
