@@ -74,6 +74,16 @@ impl Job {
         last.filter(|run| run.verdict() != Some(Verdict::Succeeded))
     }
 
+    /// Returns the backup that has noticed a reset of its node's disk, and the ID of the last one before that, unless the
+    /// service's job `restore` has succeeded since.
+    #[must_use]
+    pub fn unresolved_reset(&self, restore: Option<&Job>) -> Option<(&Run, &str)> {
+        let mut runs = self.history.iter().rev();
+        let (run, id) = runs.find_map(|run| Some((run, run.warnings.forgotten_id.as_deref()?)))?;
+        let restored_at = restore.and_then(|job| Some(job.last_success.as_ref()?.began_at));
+        (restored_at <= Some(run.began_at)).then_some((run, id))
+    }
+
     /// Returns the run that says why an update got no backup, unless a later backup has succeeded or is awaited.
     #[must_use]
     pub fn skipped_before_update(&self) -> Option<&Run> {

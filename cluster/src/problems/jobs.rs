@@ -105,18 +105,12 @@ impl Survey {
 
     /// Checks whether a recent backup has found that its node's disk was reset, and nobody has restored the data since.
     fn check_reset(&mut self, state: &State, key: &JobKey, job: &Job) {
-        let mut runs = job.history.iter().rev();
-        let Some((run, id)) = runs.find_map(|run| Some((run, run.warnings.forgotten_id.as_ref()?)))
+        let reset = job.unresolved_reset(state.jobs.get(&JobKey::new(&key.service, RESTORE)));
+        let Some((run, id)) =
+            reset.filter(|(run, _)| !self.has_passed(run.began_at.plus_ms(HARMLESS_FAILURE_MS)))
         else {
             return;
         };
-        let restore = state.jobs.get(&JobKey::new(&key.service, RESTORE));
-        let restored_at = restore.and_then(|job| Some(job.last_success.as_ref()?.began_at));
-        if restored_at > Some(run.began_at)
-            || self.has_passed(run.began_at.plus_ms(HARMLESS_FAILURE_MS))
-        {
-            return;
-        }
         let ServiceKey { stack, service } = &key.service;
         let message = format!(
             "backup {id} may have newer data than service {}, whose node's disk was reset to an earlier state",

@@ -82,18 +82,21 @@ impl Runner<'_> {
 
     /// Most services start on empty storage too, so that would prove nothing.
     fn check_not_empty(&self, backups: &BTreeMap<String, Snapshot>) -> Result<(), String> {
-        let mut rules = self.memory.tested_backups.values();
-        let has_data = backups.values().any(|backup| backup.bytes > 0);
-        match backups.keys().next() {
-            None => {
-                Err("all backups have `verify: false`; name a service to test it anyway".to_owned())
-            }
-            Some(name) if !has_data && rules.all(|rule| rule.verify_command.is_empty()) => {
-                Err(format!(
-                    "the backup of `{name}` is empty; check the paths of its mounts, and run `orc backup run` once it has data"
-                ))
-            }
-            Some(_) => Ok(()),
+        if backups.is_empty() {
+            return Err(
+                "all backups have `verify: false`; name a service to test it anyway".to_owned(),
+            );
+        }
+        let is_checked =
+            |name: &String| !self.memory.tested_backups[name].verify_command.is_empty();
+        match backups
+            .iter()
+            .find(|(name, backup)| backup.bytes == 0 && !is_checked(name))
+        {
+            Some((name, _)) => Err(format!(
+                "the backup of `{name}` is empty; check the paths of its mounts, and run `orc backup run` once it has data, or set `verify: false`"
+            )),
+            None => Ok(()),
         }
     }
 

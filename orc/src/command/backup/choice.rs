@@ -52,6 +52,11 @@ pub(super) async fn named_backups(
 }
 
 impl Choice {
+    /// Returns whether orc has to choose the backup.
+    pub(super) fn is_open(&self) -> bool {
+        self.backup.is_none() && self.at.is_none()
+    }
+
     pub(super) fn pick(&self, backups: &Backups, output: &Output) -> Outcome<Snapshot> {
         let chosen = match &self.backup {
             Some(id) => backups.with_id(id)?,

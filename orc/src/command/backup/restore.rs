@@ -56,6 +56,19 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         None => named_backups(&mut client, &args.service, target, global, output).await?,
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
+    if let Some((_, id)) = view.job.unresolved_reset(restore_job.map(|view| &view.job))
+        && args.choice.is_open()
+        && args.from.is_none()
+    {
+        let message = format!(
+            "the disk with the data of `{}` was reset to an earlier state, so the newest backup lacks some writes",
+            args.service
+        );
+        return Err(Failure::new(message).hint(format!(
+            "add `{id}` to the command for the last backup before the reset, or `{}` for the newest",
+            snapshot.short_id()
+        )));
+    }
     if view.repository.as_ref() != Some(&backups.repository) {
         snapshot.set_repository(Some(&backups.repository));
     }
