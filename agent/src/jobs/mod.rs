@@ -199,7 +199,7 @@ impl Work {
                 self.finish_command(command, None).await?;
             }
             Step::Save(save) => return self.save_with_fallback(*save, warnings).await,
-            Step::Fetch(fetch) => self.fetch(*fetch).await?,
+            Step::Fetch(fetch) => return self.fetch(*fetch).await,
             Step::Switch(service) => return self.switch(&service).await,
             Step::KeepDump {
                 task,

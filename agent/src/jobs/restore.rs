@@ -52,6 +52,29 @@ fn move_below(
     fs::rename(files, directory)
 }
 
+/// Leaves out the mounts that contain the project, if this node has it. Returns a note about that.
+fn spare_project(order: &mut Fetch) -> Done {
+    let project = order.without_project.take();
+    let Some(project) = project.filter(|project| Path::new(&project.compose_file).exists()) else {
+        return Ok(String::new());
+    };
+    let mut mounts = order.destinations.iter();
+    let left_out = mounts.find(|destination| !project.destinations.contains(destination));
+    let target = left_out
+        .map(|(saved, _)| saved.target.clone())
+        .unwrap_or_default();
+    if project.destinations.is_empty() && !order.has_dump {
+        return Err(failed(format!(
+            "the backup has only `{target}`, which is the project's own directory; copy files out with `orc backup extract {} PATH`, and give the data a mount of its own",
+            order.service
+        )));
+    }
+    order.destinations = project.destinations;
+    Ok(format!(
+        "; `{target}` was left alone, because it contains the project"
+    ))
+}
+
 /// Refuses to replace a directory with a mount point in it, which would move along with the replaced files.
 fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
     let places = Vec::from_iter(
@@ -70,10 +93,12 @@ fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
 }
 
 impl Work {
-    pub(super) async fn fetch(&self, order: Fetch) -> Done<()> {
+    /// Returns a note about what it has left out.
+    pub(super) async fn fetch(&self, mut order: Fetch) -> Done {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
-            return Ok(());
+            return Ok(String::new());
         }
+        let mut note = spare_project(&mut order)?;
         block_in_place(|| self.check_disks_are_mounted(&order))?;
         let restic = self.restic(order.repository.clone(), "fetching");
         let (id, suffix) = replacement_names("before");
@@ -90,36 +115,29 @@ impl Work {
                 Location::Volume(volume, inner) => new.add_volume(&volume.0, inner, &name, &suffix),
                 Location::Host(path) => new.add_path(Path::new(path), &name, &suffix),
             })?);
+            let inside = order
+                .nested_data
+                .iter()
+                .filter_map(|inner| place.way_to(inner));
+            for path in block_in_place(|| new.spare(inside.map(Path::to_owned).collect())) {
+                let path = Path::new(&saved.target).join(path);
+                note += &format!(
+                    "; `{}` was left alone, because another service writes there",
+                    path.display()
+                );
+            }
         }
         check_no_disk_inside(&new)?;
         self.check_room(&new, &directories, order.bytes).await?;
         for (outer @ (saved, place), directory) in outermost.into_iter().zip(directories) {
-            let name = backup::name_of_mount(&saved.target);
-            match saved {
-                Saved {
-                    empty: Some(owner), ..
-                } => create_empty(&directory.join(&name), Some(*owner))?,
-                _ => restic.restore(&order.snapshot, &name, &directory).await?,
-            }
-            for inner @ (files, _) in nested.iter().copied() {
-                if let Some(path) = path_in_dump(outer, inner) {
-                    let inner_name = backup::name_of_mount(&files.target);
-                    restic
-                        .restore(&order.snapshot, &inner_name, &directory)
-                        .await?;
-                    let fetched = directory.join(inner_name);
-                    if let (Some(id), Location::Host(_)) =
-                        (order.data_ids.get(&files.target), place)
-                    {
-                        self.inherit_id(&fetched, id)?;
-                    }
-                    move_below(&fetched, directory.join(&name), path, saved.empty)?;
-                }
-            }
+            self.download(&order, &restic, outer, &nested, &directory)
+                .await?;
             match (order.data_ids.get(&saved.target), place) {
                 (None, _) => {}
                 (Some(id), Location::Volume(volume, _)) => new.set_id(&volume.0, id),
-                (Some(id), Location::Host(_)) => self.inherit_id(&directory.join(name), id)?,
+                (Some(id), Location::Host(_)) => {
+                    self.inherit_id(&directory.join(backup::name_of_mount(&saved.target)), id)?;
+                }
             }
         }
         self.fetch_tracked_files(&order, &restic, &mut new, &suffix)
@@ -133,6 +151,36 @@ impl Work {
             .filter(|run| run.id == self.run)
         {
             run.fetched.insert(order.service, new);
+        }
+        Ok(note)
+    }
+
+    /// Restores one mount into a directory, with those of the `nested` ones that belong inside it.
+    async fn download(
+        &self,
+        order: &Fetch,
+        restic: &Restic,
+        outer @ (saved, place): &Destination,
+        nested: &[&Destination],
+        directory: &Path,
+    ) -> Done<()> {
+        let name = backup::name_of_mount(&saved.target);
+        match saved.empty {
+            Some(owner) => create_empty(&directory.join(&name), Some(owner))?,
+            None => restic.restore(&order.snapshot, &name, directory).await?,
+        }
+        for inner @ (files, _) in nested.iter().copied() {
+            if let Some(path) = path_in_dump(outer, inner) {
+                let inner_name = backup::name_of_mount(&files.target);
+                restic
+                    .restore(&order.snapshot, &inner_name, directory)
+                    .await?;
+                let fetched = directory.join(inner_name);
+                if let (Some(id), Location::Host(_)) = (order.data_ids.get(&files.target), place) {
+                    self.inherit_id(&fetched, id)?;
+                }
+                move_below(&fetched, directory.join(&name), path, saved.empty)?;
+            }
         }
         Ok(())
     }

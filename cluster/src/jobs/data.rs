@@ -90,6 +90,21 @@ impl Location {
         }
     }
 
+    /// Returns the locations that lie inside none of the others, each once.
+    pub(super) fn outermost(all: Vec<Self>) -> Vec<Self> {
+        let mut outermost: Vec<Self> = Vec::new();
+        for location in all {
+            if outermost
+                .iter()
+                .all(|outer| outer.way_to(&location).is_none())
+            {
+                outermost.retain(|inner| location.way_to(inner).is_none());
+                outermost.push(location);
+            }
+        }
+        outermost
+    }
+
     /// Returns whether two locations share files.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         self.way_to(other).or(other.way_to(self)).is_some()

@@ -18,6 +18,7 @@ pub(crate) mod rules;
 mod run;
 mod site;
 mod source;
+mod spared;
 mod times;
 mod view;
 
@@ -41,6 +42,7 @@ pub use self::run::{
 };
 pub use self::site::{RepositoryName, RestoredSite};
 pub use self::source::NoBackup;
+pub use self::spared::WithoutProject;
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
 use crate::{ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};

@@ -6,7 +6,7 @@ use std::fmt;
 use compose_spec::{Consistency, Keep};
 use serde::{Deserialize, Serialize};
 
-use super::{BackupWarnings, Destination, JobKey, RepositoryName, Snapshot, Verdict};
+use super::{BackupWarnings, Destination, JobKey, Location, RepositoryName, Snapshot, Verdict};
 use crate::{ServiceKey, TaskId, Timestamp, VolumeName};
 
 /// The address and the keys of a target, or of one repository in it.
@@ -193,6 +193,15 @@ pub struct Fetch {
     /// The disk space that the restored data needs.
     #[serde(default)]
     pub bytes: u64,
+    /// The data of other services inside the destinations. It is restored only if it is missing.
+    #[serde(default)]
+    pub nested_data: Vec<Location>,
+    /// Whether a dump is loaded afterwards.
+    #[serde(default)]
+    pub has_dump: bool,
+    /// Set if a destination contains the stack's Compose file.
+    #[serde(default)]
+    pub without_project: Option<super::WithoutProject>,
 }
 
 /// A request of a user that needs the leader, usually for the keys of a target.

@@ -61,8 +61,7 @@ impl View<'_> {
         if !notes.is_empty() {
             effect += &format!(" About this backup: {notes}.");
         }
-        let stacks = Vec::from_iter(self.model.stacks.values());
-        for warning in restore::warnings_among(&stacks, key, None, snapshot) {
+        for warning in restore::warnings(self.model.stacks.get(&key.stack), key, snapshot) {
             effect += &format!(" Warning: {warning}.");
         }
         self.button(&Action {

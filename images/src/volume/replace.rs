@@ -4,6 +4,7 @@
 //! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
 
 mod reversal;
+mod spared;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -16,6 +17,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 pub use self::reversal::{Reversal, create_empty};
+pub use self::spared::has_files;
 use super::{DATA, FILLING, Volumes, delete};
 use crate::{Error, Result, inside};
 
@@ -57,6 +59,9 @@ struct Item {
     new_id: Option<String>,
     #[serde(default)]
     old_id: Option<String>,
+    /// The paths below the place that keep their current files.
+    #[serde(default)]
+    spared: Vec<PathBuf>,
 }
 
 impl Volumes {
@@ -117,6 +122,7 @@ impl Replacement {
             kept: Kept::Volume(kept),
             old,
             borrowed: None,
+            spared: Vec::new(),
             new_id: None,
             old_id: self
                 .volumes
@@ -152,6 +158,7 @@ impl Replacement {
             kept: Kept::Path(old.clone()),
             old,
             borrowed: None,
+            spared: Vec::new(),
             new_id: None,
             old_id: None,
         })
@@ -280,6 +287,18 @@ fn unused_name(directory: &Path, name: &str) -> String {
     candidate
 }
 
+/// Opens the directory that contains a path below `root`, and creates it if it is missing. Also returns the name in it.
+fn open_parent<'a>(root: &OwnedFd, path: &'a Path) -> io::Result<(OwnedFd, &'a Path)> {
+    let (mut parent, mut way) = (root.try_clone()?, PathBuf::new());
+    for part in path.parent().into_iter().flatten() {
+        // The next call fails if it matters.
+        let _ = rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o755));
+        way.push(part);
+        parent = inside::open(root, &way, OFlags::PATH | OFlags::DIRECTORY)?;
+    }
+    Ok((parent, path.file_name().ok_or(Errno::INVAL)?.as_ref()))
+}
+
 fn inode(path: &Path) -> Option<u64> {
     path.symlink_metadata().ok().map(|own| own.ino())
 }
@@ -311,25 +330,25 @@ impl Item {
         self.old.symlink_metadata().is_ok()
     }
 
-    /// Opens the directory with the place, and creates it if it is missing. Also returns the name in it.
+    /// See [`open_parent`].
     fn place(&self) -> io::Result<(OwnedFd, &Path)> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open(&self.root, flags, Mode::empty())?;
-        let (mut parent, mut way) = (root.try_clone()?, PathBuf::new());
-        for part in self.inner.parent().into_iter().flatten() {
-            // The next call fails if it matters.
-            let _ = rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o755));
-            way.push(part);
-            parent = inside::open(&root, &way, flags)?;
-        }
-        Ok((parent, self.inner.file_name().ok_or(Errno::INVAL)?.as_ref()))
+        open_parent(&root, &self.inner)
     }
 
     /// Moves the old files away, and the new ones in. Each step can be repeated.
     fn apply(&self, volumes: &Volumes) -> Result<()> {
-        if self.source().symlink_metadata().is_err() {
-            return Ok(());
+        if self.source().symlink_metadata().is_ok() {
+            self.exchange(volumes)?;
         }
+        self.take_over_spared().map_err(Error::file(
+            "cannot keep the data of another service in",
+            &self.root.join(&self.inner),
+        ))
+    }
+
+    fn exchange(&self, volumes: &Volumes) -> Result<()> {
         if let Some(name) = &self.volume {
             volumes.create(name, &Default::default())?;
             // The next container would repeat an interrupted copy from its image, and delete the new files first.
@@ -359,6 +378,7 @@ impl Item {
     fn undo(&self, volumes: &Volumes) -> io::Result<()> {
         let (parent, name) = self.place()?;
         if self.source().symlink_metadata().is_err() {
+            self.give_back_spared()?;
             rustix::fs::renameat(&parent, name, CWD, self.source())?;
         }
         if let Some(volume) = self.volume.as_ref().filter(|_| self.new_id.is_some()) {

@@ -3,7 +3,6 @@
 use client::cluster::Revision;
 use serde_json::json;
 
-use super::backup::restore::WorkingDirectory;
 use super::history::{StackFlags, no_history};
 use super::up;
 use crate::global::Global;
@@ -74,7 +73,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
         return Ok(());
     }
-    let _directory = WorkingDirectory::watch(output);
+
     let target = rollback.target.clone();
     let confirm = |question: &str| global.confirm(question);
     let new = rollback.run(&mut client, confirm, output).await?;

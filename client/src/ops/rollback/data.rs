@@ -70,13 +70,11 @@ impl RevisionData {
     }
 
     /// Says what a restore would do.
-    pub(super) fn show(&self, stacks: &[StackView], put: &ApplyStack, output: &dyn Report) {
-        let stacks = Vec::from_iter(stacks);
+    pub(super) fn show(&self, view: Option<&StackView>, output: &dyn Report) {
         for (key, own) in &self.0 {
             let (name, id) = (&key.service, own.short_id());
             output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in the replaced data, which goes to the trash.", own.revision, ago(own.at)));
-            let old_spec = put.spec.services.get(name).map(|spec| &**spec);
-            for warning in restore::warnings_among(&stacks, key, old_spec, own) {
+            for warning in restore::warnings(view, key, own) {
                 output.warning(&warning);
             }
         }

@@ -66,7 +66,7 @@ impl Rollback {
             false => None,
         };
         if let Some(data) = &data {
-            data.show(&client.list(None).await?, &put, output);
+            data.show(watch.view(), output);
         }
 
         let flags = (options.dry_run, options.with_data);

@@ -91,8 +91,13 @@ impl Runner<'_> {
             .iter()
             .filter(|key| key.stack != service.stack);
         let others = String::from_iter(others.map(|key| format!("; `{key}` uses this data too")));
+        let spared = self.memory.answers.get(&self.fetch_stage()).cloned();
+        let spared = spared
+            .and_then(Result::ok)
+            .map(Reply::summary)
+            .unwrap_or_default();
         Ok(format!(
-            "restored {}{}{status}{others}{}",
+            "restored {}{}{spared}{status}{others}{}",
             snapshot.short_id(),
             Vec::from_iter(skipped).join(", and"),
             self.trash_note("the replaced data", self.kept_data(), node)
@@ -293,6 +298,7 @@ impl Runner<'_> {
         destinations: Vec<Destination>,
     ) -> Flow<Reply> {
         let (repository, _) = self.open_repository(service)?;
+        let is_restore = matches!(self.run.cause, Cause::Restore(..));
         let fetch = Fetch {
             service: service.service.clone(),
             repository,
@@ -302,10 +308,17 @@ impl Runner<'_> {
                 .data_ids()
                 .map(|(target, id)| (target.to_owned(), id.to_owned()))
                 .collect(),
-            bytes: match self.run.cause {
-                Cause::Restore(..) => snapshot.bytes,
-                _ => expected_bytes(snapshot),
+            bytes: if is_restore {
+                snapshot.bytes
+            } else {
+                expected_bytes(snapshot)
             },
+            has_dump: snapshot.is_dump(),
+            nested_data: self.state.nested_data(service, snapshot),
+            without_project: self
+                .state
+                .without_project(service, snapshot)
+                .filter(|_| is_restore),
         };
         self.perform(
             Stage::Fetch {

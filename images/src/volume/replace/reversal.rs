@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Item, Replacement, inode};
+use super::{Item, Replacement, has_files, inode};
 use crate::volume::Volumes;
 use crate::{Error, Result};
 
@@ -31,14 +31,13 @@ impl Replacement {
     pub fn reversal(&self) -> Reversal {
         let describe = |item: &Item| {
             let place = item.root.join(&item.inner);
-            let is_empty = fs::read_dir(&place).is_ok_and(|mut entries| entries.next().is_none());
             Replaced {
                 item: item.clone(),
                 new_inode: inode(&item.new),
                 owner: fs::metadata(&place)
                     .ok()
                     .map(|found| (found.uid(), found.gid(), found.mode())),
-                had_files: inode(&place).is_some() && !is_empty,
+                had_files: has_files(&place),
             }
         };
         Reversal(self.items.iter().map(describe).collect())
@@ -77,6 +76,7 @@ impl Volumes {
                 continue;
             };
             added.new_id = item.old_id;
+            added.spared = item.spared;
             match had_files {
                 true => added.borrowed = Some(item.old),
                 false => {

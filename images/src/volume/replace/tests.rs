@@ -102,3 +102,50 @@ fn a_repeated_suffix_keeps_the_old_files_of_every_replacement() {
         assert_all(top, &kept.map(|path| top.join(path)), "old");
     }
 }
+
+#[test]
+fn spared_paths_keep_their_files_through_a_crash_a_failure_and_a_reversal() {
+    for event in ["crash", "failure", "reversal"] {
+        let top = tempfile::tempdir().unwrap();
+        let (top, (volumes, mut new, places)) = (top.path(), prepare(top.path()));
+        let (current, restored) = (&places[2], new.items[2].new.clone());
+        for (directory, text) in [
+            (current.join("a/pg"), "old"),
+            (current.join("young"), "old"),
+            (restored.join("a/pg"), "new"),
+            (restored.join("lost"), "new"),
+        ] {
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("f"), text).unwrap();
+        }
+        let spared = new.spare(["a/pg", "young", "lost"].map(PathBuf::from).into());
+        assert_eq!(spared, ["a/pg", "young"].map(PathBuf::from));
+        let (reversal, item) = (new.reversal(), new.items[2].clone());
+        match event {
+            "crash" => {
+                new.write_plan().unwrap();
+                fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+                item.exchange(&volumes).unwrap();
+                std::mem::forget(new);
+                Volumes::open(top).unwrap();
+                assert_all(top, &[current.clone(), current.join("lost")], "new");
+            }
+            "failure" => {
+                item.apply(&volumes).unwrap();
+                item.undo(&volumes).unwrap();
+                drop(new);
+                assert_all(top, &places, "old");
+            }
+            _ => {
+                new.switch().unwrap();
+                volumes
+                    .reverse("2", reversal, "-rejected")
+                    .unwrap()
+                    .switch()
+                    .unwrap();
+                assert_all(top, &places, "old");
+            }
+        }
+        assert_all(top, &[current.join("a/pg"), current.join("young")], "old");
+    }
+}

@@ -3,7 +3,7 @@
 mod choice;
 mod files;
 mod list;
-pub(super) mod restore;
+mod restore;
 pub(super) mod site;
 pub(crate) mod target;
 

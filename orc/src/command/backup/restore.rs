@@ -1,7 +1,5 @@
 //! Brings data back: that of a service, or that of a revision.
 
-use std::path::PathBuf;
-
 use client::Client;
 use client::cluster::jobs::{JobKey, JobView, RESTORE, Snapshot};
 use client::cluster::view::{ClusterView, StackView};
@@ -72,9 +70,9 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if view.repository.as_ref() != Some(&backups.repository) {
         snapshot.set_repository(Some(&backups.repository));
     }
-    let stacks = client.list(None).await?;
-    let stack_view = stacks.iter().find(|view| view.name == stack);
-    for warning in restore::warnings_among(&Vec::from_iter(&stacks), key, None, &snapshot) {
+    let stack_view = client.stack(&stack.0).await?;
+    let stack_view = stack_view.as_ref();
+    for warning in restore::warnings(stack_view, key, &snapshot) {
         output.warning(&warning);
     }
     if args.node.is_some()
@@ -98,38 +96,9 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         snapshot.short_id(),
         ago(snapshot.at)
     ))?;
-    let _directory = WorkingDirectory::watch(output);
+
     service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
     await_health(&mut client, key, output).await
-}
-
-/// Warns when it is dropped if the working directory has been renamed. A restore sets a directory aside by renaming it,
-/// and the user's shell follows, although its prompt still shows the old path.
-pub(crate) struct WorkingDirectory<'a> {
-    path: Option<PathBuf>,
-    output: &'a Output,
-}
-
-impl<'a> WorkingDirectory<'a> {
-    pub(crate) fn watch(output: &'a Output) -> Self {
-        let path = std::env::current_dir().ok();
-        Self { path, output }
-    }
-}
-
-impl Drop for WorkingDirectory<'_> {
-    fn drop(&mut self) {
-        if let Some(path) = &self.path
-            && let Ok(moved) = std::env::current_dir()
-            && moved != *path
-        {
-            self.output.warning(&format!(
-                "your shell is now in the replaced files, in `{}`; run `cd '{}'` before any other command",
-                moved.display(),
-                path.display()
-            ));
-        }
-    }
 }
 
 /// Checks a restore into a preview, which has no backup job.

@@ -1,0 +1,68 @@
+//! Finds what lies inside the mounts of a backup, but is not the service's data: a restore leaves that alone.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Destination, Location, Snapshot};
+use crate::{PathKind, ServiceKey, State};
+
+/// The places to restore instead, if a mount turns out to contain the project.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WithoutProject {
+    /// The Compose file in that mount. A node that lacks it gets the whole mount.
+    pub compose_file: String,
+    /// The places of the other mounts, including those inside the project.
+    pub destinations: Vec<Destination>,
+}
+
+impl State {
+    /// Returns the outermost places that other services write to strictly inside the mounts of a backup.
+    #[must_use]
+    pub fn nested_data(&self, key: &ServiceKey, snapshot: &Snapshot) -> Vec<Location> {
+        let saved = snapshot.mounts.iter();
+        let own =
+            Vec::from_iter(saved.filter_map(|saved| self.destination_of(key, snapshot, saved)));
+        let users = self.users_of_data(key, &own);
+        let others = users
+            .iter()
+            .filter(|user| *user != key)
+            .filter_map(|user| self.service(user));
+        let mut nested = Vec::new();
+        for spec in others.map(|service| &service.spec) {
+            let is_data = |mount: &&compose_spec::Mount| {
+                !mount.read_only && spec.path_kind(mount) != PathKind::PerNode
+            };
+            let written = spec.compose.volumes.iter().filter(is_data);
+            nested.extend(
+                written
+                    .filter_map(|mount| spec.location_of(mount))
+                    .filter(|place| {
+                        own.iter().any(|outer| outer.way_to(place).is_some())
+                            && own.iter().all(|inner| place.way_to(inner).is_none())
+                    }),
+            );
+        }
+        Location::outermost(nested)
+    }
+
+    /// Returns how to restore a backup without rewinding the project, if one of its mounts contains a Compose file.
+    #[must_use]
+    pub fn without_project(&self, key: &ServiceKey, snapshot: &Snapshot) -> Option<WithoutProject> {
+        let contains = |saved, file: &String| matches!(self.destination_of(key, snapshot, saved), Some(Location::Host(top)) if Path::new(file).starts_with(&top));
+        let mut files = self.stacks.get(&key.stack)?.config_files.iter();
+        let file = files.find(|file| snapshot.mounts.iter().any(|saved| contains(saved, file)))?;
+        let others = snapshot
+            .mounts
+            .iter()
+            .filter(|saved| !contains(saved, file));
+        let rest = Snapshot {
+            mounts: others.cloned().collect(),
+            ..snapshot.clone()
+        };
+        Some(WithoutProject {
+            compose_file: file.clone(),
+            destinations: self.destinations(key, &rest).unwrap_or_default(),
+        })
+    }
+}
