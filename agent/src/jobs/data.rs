@@ -15,6 +15,7 @@ use runtime::{ContainerConfig, Found, FoundState, Mount, MountSource};
 use tokio::task::block_in_place;
 
 use super::{Done, Failure, Work, failed};
+use crate::NodeService;
 use crate::execute::HostDisk;
 use crate::replaced_mounts::{MountPoints, source_of};
 
@@ -208,12 +209,14 @@ impl Work {
     fn inherited_id_file(&self, directory_id: &str) -> PathBuf {
         self.node.data_dir.join("path-ids").join(directory_id)
     }
+}
 
+impl NodeService {
     /// Returns the running containers that can write to the files of a view.
     pub(super) async fn writers(&self, view: &View) -> Done<BTreeMap<String, u32>> {
         let sources = view.sources.iter();
         let places = Vec::from_iter(sources.map(|source| source.root.join(&source.inner)));
-        Ok(writers(&self.node.runtime.list().await?, &places))
+        Ok(writers(&self.runtime.list().await?, &places))
     }
 }
 

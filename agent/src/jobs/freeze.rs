@@ -21,7 +21,9 @@ use tokio::task::block_in_place;
 use super::data::Data;
 use super::save::Upload;
 use super::{Done, Work, failed};
-use crate::Space;
+use crate::{NodeService, Space};
+
+const LONG_PAUSE_ADVICE: &str = "; raise `max_pause`, make room for a local copy, or use a dump";
 
 /// The upload of the live files.
 struct FirstPass {
@@ -103,7 +105,11 @@ impl Work {
                 Ok(placeholders)
             })
         };
-        let (placeholders, pause) = match self.while_paused(&data.view, limit, copy).await? {
+        let (placeholders, pause) = match self
+            .node
+            .while_paused(&data.view, limit, LONG_PAUSE_ADVICE, copy)
+            .await?
+        {
             (Ok(placeholders), pause) => (placeholders, pause),
             (Err(error), _) => return Ok(Err(error)),
         };
@@ -148,17 +154,23 @@ impl Work {
             };
             Ok(restic.save(view, labels, parent).await?)
         };
-        self.while_paused(view, limit, upload).await
+        self.node
+            .while_paused(view, limit, LONG_PAUSE_ADVICE, upload)
+            .await
     }
+}
 
-    /// Does some work while all writers of a view stand still. Also returns how long they did.
-    async fn while_paused<T>(
+impl NodeService {
+    /// Does some work while all writers of a view stand still. Also returns how long they did. `advice` ends the error
+    /// about a pause that is too long.
+    pub(super) async fn while_paused<T>(
         &self,
         view: &View,
         limit: Duration,
+        advice: &str,
         work: impl Future<Output = Done<T>>,
     ) -> Done<(T, Duration)> {
-        let runtime = &self.node.runtime;
+        let runtime = &self.runtime;
         let writers = self.writers(view).await?;
         let mut frozen = Vec::new();
         for id in writers.keys() {
@@ -166,7 +178,7 @@ impl Work {
             // A container that a user has paused stays so.
             frozen.extend((!runtime.is_paused(id)).then_some(container));
         }
-        self.show("pausing".to_owned());
+
         let start = Instant::now();
         let paused_work = async {
             for container in &mut frozen {
@@ -186,7 +198,7 @@ impl Work {
                 )),
             },
             _ => Err(failed(format!(
-                "the pause has reached its limit of {}; raise `max_pause`, make room for a local copy, or use a dump",
+                "the pause has reached its limit of {}{advice}",
                 age(limit.as_secs())
             ))),
         }
@@ -194,7 +206,11 @@ impl Work {
 }
 
 /// Updates a mirror without filling its disk. Only the last update, during the pause, has a deadline.
-fn update(mirror: &mut Mirror, view: &View, deadline: Option<Instant>) -> io::Result<u64> {
+pub(super) fn update(
+    mirror: &mut Mirror,
+    view: &View,
+    deadline: Option<Instant>,
+) -> io::Result<u64> {
     let sources = view.sources.iter();
     let sources = sources.map(|source| Ok((source.name.clone(), source.locate()?)));
     let directory = mirror.path().to_owned();

@@ -14,6 +14,7 @@
 
 mod command;
 mod data;
+mod export;
 mod freeze;
 mod initialization;
 mod kept_dump;

@@ -233,13 +233,13 @@ impl Work {
     ) -> Done<Upload> {
         let Data { view, labels } = data;
         if let Consistency::Freeze(limit_ms) = consistency
-            && !self.writers(view).await?.is_empty()
+            && !self.node.writers(view).await?.is_empty()
         {
             return self.upload_frozen(restic, data, parent, *limit_ms).await;
         }
         block_in_place(|| view.sync())?;
         let main = restic.save(view, labels, parent).await?;
-        if *consistency != Consistency::Live && !self.writers(view).await?.is_empty() {
+        if *consistency != Consistency::Live && !self.node.writers(view).await?.is_empty() {
             return Err(failed(
                 "a container that uses the data started in the meantime",
             ));

@@ -7,7 +7,7 @@ use api::chunks::ChunkWriter;
 use api::node::{Done, VolumeChunk, VolumePart, VolumePath, VolumeSendRequest, VolumeWrittenReply};
 use cluster::jobs::Location;
 use cluster::{Bundle, VolumeName};
-use images::volume::{Sender, Volume, Volumes, export, has_written_files};
+use images::volume::{Mirror, Sender, Volume, Volumes, export, has_written_files};
 use runtime::FoundState;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -46,12 +46,15 @@ pub(super) fn send(
             name,
             is_move,
             is_last,
+            is_live,
         }) = Handle::current().block_on(requests.message())?
         {
             let volume = find_in_place(&node, &name)?;
             let chunks = ChunkWriter::new(answers.clone(), |data| Ok(VolumeChunk { data }));
             let sent = if is_move {
                 sender.send_pass(&volume.path, is_last, chunks)
+            } else if !is_live && let Some(copy) = copy_at_one_instant(&node, &volume)? {
+                export(&copy.path().join(&volume.name), chunks)
             } else {
                 export(&volume.path, chunks)
             };
@@ -61,6 +64,17 @@ pub(super) fn send(
                 .map_err(failed)?;
         }
         Ok(())
+    })
+}
+
+fn copy_at_one_instant(node: &NodeService, volume: &Volume) -> Result<Option<Mirror>, Status> {
+    let copy = Handle::current().block_on(node.copy_at_one_instant(volume));
+    copy.map_err(|reason| {
+        api::refusal::status(
+            Code::FailedPrecondition,
+            &format!("it is in use, and no consistent copy can be made: {reason}"),
+            Some("stop the services that write to it, or export the changing files with `--no-pause`"),
+        )
     })
 }
 

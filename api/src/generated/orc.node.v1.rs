@@ -1044,6 +1044,9 @@ pub struct VolumeSendRequest {
     /// no container writes any more
     #[prost(bool, tag = "3")]
     pub is_last: bool,
+    /// an export does not pause the writers
+    #[prost(bool, tag = "4")]
+    pub is_live: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeChunk {

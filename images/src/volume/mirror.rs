@@ -31,6 +31,7 @@ pub struct Mirror {
     /// The directories of the last update by path and inode, and whether each has been there since the first. Files keep
     /// their times when a directory above them is renamed.
     directories: HashMap<(Sum, u64), bool>,
+    has_placeholders: bool,
 }
 
 impl Volumes {
@@ -43,11 +44,21 @@ impl Volumes {
             directory: self.temporary()?,
             times: None,
             directories: HashMap::new(),
+            has_placeholders: true,
         })
     }
 }
 
 impl Mirror {
+    /// Makes a new mirror copy all files, with their exact times.
+    #[must_use]
+    pub fn without_placeholders(self) -> Self {
+        Self {
+            has_placeholders: false,
+            ..self
+        }
+    }
+
     /// Returns the directory that has the copy of each source under its name.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -74,7 +85,7 @@ impl Mirror {
             root: self.path().to_owned(),
             tree: ExactTree::open(self.path()).map_err(io::Error::other)?,
             is_first: self.times.is_none(),
-            began,
+            began: self.has_placeholders.then_some(began),
             since,
             known: std::mem::take(&mut self.directories),
             seen: HashMap::new(),
@@ -113,7 +124,8 @@ struct Update<'a> {
     root: PathBuf,
     tree: ExactTree,
     is_first: bool,
-    began: i64,
+    /// Files that have not changed since this second get placeholders.
+    began: Option<i64>,
     since: i64,
     known: HashMap<(Sum, u64), bool>,
     seen: HashMap<(Sum, u64), bool>,
@@ -150,8 +162,11 @@ impl Update<'_> {
             Some((_, parent)) => *parent,
             None => self.track(&entry, found),
         };
-        let mut is_placeholder = has_content && place.is_original && changed_at < self.began;
-        let copy_time = one_nanosecond_later(entry.mtime);
+        let is_unchanged = self.began.is_some_and(|began| changed_at < began);
+        let mut is_placeholder = has_content && place.is_original && is_unchanged;
+        let copy_time = self
+            .began
+            .map_or(entry.mtime, |_| one_nanosecond_later(entry.mtime));
         let mut is_current = place.is_mirrored && changed_at < self.since;
         if is_current && has_content {
             // The clock of a file server may be behind, so its change times alone are not enough.
@@ -166,7 +181,7 @@ impl Update<'_> {
         if is_placeholder {
             self.placeholders += 1;
         } else if has_content {
-            if changed_at < self.began && found.stat.stx_nlink > 1 {
+            if is_unchanged && found.stat.stx_nlink > 1 {
                 // Another name of the file may be a placeholder.
                 return Err(io::Error::other("a directory with hard links was moved"));
             }

@@ -161,15 +161,16 @@ pub async fn export(
     client: &mut Client,
     name: &str,
     node: Option<NodeId>,
+    is_live: bool,
     mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
     output: &dyn Report,
 ) -> Outcome {
     let resources = client.resources().await?;
     let mut view = find(&resources, name)?.clone();
-    let mut users = client
-        .tasks(|task| task.volumes().any(|used| used.0 == name))
-        .await?;
     if view.volume.nodes().count() > 1 && node.is_none() {
+        let users = client
+            .tasks(|task| task.volumes().any(|used| used.0 == name))
+            .await?;
         // Copies that a lost node has left behind must not stop a nightly backup.
         let usable = client
             .without_lost_copies(&view, |node| node.is_none())
@@ -189,13 +190,6 @@ pub async fn export(
         }
     }
     let node = node_of(&view, node, "--node")?.ok_or_else(|| without_data(name))?;
-    users.retain(|user| user.task.node == node && user.task.is_alive() && !user.is_node_down);
-    if let Some(user) = users.first() {
-        output.warning(&format!(
-            "{} is running, so the archive may contain partly written files",
-            user.container_name
-        ));
-    }
     let board = Board::new(output.progress(), [name].into_iter());
     let (mut meter, source) = (
         Meter::new(&board, name),
@@ -207,6 +201,7 @@ pub async fn export(
             download
                 .request(VolumeSendRequest {
                     name: name.to_owned(),
+                    is_live,
                     ..Default::default()
                 })
                 .await;

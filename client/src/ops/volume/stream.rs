@@ -173,6 +173,7 @@ pub(super) async fn copy(pipes: &mut [Pipe<'_>], is_last: bool) -> Outcome {
                 name: meter.name.to_owned(),
                 is_move: true,
                 is_last,
+                is_live: false,
             })
             .await;
         while let Some(data) = download.next().await? {

@@ -35,6 +35,9 @@ Examples:
         node: String,
     },
     /// Export a volume's files as a tar archive
+    ///
+    /// If running containers can write to the volume, orc copies it on its node first, and pauses
+    /// them briefly, so that the archive has the files as they were at one instant.
     #[command(after_help = "\
 Examples:
   orc volume export shop_data -o data.tar          Write a tar archive
@@ -43,6 +46,9 @@ Examples:
         /// Write to this file instead of standard output
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
+        /// Read the files while they change, without a pause or a copy
+        #[arg(long)]
+        no_pause: bool,
         /// Node to export from, if several nodes have a copy
         #[arg(long)]
         node: Option<String>,
@@ -113,6 +119,7 @@ pub(super) async fn run(
         }
         Command::Export {
             output: file,
+            no_pause,
             node,
             volume,
         } => {
@@ -121,6 +128,7 @@ pub(super) async fn run(
                 client,
                 volume,
                 node,
+                *no_pause,
                 file.as_deref().filter(|path| *path != "-"),
                 output,
             )
@@ -183,6 +191,7 @@ async fn export(
     client: &mut Client,
     name: &str,
     node: Option<NodeId>,
+    is_live: bool,
     file: Option<&Path>,
     output: &Output,
 ) -> Outcome {
@@ -196,19 +205,27 @@ async fn export(
             raw::stdout(data);
             Ok(())
         };
-        return volume::export(client, name, node, write, output).await;
+        return volume::export(client, name, node, is_live, write, output).await;
     };
     let doing = || format!("cannot write `{}`", path.display());
     if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         let mut device = File::create(path).doing(doing)?;
-        return volume::export(client, name, node, |data| device.write_all(data), output).await;
+        return volume::export(
+            client,
+            name,
+            node,
+            is_live,
+            |data| device.write_all(data),
+            output,
+        )
+        .await;
     }
     // A failure must not destroy an earlier archive.
     let mut new =
         tempfile::NamedTempFile::new_in(Path::new(".").join(path).parent().unwrap_or(path))
             .doing(doing)?;
     tokio::select! {
-        exported = volume::export(client, name, node, |data| new.write_all(data), output) => exported?,
+        exported = volume::export(client, name, node, is_live, |data| new.write_all(data), output) => exported?,
         _ = tokio::signal::ctrl_c() => return Err(Failure::Exit(130)),
     }
     new.as_file().sync_all().doing(doing)?;
