@@ -74,7 +74,7 @@ fn only_the_health_module_judges_containers() {
 
 /// The rules that still differ for the log of an earlier release, or depend on a version in another way. Each file is
 /// listed once for each such place. A new rule replaces the old one instead of adding a place.
-const VERSION_TESTS: [&str; 30] = [
+const VERSION_TESTS: [&str; 29] = [
     "cluster/src/access/rules/rights.rs",
     "cluster/src/access/rules/users.rs",
     "cluster/src/data/anonymous/borrowed.rs",
@@ -82,7 +82,6 @@ const VERSION_TESTS: [&str; 30] = [
     "cluster/src/data/rules/volume/anonymous.rs",
     "cluster/src/data/rules/volume/mod.rs",
     "cluster/src/files/rules.rs",
-    "cluster/src/jobs/rules/backups.rs",
     "cluster/src/jobs/rules/restore.rs",
     "cluster/src/jobs/rules/restore_checks.rs",
     "cluster/src/rollout/blame.rs",
@@ -106,7 +105,7 @@ const VERSION_TESTS: [&str; 30] = [
     "cluster/src/stack/rules/up/redirected.rs",
     "cluster/src/stack/rules/up/resize.rs",
 ];
-const MAX_VERSION_TESTS: usize = 30;
+const MAX_VERSION_TESTS: usize = 29;
 
 #[test]
 fn few_rules_ask_which_release_wrote_their_data() {

@@ -7,15 +7,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use backup::{Source, View};
-use cluster::VolumeName;
 use cluster::compose_spec::Consistency;
-use cluster::jobs::{Coverage, Location, Mark, Save, Saved, Snapshot, data_id};
-use images::volume::{TRACKED, Volume, directory_id};
+use cluster::jobs::{Coverage, Location, Mark, NO_DATA, Save, Saved, Snapshot, Verdict, data_id};
+use cluster::{TaskId, VolumeName};
+use images::volume::{TRACKED, Volume, directory_id, has_files};
 use runtime::{ContainerConfig, Found, FoundState, Mount, MountSource};
 use tokio::task::block_in_place;
 
 use super::{Done, Failure, Work, failed};
 use crate::NodeService;
+use crate::core::missing_disk;
 use crate::execute::HostDisk;
 use crate::replaced_mounts::{MountPoints, source_of};
 
@@ -28,33 +29,24 @@ pub(super) struct Data {
 
 impl Work {
     pub(super) async fn data_of(&self, order: &Save) -> Done<Data> {
-        let mut mounts = self.mounts_of(order).await?;
+        let mut mounts = match order.task {
+            Some(task) => self.mounts_of(task, order).await?,
+            None => block_in_place(|| self.mounts_at(&order.mounts))?,
+        };
         mounts.retain(|mount| mount.metadata.is_dir() || mount.metadata.is_file());
         if mounts.is_empty() {
             return Err(failed("the service has no writable volume or path"));
         }
         let targets = Vec::from_iter(mounts.iter().map(|mount| mount.target.as_str()));
         let mut labels = order.labels.clone();
-        let (mut dumped, mut emptied) = (Vec::new(), Vec::new());
-        if matches!(order.consistency, Consistency::Dump { .. }) {
-            let coverage = match order.is_replicated {
-                true => Coverage::Mounts(order.dump_scope.select(&targets)),
-                false => order.dump_scope.coverage(&targets, order.database.as_ref()),
-            };
-            labels.mark(if coverage == Coverage::Unknown {
-                Mark::SpareDump
-            } else {
-                Mark::Dump
-            });
-            labels.set_scripts(&self.main_scripts(order.task).await);
-            match coverage {
-                Coverage::Mounts(mounts) => dumped = mounts,
-                Coverage::Directory { mount, inner } => {
-                    emptied.push(Path::new(&backup::name_of_mount(mount)).join(inner));
-                }
-                Coverage::Unknown => {}
-            }
-        }
+        let (dumped, emptied) = match self.label_dump(order, &targets, &mut labels).await {
+            Some(Coverage::Mounts(mounts)) => (mounts, Vec::new()),
+            Some(Coverage::Directory { mount, inner }) => (
+                Vec::new(),
+                vec![Path::new(&backup::name_of_mount(mount)).join(inner)],
+            ),
+            Some(Coverage::Unknown) | None => Default::default(),
+        };
         let mut sources = Vec::new();
         for Mounted {
             target,
@@ -98,9 +90,74 @@ impl Work {
         })
     }
 
-    async fn mounts_of(&self, order: &Save) -> Done<Vec<Mounted>> {
+    /// Describes the dump in `labels`, and returns what it replaces, if the backup has one.
+    async fn label_dump<'a>(
+        &self,
+        order: &Save,
+        targets: &[&'a str],
+        labels: &mut Snapshot,
+    ) -> Option<Coverage<'a>> {
+        let task = order
+            .task
+            .filter(|_| matches!(order.consistency, Consistency::Dump { .. }))?;
+        let coverage = match order.is_replicated {
+            true => Coverage::Mounts(order.dump_scope.select(targets)),
+            false => order.dump_scope.coverage(targets, order.database.as_ref()),
+        };
+        labels.mark(match coverage {
+            Coverage::Unknown => Mark::SpareDump,
+            _ => Mark::Dump,
+        });
+        labels.set_scripts(&self.main_scripts(task).await);
+        Some(coverage)
+    }
+
+    /// Finds the mounts of a service without a container. Those that no container has created yet have no data.
+    fn mounts_at(&self, places: &[(String, Location)]) -> Done<Vec<Mounted>> {
+        let (mut mounts, mut has_data) = (Vec::new(), false);
+        for (target, location) in places {
+            let (root, inner) = match location {
+                Location::Host(path) => (PathBuf::from(path), PathBuf::new()),
+                Location::Volume(name, inner) => match self.node.volumes.get(&name.0)? {
+                    Some(volume) => (volume.path, inner.into()),
+                    None => continue,
+                },
+            };
+            if let Some(point) = missing_disk(&HostDisk(self.node.volumes.clone()), location) {
+                return Err(failed(format!(
+                    "the data of `{target}` is on a disk that is not mounted at `{point}`"
+                )));
+            }
+            has_data |= has_files(&root.join(&inner));
+            let source = Source {
+                name: backup::name_of_mount(target),
+                root,
+                inner,
+            };
+            let metadata = match source.metadata() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            let target = target.trim_end_matches('/').to_owned();
+            mounts.push(Mounted {
+                target,
+                source,
+                metadata,
+                lacks_writes: false,
+            });
+        }
+        match has_data {
+            true => Ok(mounts),
+            false => Err(Failure {
+                verdict: Verdict::Skipped,
+                ..failed(NO_DATA)
+            }),
+        }
+    }
+
+    async fn mounts_of(&self, task: TaskId, order: &Save) -> Done<Vec<Mounted>> {
         let containers = self.node.runtime.list().await?;
-        let id = order.task.to_string();
+        let id = task.to_string();
         let container = containers.iter().find(|found| found.config.id == id);
         let container = container.ok_or_else(|| failed("its container was removed"))?;
         let mut mounts = Vec::new();

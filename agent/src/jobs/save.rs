@@ -1,11 +1,11 @@
 //! Backs up the data of a container: it uploads the data, checks the repository, and then removes old backups.
 
 use backup::{Listing, Parent, ReadData, Restic, Written};
-use cluster::Timestamp;
 use cluster::compose_spec::Consistency;
 use cluster::jobs::{BackupWarnings, Mark, Save, Snapshot};
 use cluster::limits::FILES_PAUSE_MS;
 use cluster::step::Transfer;
+use cluster::{TaskId, Timestamp};
 use tokio::task::block_in_place;
 
 use super::data::Data;
@@ -183,12 +183,12 @@ impl Work {
         data: &Data,
         parent: Parent<'_>,
     ) -> Done<Upload> {
-        let Consistency::Dump { dump, .. } = &order.consistency else {
+        let (Consistency::Dump { dump, .. }, Some(task)) = (&order.consistency, order.task) else {
             return self
                 .upload_mounts(restic, data, parent, &order.consistency)
                 .await;
         };
-        let main = self.upload_dump(order, restic, &data.labels, dump).await?;
+        let main = self.upload_dump(task, restic, &data.labels, dump).await?;
         if data.view.sources.is_empty() {
             return Ok(Upload {
                 main,
@@ -252,14 +252,14 @@ impl Work {
 
     async fn upload_dump(
         &self,
-        order: &Save,
+        task: TaskId,
         restic: &Restic,
         labels: &Snapshot,
         dump: &[String],
     ) -> Done<Written> {
         let mut saving = restic.save_input(backup::DUMP, labels).await?;
         let mut input = saving.input();
-        let command = self.start_command(order.task, dump.to_vec(), false).await?;
+        let command = self.start_command(task, dump.to_vec(), false).await?;
         // After a failure the input stays open until `restic` is dead, so it writes no snapshot.
         let feed = async {
             if self.finish_command(command, input.as_mut()).await? == 0 {

@@ -140,6 +140,7 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
                 admin("accept backup size").job(job)
             }
             jobs::Action::StartWith { job, .. } => demand.needs(Role::Operate, "job run").job(job),
+            jobs::Action::SkipBackup { job } => deploy("backup skip").job(job),
             jobs::Action::Cancel { job, .. } => demand.needs(Role::Operate, "job stop").job(job),
             jobs::Action::Target(name, _) => admin("change backup target").detail(name),
             _ => admin("change jobs"),

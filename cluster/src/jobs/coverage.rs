@@ -47,6 +47,15 @@ impl ServiceSpec {
         written.any(|place| other.written_locations().any(|theirs| place.meets(&theirs)))
     }
 
+    /// Returns the path in the container and the location of each named volume and host path that a backup saves.
+    #[must_use]
+    pub fn written_mounts(&self) -> Vec<(String, Location)> {
+        let targets = self.written_targets().into_iter();
+        let locate =
+            |target: &str| Some((target.to_owned(), self.location_of(self.mount_at(target)?)?));
+        targets.filter_map(locate).collect()
+    }
+
     /// Returns the paths in the container of the declared mounts that the service writes data to.
     pub(super) fn written_targets(&self) -> Vec<&str> {
         let skipped = self.targets_without_data();
@@ -151,11 +160,6 @@ impl StackSpec {
             let reason = self.why_left_out(spec, mount)?;
             Some(format!("the backups of `{name}` leave out {reason}"))
         }));
-        if spec.replicas() == 0 && !spec.is_global() {
-            warnings.push(format!(
-                "`{name}` cannot be backed up while it has no replicas; if it never has any, move `x-backup` to a running service that mounts its data"
-            ));
-        }
         if matches!(&rule.consistency, Consistency::Dump { load, .. } if load.is_empty()) {
             warnings.push(format!(
                 "the dump of `{name}` cannot be restored or tested without a `load` command beside `dump`"

@@ -53,6 +53,8 @@ pub const BACKUP: &str = "backup";
 pub const RESTORE: &str = "restore";
 /// The job that tests the backups of a stack.
 pub const VERIFY: &str = "verify";
+/// The result of a backup that is skipped.
+pub const NO_DATA: &str = "the service has no data yet";
 /// The job of a target that saves the state and the built images.
 const STATE: &str = "state";
 /// The job of a target that checks its repositories.
@@ -144,6 +146,8 @@ pub enum Action {
         number: u64,
         warnings: BackupWarnings,
     },
+    /// Lets an update go ahead without the backup that it waits for.
+    SkipBackup { job: JobKey },
     /// Asks the leader to stop a run.
     Cancel { job: JobKey, number: u64 },
     /// Starts the services of a restore on the restored data.
@@ -235,6 +239,15 @@ impl JobKey {
     pub fn shrunk_advice(&self) -> String {
         let ServiceKey { stack, service } = &self.service;
         format!("if the new size is right, run `orc -p {stack} backup run --accept-size {service}`")
+    }
+
+    /// Returns the advice for a backup job that an update waits for, and that has failed.
+    #[must_use]
+    pub fn waiting_update_advice(&self) -> String {
+        let ServiceKey { stack, service } = &self.service;
+        format!(
+            "`orc -p {stack} backup run {service}` tries again, and `orc -p {stack} backup skip {service}` goes ahead without it"
+        )
     }
 
     /// Returns the one-off of a run.

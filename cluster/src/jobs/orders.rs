@@ -119,8 +119,11 @@ pub enum Step {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Save {
     /// The container with the mounts.
-    pub task: TaskId,
-    /// The paths in it whose mounts hold no data.
+    pub task: Option<TaskId>,
+    /// The mounts by their paths in the container, if there is no container.
+    #[serde(default)]
+    pub mounts: Vec<(String, Location)>,
+    /// The paths in the container whose mounts hold no data.
     pub skipped: BTreeSet<String>,
     /// The mounts that a dump stands for.
     pub dump_scope: super::DumpScope,

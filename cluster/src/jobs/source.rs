@@ -74,7 +74,7 @@ impl State {
     /// Returns the container that a backup with `before_update` can read now.
     ///
     /// # Errors
-    /// The reason why an update has to do without that backup.
+    /// The reason why there is none.
     pub fn source_before_update(&self, key: &ServiceKey) -> Result<&Task, NoBackup> {
         let task = match self.task_with_data(key) {
             // Any ready replica can make a dump.
@@ -93,6 +93,15 @@ impl State {
         } else {
             Ok(task)
         }
+    }
+
+    /// Returns whether no container of a service has run, so that only its spec says where its data is.
+    #[must_use]
+    pub fn lacks_used_container(&self, key: &ServiceKey) -> bool {
+        matches!(
+            self.source_before_update(key),
+            Err(NoBackup::NoContainer | NoBackup::NeverStarted)
+        )
     }
 
     /// Returns whether a container is down, and no requested start can happen before the awaited backups have ended.
@@ -119,7 +128,9 @@ impl State {
         !task.is_alive() && !starts
     }
 
-    pub(crate) fn has_dumps(&self, key: &ServiceKey) -> bool {
+    /// Returns whether the backups of a service are dumps.
+    #[must_use]
+    pub fn has_dumps(&self, key: &ServiceKey) -> bool {
         let rule = self.service(key).and_then(|service| service.spec.backup());
         rule.is_some_and(|rule| matches!(rule.consistency, Consistency::Dump { .. }))
     }

@@ -83,19 +83,6 @@ impl Job {
         let restored_at = restore.and_then(|job| Some(job.last_success.as_ref()?.began_at));
         (restored_at <= Some(run.began_at)).then_some((run, id))
     }
-
-    /// Returns the run that says why an update got no backup, unless a later backup has succeeded or is awaited.
-    #[must_use]
-    pub fn skipped_before_update(&self) -> Option<&Run> {
-        let last = self.history.iter().rfind(|run| run.cause == Cause::Update);
-        let saved_at = self.last_success.as_ref().map(|run| run.began_at);
-        // A run that was skipped after it had begun was ended by a restore of the state.
-        last.filter(|run| {
-            run.end == Some((Verdict::Skipped, run.began_at))
-                && saved_at <= Some(run.began_at)
-                && self.update.is_none()
-        })
-    }
 }
 
 impl JobView {

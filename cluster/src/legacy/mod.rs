@@ -6,8 +6,9 @@
 //! The result has the same stacks, specs, revisions, volumes, secrets, users and task ids as the release computed. Other
 //! details, such as the wording of messages, follow today's rules. `tests/upgrade` has recorded logs of each release.
 //!
-//! Invariant: only `upgrade` uses this module.
+//! Invariant: this module has no effect unless `upgrade` calls it.
 
+mod backups;
 mod conversions;
 mod databases;
 mod format_1;

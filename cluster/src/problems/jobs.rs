@@ -86,23 +86,6 @@ impl Survey {
         }
     }
 
-    /// Checks whether a recent update has gone ahead without the backup that `before_update` asks for.
-    fn check_skipped_backup(&mut self, key: &JobKey, job: &Job) {
-        if let Some(run) = job.skipped_before_update()
-            && !self.has_passed(run.began_at.plus_ms(HARMLESS_FAILURE_MS))
-        {
-            let message = format!(
-                "service {} was not backed up before an update: {}",
-                key.service, run.detail
-            );
-            let subject = Subject::Service {
-                key: key.service.clone(),
-            };
-            let problem = Problem::new(Kind::BackupMissing, subject, run.began_at, message);
-            self.add(problem.hint("this warning ends with the next backup, or after a day"));
-        }
-    }
-
     /// Checks whether a recent backup has found that its node's disk was reset, and nobody has restored the data since.
     fn check_reset(&mut self, state: &State, key: &JobKey, job: &Job) {
         let reset = job.unresolved_reset(state.jobs.get(&JobKey::new(&key.service, RESTORE)));
@@ -137,7 +120,7 @@ impl Survey {
         for (key, job) in &state.jobs {
             self.check_backup_size(key, job);
             self.check_dump(key, job);
-            self.check_skipped_backup(key, job);
+
             self.check_reset(state, key, job);
             if let Some((former, run)) = state
                 .former_repository(key, job)

@@ -13,7 +13,7 @@ impl Blocker {
             .get(job)
             .filter(|_| has_failed)
             .and_then(Job::failure);
-        let advice = |run: &Run| format!("{}; `orc backup run {name}` tries again", run.detail);
+        let advice = |run: &Run| format!("{}; {}", run.detail, job.waiting_update_advice());
         Self {
             service: name.clone(),
             awaited: Awaited::Backup,

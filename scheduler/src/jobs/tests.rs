@@ -170,18 +170,22 @@ fn the_last_container_outlasts_a_failed_backup_until_a_user_removes_it() {
     act(&mut bench, failure).unwrap();
     bench.converge();
     assert!(bench.task("db", 1).is_running());
-    assert!(bench.waits().contains("no space; `orc backup run db`"));
+    assert!(
+        bench
+            .waits()
+            .contains("no space; `orc -p hello backup run db`")
+    );
     set_run(&mut bench, cluster::RunAction::Stop(Default::default()));
     assert!(bench.task("db", 1).is_fully_stopped());
     set_run(&mut bench, cluster::RunAction::Remove(Default::default()));
     assert_eq!(bench.state.tasks.len(), 0);
-    act(&mut bench, Action::Start(job.clone(), Cause::Command)).unwrap();
-    assert!(bench.state.jobs[&job].skipped_before_update().is_some());
+    act(&mut bench, Action::SkipBackup { job: job.clone() }).unwrap();
+    assert!(act(&mut bench, Action::SkipBackup { job }).is_err());
 }
 
 #[test]
-fn a_skipped_backup_is_recorded_after_down_only_for_another_release() {
-    for (image, is_recorded) in [("db:1", false), ("db:2", true)] {
+fn only_another_release_waits_for_a_backup_after_down() {
+    for (image, waits) in [("db:1", false), ("db:2", true)] {
         let (mut bench, job) = database();
         let down = ChangeKind::RemoveStack {
             stack: job.service.stack.clone(),
@@ -192,8 +196,12 @@ fn a_skipped_backup_is_recorded_after_down_only_for_another_release() {
         bench.apply(down).unwrap();
         bench.converge();
         deploy_database(&mut bench, image, 1);
-        let skipped = bench.state.jobs[&job].skipped_before_update();
-        assert_eq!(skipped.is_some(), is_recorded, "{image}");
+        assert_eq!(
+            bench.state.tasks.values().any(|task| task.is_running()),
+            !waits,
+            "{image}"
+        );
+        assert_eq!(bench.state.jobs[&job].update.is_some(), waits, "{image}");
     }
 }
 

@@ -129,9 +129,11 @@ fn lasting_pause(round: &mut Round<'_>, stack: &StackName, outages: &Outages) ->
 /// Returns the pause for a service whose new version has not started, because the backup before the update has failed.
 fn failed_backup(round: &Round<'_>, key: &ServiceKey) -> Option<Pause> {
     let (job, has_failed) = round.state.awaited_backup(key)?;
-    let ServiceKey { stack, service } = &job.service;
-    let reason =
-        format!("the backup of `{service}` has failed; run `orc -p {stack} backup run {service}`");
+    let reason = format!(
+        "the backup of `{}` has failed; {}",
+        job.service.service,
+        job.waiting_update_advice()
+    );
     has_failed.then(|| outside(round, &reason))
 }
 

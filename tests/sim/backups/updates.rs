@@ -1,10 +1,12 @@
-//! Releases of a stack with `before_update`, whose database is running, stopped, scaled to zero or scaled up.
+//! Releases of a stack with `before_update`, whose database is running, stopped, down, scaled to zero or scaled up.
 //!
-//! Each release must come through. It has a backup from before its migration, or a problem says why it has none.
+//! Each release has a backup from before its migration. If that is impossible, it waits until a user skips the backup.
 
-use cluster::jobs::{BACKUP, Cause, JobKey, Verdict};
-use cluster::problems::Kind;
-use cluster::{ApplyStack, ChangeKind, FileDigests, RunAction, ServiceKey, StackSpec, State, Task};
+use cluster::jobs::{Action, BACKUP, Cause, JobKey, Verdict};
+use cluster::{
+    ApplyStack, ChangeKind, FileDigests, ResourceAction, RunAction, ServiceKey, StackSpec, State,
+    Task,
+};
 use serde_json::json;
 
 use super::disk::MIGRATION;
@@ -12,6 +14,14 @@ use super::{HOUR_MS, Life};
 use crate::check::Violation;
 
 const RELEASES: usize = 40;
+
+/// What a user does with the stack before a release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Before {
+    Nothing,
+    Stop,
+    Down,
+}
 
 /// What a release says about the database.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +34,8 @@ struct Database {
 }
 
 impl Life {
-    fn deploy(&mut self, database: Database) -> Result<(), Violation> {
+    /// Returns whether the release has needed a user to skip its backup.
+    fn deploy(&mut self, database: Database) -> Result<bool, Violation> {
         let on_worker = json!({"constraints": ["node.role == worker"]});
         let deploy = json!({"placement": on_worker});
         let after = |name: &str| json!({name: {"condition": "service_started", "required": true}});
@@ -60,10 +71,28 @@ impl Life {
             state.tasks_of(&key).count() == wanted.replicas() as usize
                 && state.tasks_of(&key).all(is_done)
         };
-        self.wait("the release runs", |state| {
+        let job = JobKey::new(&self.key, BACKUP);
+        let is_stuck = |state: &State| {
+            state
+                .jobs
+                .get(&job)
+                .is_some_and(|job| job.update.as_ref().is_some_and(|update| update.has_failed))
+        };
+        let is_released = |state: &State| {
             spec.services.keys().all(|name| runs(state, name))
                 && state.jobs.values().all(|job| job.update.is_none())
-        })
+        };
+        self.wait("the release runs or is stuck", |state| {
+            is_released(state) || is_stuck(state)
+        })?;
+        let must_skip = is_stuck(self.world.leader_state()?);
+        if must_skip {
+            let skip = Box::new(Action::SkipBackup { job: job.clone() });
+            self.world
+                .submit(&ChangeKind::SetResource(ResourceAction::Jobs(skip)));
+        }
+        self.wait("the release runs", is_released)
+            .map(|()| must_skip)
     }
 
     fn stop_stack(&mut self) -> Result<(), Violation> {
@@ -78,35 +107,34 @@ impl Life {
         })
     }
 
-    fn release(&mut self, old: Database, new: Database, stops: bool) -> Result<(), Violation> {
-        if stops {
-            self.stop_stack()?;
+    fn release(&mut self, old: Database, new: Database, before: Before) -> Result<(), Violation> {
+        match before {
+            Before::Nothing => {}
+            Before::Stop => self.stop_stack()?,
+            Before::Down => self.down(false)?,
         }
-        let (before, last_id) = (self.files()?.schema, self.vault().last_id.clone());
+        let (schema, last_id) = (self.files()?.schema, self.vault().last_id.clone());
         self.vault().now.0 += HOUR_MS;
         self.release += 1;
-        self.deploy(new)?;
-        let problems = self.world.problems();
-        let is_reported = (problems.iter()).any(|problem| problem.kind == Kind::BackupMissing);
+        let was_skipped = self.deploy(new)?;
         let vault = self.vault();
         let saved = (vault.last_id != last_id).then(|| vault.contents[&vault.last_id].schema);
-        let is_possible = old.replicas == 1 || old.replicas > 1 && new.has_dump && !stops;
-        if saved != is_possible.then_some(before) || is_reported == is_possible {
+        let is_possible = old.replicas <= 1
+            || before == Before::Down
+            || new.has_dump && before == Before::Nothing;
+        if saved != (!was_skipped).then_some(schema) || is_possible && was_skipped {
             return Err(format!(
-                "saved schema {saved:?} of {before}, with {problems:?}"
+                "saved schema {saved:?} of {schema}, skipped: {was_skipped}"
             ));
         }
         Ok(())
     }
 
     fn check_backup_without_replicas(&mut self) -> Result<(), Violation> {
-        let began_at = self.world.now;
-        let (verdict, detail) = self.run_job(BACKUP, Cause::Command)?;
-        match verdict == Verdict::Failed && self.world.now.ms_since(began_at) < 10_000 {
-            true => Ok(()),
-            false => Err(format!(
-                "{} has {verdict} late: {detail}",
-                JobKey::new(&self.key, BACKUP)
+        match self.run_job(BACKUP, Cause::Command)? {
+            (Verdict::Succeeded, _) => Ok(()),
+            (verdict, detail) => Err(format!(
+                "the backup without replicas has {verdict}: {detail}"
             )),
         }
     }
@@ -131,9 +159,9 @@ fn release_often(seed: u64) -> Result<(), Violation> {
             has_dump: rng.percent(70),
             has_dependency: old.has_dependency ^ rng.percent(20),
         };
-        let stops = rng.percent(50);
-        life.release(old, new, stops)
-            .map_err(|why| format!("from {old:?} to {new:?}, stopped: {stops}: {why}"))?;
+        let before = rng.choose(&[Before::Nothing, Before::Stop, Before::Down]);
+        life.release(old, new, before)
+            .map_err(|why| format!("from {old:?} to {new:?}, after {before:?}: {why}"))?;
         if new.replicas == 0 {
             life.check_backup_without_replicas()?;
         }
@@ -143,6 +171,6 @@ fn release_often(seed: u64) -> Result<(), Violation> {
 }
 
 #[test]
-fn each_release_has_a_backup_or_says_why_not() {
+fn each_release_has_a_backup_or_waits_for_a_user() {
     crate::run_seeds(3, release_often);
 }

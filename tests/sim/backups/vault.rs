@@ -63,22 +63,28 @@ impl Vault {
     }
 
     fn save(&mut self, world: &World, host: usize, save: &Save) -> Result<Reply, String> {
-        let task = world.leader_state()?.tasks.get(&save.task);
-        let spec = &task.ok_or("its container was removed")?.spec;
+        let (target, location) = match save.task {
+            None => save.mounts.first().cloned().ok_or("no data")?,
+            Some(id) => {
+                let task = world.leader_state()?.tasks.get(&id);
+                let mounts = task
+                    .ok_or("its container was removed")?
+                    .spec
+                    .written_mounts();
+                mounts.first().cloned().ok_or("no data")?
+            }
+        };
         let is_dump = matches!(save.consistency, Consistency::Dump { .. });
         let mut running = world.agents[host].machine.running();
-        if is_dump && !running.any(|task| task == save.task) {
+        if is_dump && !running.any(|task| Some(task) == save.task) {
             return Err("its container is not running".to_owned());
         }
-        let location = spec
-            .location_of(&spec.compose.volumes[0])
-            .ok_or("no data")?;
         let files = world.agents[host]
             .machine
             .volumes
             .get(name_of(&location))
             .ok_or("the volume is gone")?;
-        let target = spec.compose.volumes[0].target.clone();
+
         let mut snapshot = save.labels.clone();
         if !world.has(Sabotage::BackupsWithoutIds) {
             snapshot.set_data_id(&target, &files.id);

@@ -38,17 +38,26 @@ impl RevisionData {
                 && !backup.has(Mark::Shrunk)
         };
         let mut found = Vec::new();
-        for (name, rule) in saved_services(view.as_ref(), history, revision, output) {
+        for (name, rule, new_name) in saved_services(view.as_ref(), history, revision, output) {
             let key = ServiceKey::new(&StackName(stack.to_owned()), name);
-            let job = overview.job(&JobKey::new(&key, BACKUP));
-            let job = job.filter(|job| job.is_backup());
-            let backups = match job {
-                Some(job) => Backups::of_job(client, job).await?,
-                None => {
-                    let repository = RepositoryName::new(&rule.to, &format!("stacks/{key}"));
-                    Backups::of_repository(client, repository).await?
-                }
+            let job_of = |name: &str| {
+                let job = overview.job(&JobKey::new(&ServiceKey::new(&key.stack, name), BACKUP));
+                job.filter(|job| job.is_backup())
             };
+            let job = job_of(name);
+            // The update that renames a service backs up its data under the new name.
+            let mut current = None;
+            if let Some(job) = job.or_else(|| job_of(new_name?)) {
+                current = Some(Backups::of_job(client, job).await?);
+            }
+            let backups =
+                match current.filter(|backups| job.is_some() || backups.all.iter().any(fits)) {
+                    Some(backups) => backups,
+                    None => {
+                        let repository = RepositoryName::new(&rule.to, &format!("stacks/{key}"));
+                        Backups::of_repository(client, repository).await?
+                    }
+                };
             backups
                 .require_whole()
                 .map_err(|failure| failure.hint(hint))?;
@@ -103,13 +112,14 @@ impl RevisionData {
     }
 }
 
-/// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one.
+/// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one,
+/// and their new name if they have one.
 fn saved_services<'a>(
-    view: Option<&StackView>,
+    view: Option<&'a StackView>,
     history: &'a History,
     revision: &'a Revision,
     output: &dyn Report,
-) -> Vec<(&'a String, Backup)> {
+) -> Vec<(&'a String, Backup, Option<&'a String>)> {
     let services = view.into_iter().flat_map(|view| &view.services);
     let current = services.filter(|(_, service)| !service.removing);
     let current = BTreeMap::from_iter(current.map(|(name, service)| (name, &service.spec)));
@@ -123,16 +133,19 @@ fn saved_services<'a>(
         let mut added = current
             .iter()
             .filter(|(other, _)| !revision.services.contains_key(**other));
-        if new.is_some() || added.any(|(_, spec)| spec.is_rename_of(old)) {
-            saved.push((name, rule));
+        let new_name = added
+            .find(|(_, spec)| spec.is_rename_of(old))
+            .map(|(name, _)| *name);
+        if new.is_some() || new_name.is_some() {
+            saved.push((name, rule, new_name));
         } else {
             output.note(&format!(
                 "`{name}` keeps the data that it had when it was removed"
             ));
         }
     }
-    if saved.iter().any(|(_, rule)| rule.before_update) {
-        saved.retain(|(_, rule)| rule.before_update);
+    if saved.iter().any(|(_, rule, _)| rule.before_update) {
+        saved.retain(|(_, rule, _)| rule.before_update);
     }
     saved
 }

@@ -21,19 +21,6 @@ pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output:
             output.warning(&warning);
         }
         let old = before.and_then(|view| view.services.get(name));
-        for (old_name, renamed) in before.iter().flat_map(|view| &view.services) {
-            if old.is_none()
-                && put.remove_orphans
-                && !put.spec.services.contains_key(old_name)
-                && !put.declared_services.contains(old_name)
-                && renamed.spec.backup().is_some_and(|rule| rule.before_update)
-                && spec.is_rename_of(&renamed.spec)
-            {
-                output.warning(&format!(
-                    "`before_update` makes no backup of `{old_name}`, because this update replaces it with `{name}`"
-                ));
-            }
-        }
         if spec.backup().is_none() && old.is_some_and(|old| old.spec.backup().is_some()) {
             output.warning(&format!(
                 "`{name}` gets no further backups without `x-backup`; `orc backup ls --all` lists those that it has"

@@ -69,25 +69,3 @@ pub(super) async fn warn_of_host_access(
         ));
     }
 }
-
-/// Warns of each backup with `before_update` that the engine could not make for the last update.
-pub(super) async fn warn_of_skipped_backups(
-    client: &mut Client,
-    put: &ApplyStack,
-    output: &dyn Report,
-) {
-    let mut rules = put.spec.services.values().filter_map(|spec| spec.backup());
-    if put.note.origin != RevisionOrigin::Up || !rules.any(|rule| rule.before_update) {
-        return;
-    }
-    // The request has been applied, so a failure to warn must not report it as failed.
-    let overview = client.jobs().await.unwrap_or_default();
-    for view in overview.of(&put.spec.name) {
-        if let Some(run) = view.job.skipped_before_update() {
-            output.warning(&format!(
-                "`{}` was not backed up before the last update: {}",
-                view.key.service.service, run.detail
-            ));
-        }
-    }
-}

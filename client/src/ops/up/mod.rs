@@ -254,7 +254,7 @@ impl Up {
         let views = (self.before.as_ref(), self.watch.view());
         super::volume::mention_detached(&mut self.client, views, earlier, output).await;
         cautions::warn_of_host_access(&mut self.client, &put, output).await;
-        cautions::warn_of_skipped_backups(&mut self.client, &put, output).await;
+
         Ok(())
     }
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{BACKUP, JobKey, NoBackup, Snapshot, Target, WaitingUpdate};
+use crate::jobs::{BACKUP, JobKey, Snapshot, Target, WaitingUpdate};
 use crate::{
-    ApplyStack, ClusterVersion, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey,
-    StackName, State, StopOptions, Timestamp, Version, limits,
+    ApplyStack, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey, StackName, State,
+    StopOptions, Timestamp, Version, limits,
 };
 
 impl State {
@@ -76,6 +76,20 @@ impl State {
                 .services
                 .contains(&key.service)
                 .then_some((job, update.has_failed))
+        })
+    }
+
+    /// Returns whether an update changes a service since the revision that has written the data.
+    pub(crate) fn brings_other_code(&self, request: &ApplyStack, update: &WaitingUpdate) -> bool {
+        let history = self.histories.get(&request.spec.name);
+        let specs = history
+            .and_then(|history| Some(history.services(history.revision(update.revision)?)))
+            .into_iter()
+            .flatten();
+        let hashes = BTreeMap::from_iter(specs.map(|(name, spec, _)| (name.as_str(), &spec.hash)));
+        update.services.iter().any(|name| {
+            let hash = request.spec.services.get(name).map(|spec| &spec.hash);
+            request.force_recreate.contains(name) || hashes.get(name.as_str()).copied() != hash
         })
     }
 
@@ -174,80 +188,47 @@ impl Step<'_> {
         let (stack, mut changed) = (&request.spec.name, false);
         for (name, rule) in self.state.backups_of(stack) {
             let key = JobKey::new(&ServiceKey::new(stack, &name), BACKUP);
-            let obstacle = self.state.source_before_update(&key.service).err();
-            let is_possible = !self.state.is_drill() && obstacle.is_none();
-            let Some(job) = self.state.jobs.get_mut(&key).filter(|_| rule.before_update) else {
+            if !rule.before_update || self.replays_skipped_backup(&key, request, update) {
+                continue;
+            }
+            let state = &*self.state;
+            let mut update = update.clone();
+            // After `orc down`, all services are part of the update, even if the file is the same.
+            let lacks_container = state.lacks_used_container(&key.service);
+            let is_needed = !state.is_drill()
+                && !update.services.is_empty()
+                && (!lacks_container
+                    || state.node_with_data(&key.service).is_some()
+                        && state.brings_other_code(request, &update));
+            // Its first container must not start during the backup of its files.
+            if lacks_container && !state.is_replicated(&key.service) {
+                update.services.insert(name);
+            }
+            let Some(job) = self.state.jobs.get_mut(&key) else {
                 continue;
             };
             let old = job.update.clone();
             match &mut job.update {
                 _ if request.note.origin == RevisionOrigin::Rollback => job.update = None,
                 Some(waiting) => {
-                    waiting.services.extend(update.services.iter().cloned());
+                    waiting.services.extend(update.services);
                     waiting.has_failed = false;
                 }
-                None => {
-                    job.update =
-                        (is_possible && !update.services.is_empty()).then(|| update.clone())
-                }
+                None => job.update = is_needed.then_some(update),
             }
             let is_new = job.update != old;
-            if job.update.is_none()
-                && let Some(reason) = obstacle
-                && !self.state.is_drill()
-                && self.is_new_release_for(&name, request, update)
-            {
-                self.record_skipped_backup(&key, reason.to_string());
-            }
             self.release_update(&key, is_new);
             changed |= is_new;
         }
         changed
     }
 
-    /// Returns whether an update brings other code to data that a service may have written. After `orc down`, all
-    /// services are part of the update, even if the file is the same.
-    fn is_new_release_for(&self, name: &str, request: &ApplyStack, update: &WaitingUpdate) -> bool {
-        let history = self.state.histories.get(&request.spec.name);
-        let specs = history
-            .and_then(|history| Some(history.services(history.revision(update.revision)?)))
-            .into_iter()
-            .flatten();
-        let hashes = BTreeMap::from_iter(specs.map(|(name, spec, _)| (name.as_str(), &spec.hash)));
-        let has_changed = |name: &String| {
-            let hash = request.spec.services.get(name).map(|spec| &spec.hash);
-            request.force_recreate.contains(name) || hashes.get(name.as_str()).copied() != hash
-        };
-        request.note.origin != RevisionOrigin::Rollback
-            && hashes.contains_key(name)
-            && update.services.iter().any(has_changed)
-    }
-
-    /// Lets an update continue if its backup has become impossible, and only another update could change that. Returns
-    /// whether it did.
-    pub(crate) fn skip_impossible_backup(&mut self, key: &JobKey) -> bool {
-        if !self.state.is_drill()
-            && let Err(reason @ (NoBackup::NoContainer | NoBackup::AnonymousVolumes)) =
-                self.state.source_before_update(&key.service)
-            && let Some(job) = self.state.jobs.get_mut(key)
-            && job.update.take().is_some()
-        {
-            let detail = format!("{reason}; the update continues without this backup");
-            self.record_skipped_backup(key, detail);
-            self.release_update(key, true);
-            return true;
-        }
-        false
-    }
-
-    fn record_skipped_backup(&mut self, key: &JobKey, detail: String) {
-        if !self.state.predates(ClusterVersion::V0_5)
-            && let Some(job) = self.state.jobs.get_mut(key)
-        {
-            let run = job.next_run(crate::jobs::Cause::Update, self.at);
-            job.record_skipped(run, detail);
-            self.events.insert(Event::Jobs);
-        }
+    /// Lets the update that waits for a backup go ahead. Returns whether there was one.
+    pub(crate) fn stop_awaiting_backup(&mut self, key: &JobKey) -> bool {
+        let job = self.state.jobs.get_mut(key);
+        let was_awaited = job.is_some_and(|job| job.update.take().is_some());
+        self.release_update(key, was_awaited);
+        was_awaited
     }
 
     /// Repeats a service's failed backup that an update waits for, because a restart may fix the cause.

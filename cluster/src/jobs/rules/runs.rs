@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, Verdict, Work};
+use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, RunOptions, Verdict, Work};
 use crate::{Event, Refusal, RunState, Service, ServiceKey, Timestamp, limits};
 
 impl Step<'_> {
@@ -16,19 +16,7 @@ impl Step<'_> {
                 }
             }
             Action::Start(key, cause) => self.start_run(&key, cause)?,
-            Action::StartWith { job, options } => {
-                let backups = self.state.backups_of(&job.service.stack);
-                let has_backups = |name| backups.contains_key(name);
-                if !options.services.iter().all(has_backups) {
-                    return Err(conflict(
-                        "only services with `x-backup` can be tested".to_owned(),
-                    ));
-                }
-                self.start_run(&job, Cause::Command)?;
-                if let Some(run) = &mut self.job(&job)?.running {
-                    run.options = options;
-                }
-            }
+            Action::StartWith { job, options } => self.start_with(&job, options)?,
             Action::Place(key, number, task) => {
                 let node = self.state.tasks.get(&task).map(|own| own.node);
                 let node = node.ok_or_else(|| conflict("the container was removed".to_owned()))?;
@@ -44,8 +32,13 @@ impl Step<'_> {
             }
             Action::Finish(key, number, verdict, detail) => {
                 self.running(&key, number)?;
+                // The backup has found no data.
+                if verdict == Verdict::Skipped {
+                    self.stop_awaiting_backup(&key);
+                }
                 self.finish_run(&key, verdict, detail);
             }
+            Action::SkipBackup { job } => self.skip_backup(&job)?,
             Action::Stop(services) => {
                 self.set_run(&services, &crate::RunAction::Stop(Default::default()))?
             }
@@ -75,6 +68,38 @@ impl Step<'_> {
             } => self.revert_restore(&job, number, &rejected)?,
         }
         self.events.insert(Event::Jobs);
+        Ok(())
+    }
+
+    fn start_with(&mut self, key: &JobKey, options: RunOptions) -> Result<(), Refusal> {
+        let backups = self.state.backups_of(&key.service.stack);
+        if !options
+            .services
+            .iter()
+            .all(|name| backups.contains_key(name))
+        {
+            return Err(conflict(
+                "only services with `x-backup` can be tested".to_owned(),
+            ));
+        }
+        self.start_run(key, Cause::Command)?;
+        if let Some(run) = &mut self.job(key)?.running {
+            run.options = options;
+        }
+        Ok(())
+    }
+
+    fn skip_backup(&mut self, key: &JobKey) -> Result<(), Refusal> {
+        if !self.stop_awaiting_backup(key) {
+            return Err(conflict(format!(
+                "no update is waiting for a backup of `{}`",
+                key.service.service
+            )));
+        }
+        // It would save data that the update is changing.
+        if let Some(run) = &mut self.job(key)?.running {
+            run.is_cancelled = true;
+        }
         Ok(())
     }
 
@@ -147,7 +172,7 @@ impl Step<'_> {
             restore.is_in_place = self.state.restores_in_place(&key.service, snapshot)?;
         }
         let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);
-        if obstacle.is_none() && self.skip_impossible_backup(key) {
+        if obstacle.is_none() && self.replays_abandoned_backup(key) {
             return Ok(());
         }
         let job = self.job(key)?;

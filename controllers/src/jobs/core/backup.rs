@@ -3,57 +3,52 @@
 use crate::jobs::limits::{RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
-use cluster::jobs::{Action, Cause, Mark, NoBackup, Save, Snapshot, Step};
+use cluster::jobs::{Action, Cause, Mark, NO_DATA, NoBackup, Save, Snapshot, Step, Verdict};
 use cluster::limits::FILES_PAUSE_MS;
-use cluster::{DesiredState, Gate, RevisionOrigin, Rollout, Task, Timestamp};
+use cluster::{DesiredState, Gate, NodeId, RevisionOrigin, Rollout, RunState, Task, Timestamp};
 
 use super::run::{Flow, Runner, check_node, ready_replica};
-use super::{Effect, Reply, Stage};
+use super::{Effect, Reply, RunError, Stage};
 
-impl Runner<'_> {
+impl<'a> Runner<'a> {
     pub(super) fn back_up(&mut self, rule: Backup) -> Flow<String> {
-        let state = self.state;
         let service = &self.job.service;
-        if self.run.place.is_none() {
-            self.await_data()?;
-        }
-        let (task, node) = self.choose(match rule.consistency {
-            Consistency::Dump { .. } => ready_replica(state, service).or_else(|reason| {
-                let task = state.task_with_data(service).ok();
-                task.filter(|task| self.must_skip_dump(task)).ok_or(reason)
-            }),
-            _ => state
-                .task_with_data(service)
-                .map_err(|reason| reason.to_string()),
-        })?;
         let (repository, marker) = self.open_repository(service)?;
         let reply = self.perform_when(Stage::Main, |runner| {
-            let container = state.tasks.get(&task);
-            let container = container.ok_or("its container was removed".to_owned())?;
-            let spec = &container.spec;
+            let state = runner.state;
+            let (container, node) = runner.source(&rule)?;
+            // A changed `x-backup` replaces no container, so only the service has the current rule.
+            let current_spec = &state
+                .service(service)
+                .ok_or("the service was removed".to_owned())?
+                .spec;
+            let spec = container.map_or(current_spec, |task| &task.spec);
             let mut labels = runner.labels(container);
             if let Some(recipe) = rule.recipe {
                 labels.set_recipe(recipe);
             }
-            // A changed `x-backup` replaces no container, so only the service has the current rule.
-            let current_spec = state.service(service).map_or(spec, |service| &service.spec);
-            let dump_scope = match rule.dump_covers.is_empty() {
-                true => spec.guessed_dump_scope(),
-                false => current_spec.dump_scope(),
-            };
             let saved_to = state
                 .jobs
                 .get(runner.job)
                 .and_then(|job| job.saved_to.as_ref());
             let save = Save {
-                task,
+                task: container.map(|task| task.id),
+                mounts: if container.is_none() {
+                    spec.written_mounts()
+                } else {
+                    Vec::new()
+                },
                 skipped: spec.targets_without_data(),
-                dump_scope,
+                dump_scope: match rule.dump_covers.is_empty() {
+                    true => spec.guessed_dump_scope(),
+                    false => current_spec.dump_scope(),
+                },
                 database: container
-                    .database()
+                    .and_then(Task::database)
                     .filter(|database| !database.is_assumed)
                     .cloned(),
-                is_health_unknown: !state.replica(container).is_proven(runner.input.now),
+                is_health_unknown: !container
+                    .is_some_and(|task| state.replica(task).is_proven(runner.input.now)),
                 path: Some(state.repository_of(service)),
                 has_backups: saved_to.is_some()
                     && saved_to == state.repository_location(service).as_ref(),
@@ -61,7 +56,9 @@ impl Runner<'_> {
                 marker,
                 labels,
                 consistency: match rule.consistency {
-                    Consistency::Dump { .. } if runner.must_skip_dump(container) => {
+                    Consistency::Dump { .. }
+                        if container.is_none_or(|task| runner.must_skip_dump(task)) =>
+                    {
                         Consistency::Freeze(FILES_PAUSE_MS)
                     }
                     declared => declared,
@@ -79,6 +76,44 @@ impl Runner<'_> {
         Ok(reply.summary())
     }
 
+    /// Returns the container to read, unless the service is not going to run one, and the node with the data.
+    fn source(&mut self, rule: &Backup) -> Flow<(Option<&'a Task>, NodeId)> {
+        let (state, service) = (self.state, &self.job.service);
+        if self.run.place.is_none() {
+            self.await_data()?;
+            if state.lacks_used_container(service) && !self.may_start() {
+                let node = state.node_with_data(service).ok_or_else(|| RunError {
+                    verdict: Verdict::Skipped,
+                    reason: NO_DATA.to_owned(),
+                })?;
+                return Ok((None, node));
+            }
+        }
+        let (task, node) = self.choose(match rule.consistency {
+            Consistency::Dump { .. } => ready_replica(state, service).or_else(|reason| {
+                let task = state.task_with_data(service).ok();
+                task.filter(|task| self.must_skip_dump(task)).ok_or(reason)
+            }),
+            _ => state
+                .task_with_data(service)
+                .map_err(|reason| reason.to_string()),
+        })?;
+        let container = state
+            .tasks
+            .get(&task)
+            .ok_or("its container was removed".to_owned())?;
+        Ok((Some(container), node))
+    }
+
+    /// Returns whether a service that runs no container may get one before its backup has ended.
+    fn may_start(&self) -> bool {
+        let (state, key) = (self.state, &self.job.service);
+        let gets_containers = state.service(key).is_some_and(|service| {
+            service.run == RunState::Started && service.wanted_slots().next().is_some()
+        });
+        gets_containers && state.awaited_backup(key).is_none()
+    }
+
     fn record_warnings(&mut self, reply: &Reply) -> Flow<()> {
         if let Reply::Saved { warnings, .. } = reply
             && !warnings.is_empty()
@@ -93,16 +128,22 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Waits for other operations on the data, but fails immediately if the data, its node or its containers are gone.
+    /// Waits for other operations on the data, but fails immediately if the data cannot be read.
     fn await_data(&mut self) -> Flow<()> {
         let (state, service) = (self.state, &self.job.service);
-        let gets_containers = state.service(service).is_some_and(|service| {
-            service.spec.is_global() || service.wanted_slots().next().is_some()
-        });
-        if !gets_containers
-            && let Err(reason @ NoBackup::NoContainer) = state.task_with_data(service)
-        {
-            return Err(reason.to_string().into());
+        let cannot_dump = || {
+            let stays_down = |task| state.stays_down_for_backup(task);
+            let is_down = !self.may_start() && state.tasks_of(service).all(stays_down);
+            is_down || !state.has_dumps(service)
+        };
+        match state.source_before_update(service) {
+            Err(reason @ NoBackup::AnonymousVolumes) if cannot_dump() => {
+                return Err(reason.to_string().into());
+            }
+            Err(_) if state.is_replicated(service) && cannot_dump() => {
+                return Err(NoBackup::NoRunningReplica.to_string().into());
+            }
+            _ => {}
         }
         // Any ready replica can produce the dump.
         if state.is_replicated(service) {
@@ -126,18 +167,19 @@ impl Runner<'_> {
         self.await_volumes()
     }
 
-    /// Returns what the state knows about the new backup of a container.
-    fn labels(&self, task: &Task) -> Snapshot {
+    /// Returns what the state knows about the new backup.
+    fn labels(&self, task: Option<&Task>) -> Snapshot {
+        let service = &self.job.service;
         let mut labels = Snapshot {
             series: self.state.own_series(),
             revision: self.revision_of_data().unwrap_or_default(),
             is_before_update: self.run.cause == Cause::Update,
             ..Snapshot::default()
         };
-        if is_failing(&self.state.replica(task), self.input.now) {
+        if task.is_some_and(|task| is_failing(&self.state.replica(task), self.input.now)) {
             labels.mark(Mark::Failing);
         }
-        let history = self.state.histories.get(&task.service.stack);
+        let history = self.state.histories.get(&service.stack);
         let revision = history.and_then(|history| history.revision(labels.revision));
         if revision.is_some_and(|revision| {
             revision.rollout != Rollout::Succeeded
@@ -145,8 +187,8 @@ impl Runner<'_> {
         }) {
             labels.set_after_failed_release();
         }
-        self.state.label_migrations(&task.service, &mut labels);
-        if self.state.is_delegated(&task.service.stack) {
+        self.state.label_migrations(service, &mut labels);
+        if self.state.is_delegated(&service.stack) {
             labels.mark(Mark::Delegated);
         }
         labels

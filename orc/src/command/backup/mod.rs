@@ -9,7 +9,9 @@ pub(crate) mod target;
 
 use client::Client;
 use client::cluster::StackName;
-use client::cluster::jobs::{Call, JobKey, JobView, Overview, RepositoryName, RunOptions, VERIFY};
+use client::cluster::jobs::{
+    Action, Call, JobKey, JobView, Overview, RepositoryName, RunOptions, VERIFY,
+};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
 
@@ -43,6 +45,14 @@ Examples:
         accept_size: bool,
         /// Services to back up [default: all with `x-backup`]
         services: Vec<String>,
+    },
+    /// Let a waiting update go ahead without its backup
+    ///
+    /// With `before_update`, an update waits for as long as its backup fails. Without that backup,
+    /// `orc rollback --with-data` cannot return to the data from just before the update.
+    Skip {
+        /// Service whose backup to skip
+        service: String,
     },
     /// List backups
     #[command(alias = "list")]
@@ -132,6 +142,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             )
             .await
         }
+        Command::Skip { service } => skip(service, global, output).await,
         Command::Verify { services } => {
             let (mut client, stack, overview) = job::open(global, output).await?;
             let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
@@ -171,6 +182,16 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             remove(&mut client, &backups, ids, global, output).await
         }
     }
+}
+
+async fn skip(service: &String, global: &Global, output: &Output) -> Outcome {
+    let (mut client, stack, overview) = job::open(global, output).await?;
+    let job = select(&overview, &stack, std::slice::from_ref(service))?[0]
+        .key
+        .clone();
+    client.change_jobs(Action::SkipBackup { job }).await?;
+    show_done(service, "backup skipped", "the update goes ahead", output);
+    Ok(())
 }
 
 /// Checks all targets, even if one fails.
