@@ -356,3 +356,7 @@ pub(crate) const INITIALIZATION: Duration = Duration::from_secs(15 * 60);
 pub(crate) const INITIALIZATION_POLL: Duration = Duration::from_millis(200);
 /// The wait for its server afterwards. The dump is then loaded anyway, because `dump` may fail without any data.
 pub(crate) const SERVER_START: Duration = Duration::from_secs(15);
+/// The size of a read-only path in a project that each backup of its stack includes.
+pub(crate) const PROJECT_PATH_BYTES: u64 = 1_000_000_000;
+/// The number of files in such a path.
+pub(crate) const PROJECT_PATH_FILES: u64 = 200_000;

@@ -20,6 +20,7 @@ mod initialization;
 mod kept_dump;
 mod lineage;
 mod output;
+mod project;
 mod restore;
 mod save;
 

@@ -20,7 +20,7 @@ use crate::execute::HostDisk;
 static MOVING: Mutex<()> = Mutex::new(());
 
 /// Returns the id of a replacement that begins now, and the end of the names of the files that it replaces.
-fn replacement_names(word: &str) -> (String, String) {
+pub(super) fn replacement_names(word: &str) -> (String, String) {
     let now = jiff::Timestamp::now();
     let time = now.strftime("%Y%m%d-%H%M%S");
     (now.as_nanosecond().to_string(), format!("-{word}-{time}"))
@@ -93,7 +93,7 @@ fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
 }
 
 impl Work {
-    /// Returns a note about what it has left out.
+    /// Returns a note about what it has added or left out.
     pub(super) async fn fetch(&self, mut order: Fetch) -> Done {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
             return Ok(String::new());
@@ -101,6 +101,7 @@ impl Work {
         let mut note = spare_project(&mut order)?;
         block_in_place(|| self.check_disks_are_mounted(&order))?;
         let restic = self.restic(order.repository.clone(), "fetching");
+        note.insert_str(0, &self.restore_project(&order, &restic).await?);
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
         let all = order.destinations.iter();

@@ -154,6 +154,9 @@ impl Work {
             return Err(failed(format!("a file cannot be read: {reason}")));
         }
         let mut backup = data.labels.clone();
+        upload.note += &self
+            .save_project(&order.project, restic, old, &mut backup)
+            .await?;
         if let Some(files) = &upload.files {
             backup.set_files_id(&files.id);
         }
@@ -329,10 +332,9 @@ fn size(done_bytes: u64) -> Transfer {
 /// Returns the newest snapshot that was made from the live files, which restic compares by inode and change time.
 fn parent<'a>(listing: &'a Listing, series: &str) -> Parent<'a> {
     let newest = listing.snapshots.iter().rfind(|snapshot| {
-        snapshot.series == series
-            && !snapshot.has_dump()
-            && !snapshot.has(Mark::Staged)
-            && snapshot.restored_id().is_none()
+        let is_of_other_files =
+            snapshot.has_dump() || snapshot.has(Mark::Project) || snapshot.restored_id().is_some();
+        snapshot.series == series && !is_of_other_files && !snapshot.has(Mark::Staged)
     });
     match newest {
         Some(snapshot) => Parent::Snapshot { id: &snapshot.id },

@@ -148,7 +148,7 @@ impl DumpScope {
 impl StackSpec {
     /// Returns a warning for each thing that a service needs, but that a restore of its backup would not bring back.
     #[must_use]
-    pub fn backup_warnings(&self, name: &str) -> Vec<String> {
+    pub fn backup_warnings(&self, name: &str, compose_files: &[String]) -> Vec<String> {
         let Some(spec) = self.services.get(name) else {
             return Vec::new();
         };
@@ -157,7 +157,7 @@ impl StackSpec {
         };
         let mounts = spec.compose.volumes.iter();
         let mut warnings = Vec::from_iter(mounts.filter_map(|mount| {
-            let reason = self.why_left_out(spec, mount)?;
+            let reason = self.why_left_out(spec, mount, compose_files)?;
             Some(format!("the backups of `{name}` leave out {reason}"))
         }));
         if matches!(&rule.consistency, Consistency::Dump { load, .. } if load.is_empty()) {
@@ -168,7 +168,12 @@ impl StackSpec {
         warnings
     }
 
-    fn why_left_out(&self, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+    fn why_left_out(
+        &self,
+        spec: &ServiceSpec,
+        mount: &Mount,
+        compose_files: &[String],
+    ) -> Option<String> {
         let location = spec.location_of(mount)?;
         if let Location::Volume(name, _) = &location {
             let volume = self.volumes.values().find(|volume| volume.name == *name)?;
@@ -195,8 +200,13 @@ impl StackSpec {
             Location::Volume(name, _) => Some(format!(
                 "the read-only volume `{name}`; add `x-backup` to the service that writes to it"
             )),
+            Location::Host(path)
+                if spec.relative_paths && super::project::is_in_project(&path, compose_files) =>
+            {
+                None
+            }
             Location::Host(path) => Some(format!(
-                "the read-only path `{path}`, which a new machine would lack; use `configs`, or keep a copy elsewhere"
+                "the read-only path `{path}`, which a new machine would lack; move it into the project, or keep a copy elsewhere"
             )),
         }
     }

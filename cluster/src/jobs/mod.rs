@@ -12,6 +12,7 @@ mod lineage;
 mod notes;
 mod obstacles;
 mod orders;
+mod project;
 mod recovery;
 mod rollback;
 pub(crate) mod rules;
@@ -35,6 +36,7 @@ pub use self::notes::{Mark, data_id};
 pub use self::orders::{
     Call, Fetch, Initialization, Order, OrderResult, Repository, Save, SavedFile, Step,
 };
+pub use self::project::ProjectFiles;
 pub use self::recovery::Recovery;
 pub use self::rollback::{Rollback, RollbackPlan, RollbackStatus, RollbackStep};
 pub use self::run::{

@@ -13,6 +13,8 @@ const KEPT_UNTIL: &str = "kept-until=";
 const LISTING_GAP: &str = "listing-gap=";
 const MIGRATED: &str = "migrated=";
 const POLICY: &str = "keep=";
+const PROJECT: &str = "project=";
+const PROJECT_PATH: &str = "project-path=";
 const RECIPE: &str = "recipe=";
 const REPOSITORY: &str = "repository=";
 const SCRIPTS: &str = "scripts=";
@@ -25,6 +27,8 @@ pub enum Mark {
     Dump,
     /// It has a dump that a restore does not load, because it also has all files as they were at one instant.
     SpareDump,
+    /// It is the part of a backup that has the read-only files of the project.
+    Project,
     /// Its service was crashing or unhealthy.
     Failing,
     /// It was uploaded from a local copy, so its inodes and change times say nothing about the live files.
@@ -50,6 +54,7 @@ impl Mark {
         match self {
             Self::Dump => "dump",
             Self::SpareDump => "spare-dump",
+            Self::Project => "project-files",
             Self::Failing => "failing",
             Self::Staged => "staged",
             Self::Damaged => "repaired",
@@ -153,7 +158,32 @@ impl Snapshot {
 
     /// Returns the ids of all snapshots that it consists of. They may repeat.
     pub fn part_ids(&self) -> impl Iterator<Item = &str> {
-        [&self.id, self.files_id()].into_iter()
+        [&self.id, self.files_id()]
+            .into_iter()
+            .chain(self.project_id())
+    }
+
+    /// Returns the id of the snapshot with the project's files.
+    #[must_use]
+    pub fn project_id(&self) -> Option<&str> {
+        self.values(PROJECT).next()
+    }
+
+    /// Returns the paths of the host that are in that snapshot.
+    pub fn project_paths(&self) -> impl Iterator<Item = &str> {
+        self.values(PROJECT_PATH)
+    }
+
+    pub(super) fn drop_project(&mut self) {
+        self.notes
+            .retain(|note| !note.starts_with(PROJECT) && !note.starts_with(PROJECT_PATH));
+    }
+
+    /// Records that snapshot and its paths.
+    pub fn set_project(&mut self, id: &str, paths: &[&String]) {
+        self.notes.push(format!("{PROJECT}{id}"));
+        self.notes
+            .extend(paths.iter().map(|path| format!("{PROJECT_PATH}{path}")));
     }
 
     /// Returns the bytes of its dump, the bytes of its files, and their number. Backups before 0.6 have only one of those.

@@ -125,6 +125,9 @@ pub struct Save {
     pub mounts: Vec<(String, Location)>,
     /// The paths in the container whose mounts hold no data.
     pub skipped: BTreeSet<String>,
+    /// The read-only files to save beside the data.
+    #[serde(default)]
+    pub project: super::ProjectFiles,
     /// The mounts that a dump stands for.
     pub dump_scope: super::DumpScope,
     /// The database server in the container, if its node has recognized one.
@@ -199,6 +202,9 @@ pub struct Fetch {
     /// The data of other services inside the destinations. It is restored only if it is missing.
     #[serde(default)]
     pub nested_data: Vec<Location>,
+    /// The snapshot with the project's files, and the paths to restore from it if they are missing.
+    #[serde(default)]
+    pub project: Option<(String, Vec<String>)>,
     /// Whether a dump is loaded afterwards.
     #[serde(default)]
     pub has_dump: bool,

@@ -235,6 +235,12 @@ fn complete_backups(snapshots: &[Snapshot]) -> Vec<Snapshot> {
                 None => backup.mark(Mark::Damaged),
             }
         }
+        // The data can be restored without the project's files.
+        if let Some(id) = snapshot.project_id()
+            && snapshots.iter().all(|part| part.id != id)
+        {
+            backup.drop_project();
+        }
         backups.push(backup);
     }
     backups

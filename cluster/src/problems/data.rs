@@ -159,6 +159,6 @@ fn backup_warnings(stack: &StackName, history: &History, revision: &Revision) ->
     };
     spec.services
         .keys()
-        .flat_map(|name| spec.backup_warnings(name))
+        .flat_map(|name| spec.backup_warnings(name, &history.config_files))
         .collect()
 }

@@ -17,7 +17,7 @@ pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output:
         .iter()
         .filter(|(name, _)| put.selects(name))
     {
-        for warning in put.spec.backup_warnings(name) {
+        for warning in put.spec.backup_warnings(name, &put.config_files) {
             output.warning(&warning);
         }
         let old = before.and_then(|view| view.services.get(name));

@@ -2,13 +2,14 @@
 //! them again, and returns to the previous data if that fails.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::apply::{Step, conflict};
 use crate::jobs::{Cause, JobKey, Location, RestorePhase, Run, Snapshot, Verdict};
 use crate::task::rules::decision::service_mut;
 use crate::{
-    ClusterVersion, FoundVolume, Home, NodeId, Refusal, RunState, Service, ServiceKey, StopOptions,
-    VolumeName, limits,
+    ClusterVersion, FoundVolume, Home, NodeId, Refusal, RunState, Service, ServiceKey, StackName,
+    StopOptions, VolumeName, limits,
 };
 
 /// A running restore.
@@ -117,6 +118,7 @@ impl Step<'_> {
             return Ok(());
         }
         self.move_data(&key.service, &restore.places, restore.node);
+        self.move_project(&key.service.stack, &restore);
         for name in volumes_in(&restore.places) {
             self.expect_new_data(name, restore.node);
         }
@@ -125,6 +127,36 @@ impl Step<'_> {
             self.announce_endpoints(&key.service);
         }
         Ok(())
+    }
+
+    /// Moves the services of a removed node that have needed it only for project files, which the restore has brought back.
+    fn move_project(&mut self, stack: &StackName, restore: &Restore) {
+        let state = &*self.state;
+        let is_restored = |path: &String| {
+            restore
+                .snapshot
+                .project_paths()
+                .any(|top| Path::new(path).starts_with(top))
+        };
+        let can_move = |service: &Service| {
+            let spec = &service.spec;
+            service
+                .home
+                .is_some_and(|home| !state.nodes.contains_key(&home))
+                && spec.node_paths(false).next().is_none()
+                && spec.node_paths(true).next().is_some()
+                && spec.node_paths(true).all(is_restored)
+        };
+        let services = state
+            .services_of_revision(stack)
+            .filter(|(_, service)| can_move(service));
+        for key in Vec::from_iter(services.map(|(key, _)| key)) {
+            if let Some(service) = service_mut(self.state, &key) {
+                service.home = Some(restore.node);
+            }
+            self.move_home(&key, restore.node);
+            self.touch_service(&key);
+        }
     }
 
     /// Starts the services that the restore has stopped. The run goes on until its own service works.

@@ -38,6 +38,7 @@ impl<'a> Runner<'a> {
                 } else {
                     Vec::new()
                 },
+                project: state.project_files(&service.stack, Some(node)),
                 skipped: spec.targets_without_data(),
                 dump_scope: match rule.dump_covers.is_empty() {
                     true => spec.guessed_dump_scope(),

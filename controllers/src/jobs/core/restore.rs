@@ -91,13 +91,13 @@ impl Runner<'_> {
             .iter()
             .filter(|key| key.stack != service.stack);
         let others = String::from_iter(others.map(|key| format!("; `{key}` uses this data too")));
-        let spared = self.memory.answers.get(&self.fetch_stage()).cloned();
-        let spared = spared
+        let fetch_note = self.memory.answers.get(&self.fetch_stage()).cloned();
+        let fetch_note = fetch_note
             .and_then(Result::ok)
             .map(Reply::summary)
             .unwrap_or_default();
         Ok(format!(
-            "restored {}{}{spared}{status}{others}{}",
+            "restored {}{}{fetch_note}{status}{others}{}",
             snapshot.short_id(),
             Vec::from_iter(skipped).join(", and"),
             self.trash_note("the replaced data", self.kept_data(), node)
@@ -299,6 +299,9 @@ impl Runner<'_> {
     ) -> Flow<Reply> {
         let (repository, _) = self.open_repository(service)?;
         let is_restore = matches!(self.run.cause, Cause::Restore(..));
+        // A backup of another stack must not create files at that stack's paths.
+        let mut project_paths = self.state.project_files(&service.stack, None).paths;
+        project_paths.retain(|path| snapshot.project_paths().any(|saved| saved == path));
         let fetch = Fetch {
             service: service.service.clone(),
             repository,
@@ -313,6 +316,10 @@ impl Runner<'_> {
             } else {
                 expected_bytes(snapshot)
             },
+            project: snapshot
+                .project_id()
+                .filter(|_| is_restore)
+                .map(|id| (id.to_owned(), project_paths)),
             has_dump: snapshot.is_dump(),
             nested_data: self.state.nested_data(service, snapshot),
             without_project: self

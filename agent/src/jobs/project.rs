@@ -1,0 +1,124 @@
+//! Saves the read-only files of a project with each backup, and restores those that a node lacks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use backup::{Parent, Restic, Source, View};
+use cluster::jobs::{Fetch, Mark, ProjectFiles, Snapshot};
+
+use tokio::task::block_in_place;
+
+use super::restore::replacement_names;
+use super::{Done, Work};
+use crate::limits::{PROJECT_PATH_BYTES, PROJECT_PATH_FILES};
+
+impl Work {
+    /// Saves the files in a snapshot that becomes a part of `backup`. Returns a note about what is missing from it.
+    pub(super) async fn save_project(
+        &self,
+        project: &ProjectFiles,
+        restic: &Restic,
+        old: &[Snapshot],
+        backup: &mut Snapshot,
+    ) -> Done {
+        let existing = project.paths.iter().filter(|path| Path::new(path).exists());
+        let (paths, large): (Vec<_>, Vec<_>) =
+            block_in_place(|| existing.partition(|path| is_small(path.as_ref(), &project.written)));
+        let mut note = String::from_iter(large.iter().map(|path| {
+            format!("; the read-only path `{path}` is too large to be saved as project files")
+        }));
+        if paths.is_empty() {
+            return Ok(note);
+        }
+        let mut view = View {
+            directory: self.node.data_dir.join("jobs"),
+            sources: Vec::new(),
+            emptied: Vec::new(),
+        };
+        for path in &paths {
+            let name = backup::name_of_mount(path);
+            let inside = project
+                .written
+                .iter()
+                .filter_map(|data| Path::new(data).strip_prefix(path).ok());
+            view.emptied
+                .extend(inside.map(|inner| Path::new(&name).join(inner)));
+            view.sources.push(Source {
+                name,
+                root: path.into(),
+                inner: PathBuf::new(),
+            });
+        }
+        let mut labels = Snapshot {
+            series: backup.series.clone(),
+            ..Snapshot::default()
+        };
+        labels.mark(Mark::Project);
+        let last = old
+            .iter()
+            .rfind(|snapshot| snapshot.has(Mark::Project) && snapshot.series == backup.series);
+        let parent = last.map_or(Parent::None, |last| Parent::Snapshot { id: &last.id });
+        let mut written = restic.save(&view, &labels, parent).await?;
+        if written
+            .unread
+            .as_deref()
+            .is_some_and(backup::is_parent_damaged)
+        {
+            written = restic.save(&view, &labels, Parent::None).await?;
+        }
+        // The data matters more than a file that its container probably cannot read either.
+        note.extend(
+            written
+                .unread
+                .map(|reason| format!("; a project file cannot be read: {reason}")),
+        );
+        backup.set_project(&written.id, &paths);
+        Ok(note)
+    }
+
+    /// Restores the project paths that are missing. Returns a note that names them.
+    pub(super) async fn restore_project(&self, order: &Fetch, restic: &Restic) -> Done {
+        let Some((snapshot, paths)) = &order.project else {
+            return Ok(String::new());
+        };
+        let missing = Vec::from_iter(
+            paths
+                .iter()
+                .map(String::as_str)
+                .filter(|path| fs::symlink_metadata(path).is_err()),
+        );
+        if missing.is_empty() {
+            return Ok(String::new());
+        }
+        let (id, suffix) = replacement_names("before");
+        let mut new = self.node.volumes.replacement(&id);
+        for path in &missing {
+            let name = backup::name_of_mount(path);
+            let directory = block_in_place(|| new.add_path(path.as_ref(), &name, &suffix))?;
+            restic.restore(snapshot, &name, &directory).await?;
+        }
+        block_in_place(|| new.sync().and_then(|()| new.switch()))?;
+        Ok(format!(" and the missing `{}`", missing.join("`, `")))
+    }
+}
+
+/// Returns whether a path is within the limits of project files, without the `written` paths in it. A media library is not.
+fn is_small(path: &Path, written: &[String]) -> bool {
+    let (mut bytes, mut files) = (path.metadata().map_or(0, |found| found.len()), 0);
+    let mut directories = vec![path.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
+            (bytes, files) = (bytes + found.len(), files + 1);
+            if bytes > PROJECT_PATH_BYTES || files > PROJECT_PATH_FILES {
+                return false;
+            }
+            if found.is_dir() && !written.iter().any(|data| entry.path() == *data) {
+                directories.push(entry.path());
+            }
+        }
+    }
+    bytes <= PROJECT_PATH_BYTES
+}
