@@ -2,7 +2,9 @@
 
 use client::Client;
 use client::api::membership::NodeOptions;
-use client::cluster::jobs::{BACKUP, JobKey, Mark, Overview, RESTORE, Recovery, Repository};
+use client::cluster::jobs::{
+    BACKUP, JobKey, JobView, Mark, Overview, RESTORE, Recovery, Repository, Snapshot,
+};
 use client::cluster::{MembershipAction, ServiceKey, Timestamp};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::{await_health, await_idle};
@@ -143,22 +145,16 @@ async fn all_services(
         ))
     };
     let mut failures = Vec::new();
-    let mut chosen = Vec::new();
+    let (mut chosen, mut unsaved) = (Vec::new(), Vec::new());
     for view in overview
         .jobs
         .iter()
         .filter(|view| view.is_backup() && recovery.services.contains(&view.key.service))
     {
         let key = &view.key.service;
-        let found = Backups::of_job(client, view).await.and_then(|backups| {
-            let best = backups.last_before(recovery.at, |backup| {
-                backup.series == overview.series && !backup.has(Mark::Damaged)
-            })?;
-            backups.warn_of_alternatives(best, output);
-            Ok(best.clone())
-        });
-        match found {
-            Ok(snapshot) => chosen.push((key, snapshot)),
+        match best_backup(client, view, overview, recovery, output).await {
+            Ok(Some(snapshot)) => chosen.push((key, snapshot)),
+            Ok(None) => unsaved.push(key),
             Err(failure) => failures.push(with_hint(failure, key)),
         }
     }
@@ -172,16 +168,46 @@ async fn all_services(
         }
     }
     // Otherwise a service might wait for one that lacks its data.
-    if failures.is_empty() {
+    if failures.is_empty() && unsaved.is_empty() {
         for key in restored {
             failures.extend(await_health(client, key, output).await.err());
         }
+    }
+    for key in unsaved {
+        warn_of_no_backup(key, output);
     }
     if recovery.services.is_empty() {
         output.note("No service was left to restore, so no data was replaced.");
     }
     output.note("The other services start as soon as their images are pulled; see `orc ls`.");
     output.missing(&failures)
+}
+
+/// Returns `None` if the service has never had a backup, or none at the time to restore.
+async fn best_backup(
+    client: &mut Client,
+    view: &JobView,
+    overview: &Overview,
+    recovery: &Recovery,
+    output: &Output,
+) -> Outcome<Option<Snapshot>> {
+    let backups = Backups::of_job(client, view).await?;
+    let best = backups.last_before(recovery.at, |backup| {
+        backup.series == overview.series && !backup.has(Mark::Damaged)
+    });
+    if best.is_err() && backups.gap().is_none() && view.job.last_success.is_none() {
+        return Ok(None);
+    }
+    let best = best?;
+    backups.warn_of_alternatives(best, output);
+    Ok(Some(best.clone()))
+}
+
+fn warn_of_no_backup(key: &ServiceKey, output: &Output) {
+    output.warning(&format!(
+        "`{key}` had data without a backup; run `orc -p {} why` for recovery options",
+        key.stack
+    ));
 }
 
 async fn warn_of_suspended_sources(global: &Global, output: &Output) -> Outcome {
@@ -201,10 +227,7 @@ async fn warn_of_left_out(client: &mut Client, overview: &Overview, output: &Out
     for key in client.outlook().await.unwrap_or_default().ways.keys() {
         let job = overview.job(&JobKey::new(key, BACKUP));
         if !job.is_some_and(|view| view.is_backup()) {
-            output.warning(&format!(
-                "`{key}` had data without a backup; run `orc -p {} why` for recovery options",
-                key.stack
-            ));
+            warn_of_no_backup(key, output);
         }
     }
     for target in overview.targets.keys() {
