@@ -125,7 +125,7 @@ describe! {
         [Key, Log, Ls] => Reads;
     }
     backup::Command {
-        [Check, Restore, Rm, Run, Skip, Verify] => Changes;
+        [Check, Close, Exec, Open, Restore, Rm, Run, Skip, Verify] => Changes;
         [Extract] => Local;
         [Dump, Files, Ls] => Reads;
         groups: Target(backup::target::Command);

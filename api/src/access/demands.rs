@@ -139,6 +139,9 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
             jobs::Action::StartWith { job, options } if options.accepts_size => {
                 admin("accept backup size").job(job)
             }
+            jobs::Action::StartWith { job, options } if options.opened_backup.is_some() => {
+                admin("backup open").job(job)
+            }
             jobs::Action::StartWith { job, .. } => demand.needs(Role::Operate, "job run").job(job),
             jobs::Action::SkipBackup { job } => deploy("backup skip").job(job),
             jobs::Action::Cancel { job, .. } => demand.needs(Role::Operate, "job stop").job(job),

@@ -142,6 +142,36 @@ impl Client {
         board.during(with_result).await
     }
 
+    /// Shows the progress of a run until that is the text `goal`. Returns false if the run ends first.
+    pub async fn await_progress(
+        &mut self,
+        key: &JobKey,
+        number: u64,
+        goal: &str,
+        output: &dyn Report,
+    ) -> Outcome<bool> {
+        let label = key.service.service.as_str();
+        let board = Board::new(output.progress(), [label].into_iter());
+        let is_reached = tokio::sync::Notify::new();
+        let show = |text: String| match text == goal {
+            true => is_reached.notify_one(),
+            false => board.show(label, "opening", text, Status::Working),
+        };
+        let follow = async {
+            tokio::select! {
+                () = is_reached.notified() => {
+                    board.show(label, "opened", String::new(), Status::Done);
+                    Ok(true)
+                }
+                ended = self.await_run(key, number, show) => match ended {
+                    Ok(_) => Ok(false),
+                    Err(status) => Err(refusal(&format!("cannot watch job `{key}`"), &status)),
+                },
+            }
+        };
+        board.during(follow).await
+    }
+
     async fn await_run(
         &mut self,
         key: &JobKey,

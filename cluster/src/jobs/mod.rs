@@ -55,6 +55,8 @@ pub const BACKUP: &str = "backup";
 pub const RESTORE: &str = "restore";
 /// The job that tests the backups of a stack.
 pub const VERIFY: &str = "verify";
+/// The progress of a run of [`VERIFY`] while a user can work in its copy.
+pub const COPY_IS_OPEN: &str = "the copy is running";
 /// The result of a backup that is skipped.
 pub const NO_DATA: &str = "the service has no data yet";
 /// The job of a target that saves the state and the built images.

@@ -78,6 +78,9 @@ pub struct RunOptions {
     pub accepts_size: bool,
     /// The services whose backups a test covers; empty for all.
     pub services: BTreeSet<String>,
+    /// The ID of the backup of that one service, if its copy is for a user and not for a test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub opened_backup: Option<String>,
 }
 
 /// What a restore needs in order to return to the previous data.

@@ -93,7 +93,11 @@ impl Executor<JobController> for Jobs {
                 let saved = self.restic(repository).save_note(&series, &note).await;
                 saved.map(|()| Reply::DONE).map_err(Into::into)
             }
-            Effect::FindNewestBackup { service } => self.newest_backup(&service).await,
+            Effect::FindBackup { service, id: None } => self.newest_backup(&service).await,
+            Effect::FindBackup {
+                service,
+                id: Some(id),
+            } => self.backup_with_id(&service, &id).await,
             Effect::CheckTarget {
                 job,
                 reads_all_data,

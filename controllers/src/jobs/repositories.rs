@@ -125,6 +125,21 @@ impl Jobs {
         Ok(backups)
     }
 
+    pub(super) async fn backup_with_id(&self, service: &ServiceKey, id: &str) -> Outcome {
+        let found = self
+            .backups(service)
+            .await?
+            .into_iter()
+            .find(|backup| backup.id == id);
+        let snapshot = found.ok_or_else(|| {
+            format!(
+                "the current target of `{}` has no such backup",
+                service.service
+            )
+        })?;
+        Ok(Reply::Found { snapshot })
+    }
+
     pub(super) async fn newest_backup(&self, service: &ServiceKey) -> Outcome {
         let mut backups = self.backups(service).await?;
         let best = backups.pop();

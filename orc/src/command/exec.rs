@@ -8,7 +8,8 @@ use crate::project;
 use crate::terminal::{self, Terminal};
 use client::exec_session::{self, Kind, Session};
 use client::failure::Outcome;
-use client::pick;
+use client::project::Stack;
+use client::{Client, pick};
 
 /// Flags of `orc exec`.
 #[derive(Debug, clap::Args)]
@@ -55,16 +56,24 @@ pub(crate) struct Args {
 
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    let stack = project::existing_stack(global, output).await?;
+    run_in(&mut global.connect().await?, &stack, args, global).await
+}
+
+pub(super) async fn run_in(
+    client: &mut Client,
+    stack: &Stack,
+    args: &Args,
+    global: &Global,
+) -> Outcome {
     let (service, command) = (&args.words[0], &args.words[1..]);
     // No program has this name, and `orc exec web -- ls` is a common habit.
     let command = match command {
         [first, rest @ ..] if first == "--" && !rest.is_empty() => rest,
         _ => command,
     };
-    let stack = project::existing_stack(global, output).await?;
-    let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
-    let task = pick::running_or_one_off(&stack, view.as_ref(), service, args.index)?;
+    let task = pick::running_or_one_off(stack, view.as_ref(), service, args.index)?;
     let tty = !args.no_tty && !args.detach && terminal::interactive();
     let start = ExecStart {
         task: task.task.id.to_string(),

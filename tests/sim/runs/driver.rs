@@ -150,7 +150,7 @@ impl JobDriver {
                 },
                 marker: Repository::default(),
             })),
-            Effect::FindNewestBackup { service } => Some(Ok(Reply::Found {
+            Effect::FindBackup { service, .. } => Some(Ok(Reply::Found {
                 snapshot: snapshot_of(&service.service),
             })),
             Effect::BreakLocks { .. }

@@ -9,50 +9,35 @@ use cluster::{ChangeKind, NodeId, ResourceAction, ServiceKey};
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Changes the state. A refusal is a [`RunError`].
-    Submit {
-        change: Box<ChangeKind>,
-    },
+    Submit { change: Box<ChangeKind> },
     /// Changes the state. After a refusal, the controller decides again.
-    Propose {
-        change: Box<ChangeKind>,
-    },
+    Propose { change: Box<ChangeKind> },
     /// Has a node perform a step. It is sent until the node answers, and the node performs it only once.
-    Order {
-        node: NodeId,
-        order: Box<Order>,
-    },
+    Order { node: NodeId, order: Box<Order> },
     /// Sends a brief order once.
-    Ask {
-        node: NodeId,
-        order: Box<Order>,
-    },
+    Ask { node: NodeId, order: Box<Order> },
     /// Reads the location and keys of a service's repository, or of another one.
     OpenRepository {
         service: ServiceKey,
         other: Option<RepositoryName>,
     },
     /// Removes the restic locks of a node that has left the cluster.
-    BreakLocks {
-        repository: Repository,
-    },
+    BreakLocks { repository: Repository },
     /// Adds a note to a repository.
     SaveNote {
         repository: Repository,
         series: String,
         note: String,
     },
-    FindNewestBackup {
+    /// Finds the backup with an ID, or else the best one.
+    FindBackup {
         service: ServiceKey,
+        id: Option<String>,
     },
     /// Saves the state and the locally built images in the target of this job.
-    SaveSite {
-        job: JobKey,
-    },
+    SaveSite { job: JobKey },
     /// Checks the repositories in the target of this job.
-    CheckTarget {
-        job: JobKey,
-        reads_all_data: bool,
-    },
+    CheckTarget { job: JobKey, reads_all_data: bool },
 }
 
 /// The result of an [`Effect`].

@@ -45,6 +45,8 @@ pub(super) struct RunMemory {
     pub(super) wait_deadlines: BTreeMap<Stage, u64>,
     pub(super) issued: BTreeMap<Stage, Effect>,
     pub(super) answers: BTreeMap<Stage, Result<Reply, RunError>>,
+    /// Whether a user can work in that copy.
+    pub(super) is_copy_open: bool,
     /// The summary of a restore whose service has worked.
     pub(super) restored: Option<String>,
     /// Set once only the cleanup is left.
@@ -85,6 +87,7 @@ impl RunMemory {
             wait_deadlines: BTreeMap::new(),
             issued: BTreeMap::new(),
             answers: BTreeMap::new(),
+            is_copy_open: false,
             restored: None,
             result: None,
             waiting_for: None,
@@ -121,7 +124,18 @@ impl<'a> Runner<'a> {
     }
 
     fn work(&mut self) -> Flow<String> {
-        if self.input.uptime_ms >= self.memory.deadline {
+        let is_late = self.input.uptime_ms >= self.memory.deadline;
+        // Nothing was tested, and nothing has failed.
+        if self.run.options.opened_backup.is_some()
+            && (self.run.is_cancelled || is_late && self.memory.is_copy_open)
+        {
+            return Err(RunError {
+                verdict: Verdict::Skipped,
+                reason: "the open backup was closed".to_owned(),
+            }
+            .into());
+        }
+        if is_late {
             let limit = cluster::age(self.memory.work.timeout_ms() / 1_000);
             return Err(format!("it has reached its time limit of {limit}").into());
         }

@@ -1,8 +1,9 @@
-//! The run that tests the backups of a stack, by starting a copy of the stack on them.
+//! The run that tests the backups of a stack, by starting a copy of the stack on them. It can also keep that copy
+//! running for a user.
 
 use std::collections::BTreeMap;
 
-use cluster::jobs::{Action, Snapshot, Step, Verdict};
+use cluster::jobs::{Action, COPY_IS_OPEN, Snapshot, Step, Verdict};
 use cluster::{
     ChangeKind, DataAction, NodeId, Phase, ResourceAction, RolloutProgress, ServiceKey, TaskId,
 };
@@ -24,18 +25,33 @@ impl Runner<'_> {
             }
             .into());
         }
+        if !self.memory.is_copy_open {
+            let backups = self.run_copy()?;
+            if self.run.options.opened_backup.is_none() {
+                return self.test_copy(&backups);
+            }
+        }
+        self.memory.is_copy_open = true;
+        self.memory.waiting_for = Some(COPY_IS_OPEN.to_owned());
+        Err(Halt::Pending)
+    }
+
+    /// Starts the copy, and waits until it is healthy. Returns its backups.
+    fn run_copy(&mut self) -> Flow<BTreeMap<String, Snapshot>> {
         let stack = &self.job.service.stack;
         let mut backups = BTreeMap::new();
         let mut dumps = Vec::new();
         for (name, rule) in self.memory.tested_backups.clone() {
             let service = ServiceKey::new(stack, &name);
-            let snapshot = self.newest_backup(&service)?;
+            let snapshot = self.find_backup(&service)?;
             if let Some(command) = load_command(self.state, &service, &rule, &snapshot)? {
                 dumps.push((service.clone(), command));
             }
             backups.insert(name, snapshot);
         }
-        self.check_not_empty(&backups)?;
+        if self.run.options.opened_backup.is_none() {
+            self.check_not_empty(&backups)?;
+        }
         let spare_node = self.spare_node(&backups)?;
         for (name, snapshot) in &backups {
             let service = ServiceKey::new(stack, name);
@@ -69,6 +85,10 @@ impl Runner<'_> {
         }
         self.start_copy(&backups, false)?;
         self.await_healthy_copy()?;
+        Ok(backups)
+    }
+
+    fn test_copy(&mut self, backups: &BTreeMap<String, Snapshot>) -> Flow<String> {
         let checks = self.run_verify_commands()?;
         let tested = backups.iter().map(|(name, snapshot)| {
             let note = if snapshot.bytes == 0 { " (empty)" } else { "" };
@@ -140,14 +160,15 @@ impl Runner<'_> {
         })
     }
 
-    fn newest_backup(&mut self, service: &ServiceKey) -> Flow<Snapshot> {
+    fn find_backup(&mut self, service: &ServiceKey) -> Flow<Snapshot> {
         let stage = Stage::FindBackup {
             service: service.service.clone(),
         };
         match self.perform(
             stage,
-            Effect::FindNewestBackup {
+            Effect::FindBackup {
                 service: service.clone(),
+                id: self.run.options.opened_backup.clone(),
             },
         )? {
             Reply::Found { snapshot } => Ok(snapshot),

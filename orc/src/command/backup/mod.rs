@@ -1,6 +1,7 @@
 //! `orc backup`: saves, lists, restores and tests the data of services with `x-backup`.
 
 mod choice;
+mod copy;
 mod files;
 mod list;
 mod restore;
@@ -9,9 +10,7 @@ pub(crate) mod target;
 
 use client::Client;
 use client::cluster::StackName;
-use client::cluster::jobs::{
-    Action, Call, JobKey, JobView, Overview, RepositoryName, RunOptions, VERIFY,
-};
+use client::cluster::jobs::{Action, Call, JobKey, JobView, Overview, RepositoryName, RunOptions};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
 
@@ -21,9 +20,6 @@ use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
 use client::ops::backups::Backups;
-
-/// How long `verify` waits for the copy of an earlier test to disappear.
-const COPY_REMOVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The subcommands of `orc backup`.
 #[derive(Debug, clap::Subcommand)]
@@ -75,6 +71,24 @@ Examples:
         /// Services whose backups to test [default: all without `verify: false`]
         services: Vec<String>,
     },
+    /// Start an isolated copy of a service on one of its backups
+    ///
+    /// The copy runs until `orc backup close`, or until the `timeout` of `x-backup`. It cannot
+    /// change the backup or the real data.
+    #[command(after_help = "\
+Examples:
+  orc backup open db --at 2h
+      Start a copy of `db` with its data from two hours ago
+  orc backup exec -T db pg_dump -U postgres -t orders > orders.sql
+      Copy one table out of it")]
+    Open(copy::OpenArgs),
+    /// Run a command in the open backup
+    #[command(after_help = "\
+Examples:
+  orc backup exec db psql -U postgres    Query the database in the copy")]
+    Exec(super::exec::Args),
+    /// Remove the open backup's copy, with all changes to it
+    Close,
     /// Check backup targets for missing or corrupt data
     ///
     /// This command reads all data in the backup targets.
@@ -143,25 +157,10 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             .await
         }
         Command::Skip { service } => skip(service, global, output).await,
-        Command::Verify { services } => {
-            let (mut client, stack, overview) = job::open(global, output).await?;
-            let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
-            select(&overview, &stack, services)?;
-            let mut options = RunOptions::default();
-            options.services.extend(services.iter().cloned());
-            // The copy of the previous test may still be stopping.
-            if let Ok(mut copy) =
-                client::status::watch::StackWatch::open(&mut client, &stack.copy().0).await
-            {
-                let removal = async {
-                    while copy.view().is_some_and(|view| view.removing)
-                        && copy.changed().await.is_ok()
-                    {}
-                };
-                let _ = tokio::time::timeout(COPY_REMOVAL, removal).await;
-            }
-            start(&mut client, &key, options, output).await
-        }
+        Command::Verify { services } => copy::verify(services, global, output).await,
+        Command::Open(args) => copy::open(args, global, output).await,
+        Command::Exec(args) => copy::exec(args, global, output).await,
+        Command::Close => copy::close(global, output).await,
         Command::Check { repair, target } => {
             check(
                 &mut global.connect().await?,
