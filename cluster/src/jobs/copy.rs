@@ -174,6 +174,24 @@ impl State {
         request
     }
 
+    /// Cuts all containers off from the outside, for a drill. They have the secrets of production.
+    pub(super) fn isolate(&mut self) {
+        for (_, network) in self.networks.select_mut(|_| true) {
+            network.spec.compose.internal = true;
+        }
+        for (_, stack) in self.stacks.select_mut(|_| true) {
+            for (_, service) in stack.services.select_mut(|_| true) {
+                let spec = Arc::make_mut(&mut service.spec);
+                remove_ways_out(&mut spec.compose);
+                if spec.networks.is_empty() {
+                    spec.compose
+                        .network_mode
+                        .get_or_insert_with(|| "none".to_owned());
+                }
+            }
+        }
+    }
+
     /// Returns the node with the files of a stack's project. After a restore, that is not where `up` ran.
     fn node_with_project(&self, name: &StackName) -> Option<NodeId> {
         let stack = self.stacks.get(name)?;
@@ -186,24 +204,34 @@ impl State {
     }
 }
 
+/// Removes the attributes that lead out of a container, other than its networks and mounts.
+fn remove_ways_out(service: &mut compose_spec::Service) {
+    let is_inside =
+        |mode: &String| mode == "none" || mode == "shareable" || mode.starts_with("service:");
+    for mode in [
+        &mut service.network_mode,
+        &mut service.pid,
+        &mut service.ipc,
+    ] {
+        mode.take_if(|mode| !is_inside(mode));
+    }
+    (service.devices, service.logging) = Default::default();
+    (service.privileged, service.use_api_socket) = (false, false);
+}
+
 /// Returns a spec for one replica in a network, without anything else that leads out of its container.
 fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
     let mut spec = real.clone();
     spec.marks = real.marks.only_confinement();
     let own = &mut spec.compose;
-    let is_inside =
-        |mode: &String| mode == "none" || mode == "shareable" || mode.starts_with("service:");
-    for mode in [&mut own.network_mode, &mut own.pid, &mut own.ipc] {
-        mode.take_if(|mode| !is_inside(mode));
-    }
+    remove_ways_out(own);
     own.extensions
         .0
         .retain(|key, _| ["x-probe", "x-on-unhealthy", "x-workload"].contains(&key.as_str()));
     own.volumes_from
         .retain(|owner| !owner.starts_with("container:"));
-    (own.ports, own.networks, own.external_links, own.devices) = Default::default();
-    (own.container_name, own.mac_address, own.logging, own.scale) = Default::default();
-    (own.privileged, own.use_api_socket) = (false, false);
+    (own.ports, own.networks, own.external_links) = Default::default();
+    (own.container_name, own.mac_address, own.scale) = Default::default();
     // Proxies such as Traefik would send real requests to a container with the same labels.
     own.labels.clear();
     let mode = real.is_job().then(|| "replicated-job".to_owned());

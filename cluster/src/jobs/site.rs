@@ -141,6 +141,7 @@ impl State {
     /// Turns a state from a backup into a drill.
     pub fn begin_drill(&mut self, at: Timestamp) {
         self.restored_site.drill_since = Some(at);
+        self.isolate();
         for (_, job) in self.jobs.select_mut(|job| job.update.is_some()) {
             job.update = None;
         }
