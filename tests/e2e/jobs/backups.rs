@@ -262,7 +262,7 @@ fn a_rollback_with_data_completes_although_its_command_and_its_engine_are_killed
 
 #[test]
 #[ignore = "slow"]
-fn an_update_backs_up_a_stopped_database_and_reports_a_backup_that_it_skips() {
+fn an_update_backs_up_a_stopped_database_and_one_without_replicas() {
     let machine = Machine::new("stopped-before-update");
     add_directory(&machine, "vault");
     let options = ", before_update: true, consistency: {dump: [cat, /data/rows], load: [sh, -c, 'cat >/data/rows'], covers: /data}";
@@ -278,7 +278,7 @@ fn an_update_backs_up_a_stopped_database_and_reports_a_backup_that_it_skips() {
     };
     super::in_box(&machine, "echo first >/data/rows");
     machine.run("stop").ok();
-    release(1, "").exits(0).never_says("not backed up");
+    release(1, "").ok();
     assert!(
         is_newest_dump(),
         "the unchanged database starts for its dump"
@@ -291,12 +291,19 @@ fn an_update_backs_up_a_stopped_database_and_reports_a_backup_that_it_skips() {
     machine.run("rollback --with-data -y").ok();
     assert_eq!(super::in_box(&machine, "cat /data/rows"), "first");
 
-    release(3, "scale: 0")
-        .exits(0)
-        .says("while it has no replicas")
-        .never_says("not backed up");
-    release(4, "scale: 0").exits(0).says("not backed up");
-    machine.run("status").says("not backed up before an update");
+    release(3, "scale: 0").ok();
+    let count = || {
+        machine
+            .run("backup ls --expired --format {{.ID}}")
+            .ok()
+            .lines()
+            .count()
+    };
+    let before = count();
+    release(4, "scale: 0").ok();
+    machine.run("backup run").ok();
+    assert_eq!(count(), before + 2);
+    assert_eq!(machine.run("backup extract box /data/rows").ok(), "first");
 }
 
 #[test]

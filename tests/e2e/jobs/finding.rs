@@ -1,6 +1,6 @@
 //! Backups can be found and read after renames, and by other stacks and sites.
 
-use super::{add_directory, has, in_box, put, start_box, store};
+use super::{add_directory, in_box, put, start_box, store};
 use crate::support::{GitServer, Machine, Receiver};
 
 #[test]
@@ -127,6 +127,13 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
     };
     let before = list_target();
 
+    let has_data_but_no_way_out = || {
+        let exec = |command: &str| spare.run(&format!("-p shop exec -T store demo {command}"));
+        assert_eq!(exec("cat /data/a").ok(), "saved");
+        exec("cat /proc/net/route")
+            .exits(0)
+            .never_says("eth0\t00000000");
+    };
     spare.install_restic();
     let receiver = Receiver::new(spare.listen("127.0.0.1:7000"), 0);
     let vault = real.work().join("vault");
@@ -138,7 +145,7 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
             vault.display()
         ))
         .ok();
-    has(&spare, "saved");
+    has_data_but_no_way_out();
     spare.run("status").says("restore drill");
     for command in [
         "-p shop backup run",
@@ -154,6 +161,6 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
         .exits(1)
         .says("restore drill");
     spare.run("-p shop backup verify").ok();
-    has(&spare, "saved");
+    has_data_but_no_way_out();
     assert_eq!((list_target(), receiver.all()), (before, "[]".to_owned()));
 }

@@ -3,6 +3,8 @@
 mod backups;
 mod cluster;
 mod commands;
+mod completeness;
+mod contents;
 mod databases;
 mod faults;
 mod finding;

@@ -1,7 +1,7 @@
-//! Runs the manual's database recipes and its PostgreSQL upgrade as they are printed.
+//! Runs the manual's example of a dump and its PostgreSQL upgrade as they are printed.
 
 use super::add_directory;
-use crate::support::{Machine, conda};
+use crate::support::{Machine, conda, eventually};
 
 const BACKUPS: &str = include_str!("../../../docs/guides/backups.md");
 const RESTORES: &str = include_str!("../../../docs/guides/restoring-backups.md");
@@ -15,11 +15,13 @@ fn blocks(page: &'static str, heading: &str) -> impl Iterator<Item = &'static st
     blocks.map(|block| block.split_once('\n').expect("a language").1)
 }
 
-/// Returns the Compose file for a database.
-fn recipe(database: &str) -> String {
+/// Returns the Compose file for PostgreSQL.
+fn example() -> String {
     format!(
         "name: shop\n{}",
-        blocks(BACKUPS, database).next().expect("a file")
+        blocks(BACKUPS, "Back up a database dump")
+            .next()
+            .expect("a file")
     )
 }
 
@@ -32,6 +34,9 @@ fn start(file: &str, variables: &str) -> Machine {
         .compose(file)
         .run("up -d --wait")
         .ok();
+    eventually("the database has initialized", || {
+        machine.run("logs db").stdout.contains("0.0.0.0")
+    });
     machine
 }
 
@@ -49,8 +54,11 @@ fn sql(machine: &Machine, client: &str, statement: &str) -> String {
         .to_owned()
 }
 
-fn check_recipe(database: &str, variables: &str, client: &str) {
-    let machine = start(&recipe(database), variables);
+fn check_recipe(file: &str, variables: &str, client: &str) {
+    let check = format!(
+        "x-backup:\n      verify_command: [sh, -c, '{client} \"select n from orders\" | grep 7']"
+    );
+    let machine = start(&file.replace("x-backup:", &check), variables);
     sql(&machine, client, "create table orders (n int)");
     machine.run("job run db/backup").ok();
     machine
@@ -73,7 +81,7 @@ fn postgresql_is_saved_with_its_usual_variables() {
         ("POSTGRES_DB=shop", "psql -U postgres shop -Atc"),
     ] {
         check_recipe(
-            "PostgreSQL",
+            &example(),
             &format!("POSTGRES_PASSWORD=x {variables}"),
             client,
         );
@@ -83,9 +91,13 @@ fn postgresql_is_saved_with_its_usual_variables() {
 #[test]
 #[ignore = "downloads Debian packages for images"]
 fn mariadb_is_saved_with_its_usual_variables() {
+    let file = example()
+        .replace("postgres:17", "mariadb:10")
+        .replace("postgresql/data", "mysql")
+        .replace(": postgres", ": mysql");
     for prefix in ["MARIADB", "MYSQL"] {
         check_recipe(
-            "MariaDB",
+            &file,
             &format!("{prefix}_ROOT_PASSWORD=x {prefix}_DATABASE=shop"),
             "mariadb -px shop -Ne",
         );
@@ -97,7 +109,7 @@ fn mariadb_is_saved_with_its_usual_variables() {
 fn postgresql_is_upgraded_to_a_new_major_version() {
     let prefix = conda(&["postgresql"]).with_file_name("");
     let web = "services:\n  web: {image: orc/demo, command: demo sleep, depends_on: [db]}";
-    let old = recipe("PostgreSQL").replace("services:", web);
+    let old = example().replace("services:", web);
     // The image has only one version, so the new one is mounted into it.
     let mounts = format!("['data18:/var/lib/postgresql', '{0}:{0}:ro']
     environment: ['PGDATA=/var/lib/postgresql/18/docker', 'PATH={0}bin:/usr/local/bin:/usr/sbin:/usr/bin:/bin']", prefix.display());
@@ -124,5 +136,8 @@ fn postgresql_is_upgraded_to_a_new_major_version() {
     let query = "select n, version() from orders";
     assert!(sql(&machine, client, query).starts_with("7|PostgreSQL 18"));
     machine.compose(&old).run("up -d --wait").ok();
+    eventually("the old version answers", || {
+        machine.run("exec -T db pg_isready").code == 0
+    });
     assert!(sql(&machine, client, query).starts_with("7|PostgreSQL 15"));
 }

@@ -87,65 +87,6 @@ fn a_restore_into_staging_does_not_replace_a_directory_of_production() {
 
 #[test]
 #[ignore = "slow"]
-fn a_restore_first_names_all_data_that_it_replaces() {
-    let machine = Machine::new("restore-nested");
-    add_directory(&machine, "vault");
-    machine
-        .shell("mkdir -m 777 host host/db host/other host-2")
-        .ok();
-    let file = start_box(&machine, ", './host:/host'", ", before_update: true");
-    let service = |name: &str, mount: &str, more: &str| {
-        format!("  {name}: {{image: orc/demo, command: demo sleep, volumes: ['{mount}']{more}}}\n")
-    };
-    let backup = format!(", x-backup: {{to: vault, schedule: {NEVER}}}");
-    let file = file
-        + &service("db", "./host/db:/rows", &backup)
-        + &service("reader", "./host/db:/rows:ro", "")
-        + &service("worker", "./host:/files", "")
-        + &service("beside", "./host-2:/rows", "");
-    machine.compose(&file).run("up -d --wait").ok();
-    let other = service("db", "./host/other:/rows", "");
-    machine.file("other.yaml", &format!("services:\n{other}"));
-    machine.run("-p blog -f other.yaml up -d").ok();
-    machine.run("backup run").ok();
-    let changed = file.replace("command: demo sleep", "init: true, command: demo sleep");
-    machine.compose(&changed).run("up -d --wait").ok();
-
-    for command in ["--dry-run rollback --with-data", "backup restore box"] {
-        machine
-            .run(command)
-            .exits(0)
-            .says("several mounts of `box`: `/data`, `/host`")
-            .says("also replaces the data of `db` in `/rows`")
-            .says("also replaces the data of `blog/db` in `/rows`")
-            .never_says("data of `reader`")
-            .never_says("data of `worker`")
-            .never_says("data of `beside`")
-            .never_says("data of `box`")
-            .never_says("your shell");
-    }
-    machine
-        .run("backup restore db")
-        .exits(0)
-        .never_says("the restore also")
-        .never_says("several mounts");
-
-    let (orc, host) = (machine.orc_path(), machine.work().join("host"));
-    for command in ["backup restore box", "rollback --with-data -y"] {
-        machine
-            .shell(&format!("cd host && {orc} -p shop {command}"))
-            .exits(0)
-            .says(&format!("run `cd '{}'`", host.display()));
-    }
-    machine.run("down -v").ok();
-    machine
-        .run("up -d")
-        .exits(0)
-        .says("replaces the data in its other mounts too");
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_dump_comes_with_the_other_mounts_and_no_client_sees_it_half_loaded() {
     let machine = Machine::new("restore-dump");
     add_directory(&machine, "vault");
@@ -153,14 +94,9 @@ fn a_dump_comes_with_the_other_mounts_and_no_client_sees_it_half_loaded() {
     let load = "nslookup -type=a box. && cat >/data/rows && until [ -e /gate/code ]; do sleep 0.1; done && exit $$(cat /gate/code)";
     let dump = format!(", consistency: {{dump: [cat, /data/rows], load: [sh, -c, '{load}']}}");
     let file = start_box(&machine, ", 'uploads:/uploads', './gate:/gate:ro'", &dump);
-    machine
-        .run("up -d")
-        .exits(0)
-        .says("`covers`")
-        .says("leave out the read-only path");
     let client = "  client: {image: localhost/box, pull_policy: never, command: sleep 1000, stop_signal: SIGKILL}";
     machine.compose(&(file.replace("{dump:", "{covers: /data, dump:") + client));
-    machine.run("up -d").exits(0).never_says("`covers`");
+    machine.run("up -d").exits(0).never_says("warning");
     in_box(
         &machine,
         "echo old | tee /data/rows /data/index /uploads/photo",

@@ -94,19 +94,18 @@ fn a_rollback_with_data_restores_a_renamed_service_but_not_a_removed_one() {
     in_box(&machine, "echo good >/data/rows");
     machine.run("backup run").ok();
     machine.run("exec -T files touch /data/newer").ok();
+    in_box(&machine, "echo better >/data/rows");
     machine
         .compose(&first.replace("  box:", "  store:"))
         .run("up -d --wait --remove-orphans")
-        .exits(0)
-        .says("makes no backup of `box`")
-        .never_says("makes no backup of `files`");
+        .ok();
     machine.run("exec -T store rm /data/rows").ok();
     machine
         .run("rollback --with-data -y")
         .exits(0)
         .says("`box` goes back to backup")
         .says("`files` keeps the data");
-    assert_eq!(in_box(&machine, "cat /data/rows"), "good");
+    assert_eq!(in_box(&machine, "cat /data/rows"), "better");
     assert_eq!(machine.run("exec -T files ls /data").ok(), "newer");
 }
 
@@ -263,6 +262,10 @@ fn a_backup_that_a_reset_disk_has_forgotten_is_kept_and_reported() {
     }
     let restore = format!("-p shop backup restore box {}", &newer[0][..8]);
     machine.run("status").says(&restore);
+    machine
+        .run("backup restore box")
+        .exits(1)
+        .says(&newer[0][..8]);
     machine.run(&restore).ok();
     assert_eq!(in_box(&machine, "cat /data/rows"), "new");
     assert_eq!(problem_kinds(&machine), "");
@@ -281,7 +284,7 @@ fn a_shrunk_dump_displaces_nothing_until_it_is_accepted() {
             .ok()
             .to_owned()
     };
-    for rows in [2_000, 1_000] {
+    for rows in [1_500, 1_000] {
         in_box(&machine, &format!("seq {rows} >/data/rows"));
         machine.run("job run box/backup").ok();
     }
@@ -338,6 +341,12 @@ fn a_test_needs_data_but_not_the_services_that_cannot_start_in_a_copy() {
         ))
     };
     machine.compose(&saved("")).run("up -d").ok();
+    machine.run("job run tunnel/backup").ok();
+    machine
+        .run("backup verify")
+        .exits(1)
+        .says("`tunnel` is empty");
+    machine.run("exec -T tunnel cp /bin/sh /state").ok();
     machine.run("job run tunnel/backup").ok();
     machine
         .run("backup verify")
