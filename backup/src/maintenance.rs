@@ -178,7 +178,10 @@ impl Restic {
     /// Removes the expired backups and the leftovers of a series, and all data that no backup needs. No backup may be running.
     pub async fn free_space(&self, series: &str) -> Result {
         let mut all = self.list().await?;
-        mark_expired(&mut all);
+        // They may be the only intact ones.
+        if !all.iter().any(is_damage_record) {
+            mark_expired(&mut all);
+        }
         for backup in &mut all {
             backup.is_complete &= !backup.has(Mark::Expired);
         }

@@ -76,11 +76,13 @@ pub fn expired<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'
     let continued = Vec::from_iter(continued);
     kept.extend(kept_by_policy(&continued, keep));
     kept.extend(irreplaceable(good(), new));
-    kept.extend(before_losses(&continued, new));
+    kept.extend(before_losses(&continued));
     let ids = good().map(|snapshot| &snapshot.id);
     kept.extend(ids.filter(|id| new.kept_ids().any(|kept| kept == *id)));
     if new.has(Mark::Shrunk) {
         kept.extend(whole().map(|snapshot| &snapshot.id));
+        let restores = own().filter(|snapshot| snapshot.restored_id().is_some());
+        kept.extend(restores.map(|record| &record.id));
     }
     // Only admins may delete backups, so neither a lower `keep` nor further runs may. This outlasts a revoked key.
     if good().any(|snapshot| snapshot.has(Mark::Delegated)) {
@@ -198,23 +200,24 @@ fn irreplaceable<'a>(good: impl Iterator<Item = &'a Snapshot>, new: &Snapshot) -
 
 /// Returns the ids of the last backups from before each large loss that the data has not made up for. `backups` begins
 /// with the newest. Each result is twice as large as the one before, so there are few.
-fn before_losses<'a>(backups: &[&'a Snapshot], new: &Snapshot) -> Vec<&'a String> {
+fn before_losses<'a>(backups: &[&'a Snapshot]) -> Vec<&'a String> {
     const SMALLEST: [u64; 3] = [
         SMALLEST_COMPARED_BYTES,
         SMALLEST_COMPARED_BYTES,
         SMALLEST_COMPARED_FILES,
     ];
-    let mut largest = new.sizes();
-    let mut ids = Vec::new();
-    // A dump and the files that it replaces differ in size.
-    let kind = |backup: &Snapshot| (backup.has_dump(), backup.is_dump());
-    for backup in backups.iter().filter(|backup| kind(backup) == kind(new)) {
+    let (mut largest_by_kind, mut ids) = (BTreeMap::new(), Vec::new());
+    for backup in backups {
         let sizes = backup.sizes();
+        // A dump and the files that it replaces differ in size.
+        let largest = largest_by_kind
+            .entry((backup.has_dump(), backup.is_dump()))
+            .or_insert(sizes);
         let has_lost = |index: usize| {
             sizes[index] >= SMALLEST[index] && sizes[index] / LARGE_LOSS_FACTOR >= largest[index]
         };
         if (0..sizes.len()).any(has_lost) {
-            largest = std::array::from_fn(|index| largest[index].max(sizes[index]));
+            *largest = std::array::from_fn(|index| largest[index].max(sizes[index]));
             ids.push(&backup.id);
         }
     }

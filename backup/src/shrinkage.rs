@@ -9,14 +9,23 @@ use crate::limits::{SHRUNK_DUMP_FACTOR, SHRUNK_FILES_FACTOR, SMALLEST_COMPARED_B
 #[must_use]
 pub fn shrinkage(old: &[Snapshot], new: &Snapshot, files_bytes: Option<u64>) -> Option<(u64, u64)> {
     // A restored site continues the series of its original.
-    let last = old.iter().rfind(|backup| {
+    let is_comparable = |backup: &&Snapshot| {
         backup.is_complete
             && !backup.has(Mark::Shrunk)
             && !backup.has(Mark::Damaged)
             && new.series.starts_with(&backup.series)
             && backup.has_dump() == new.has_dump()
             && backup.data_missing_from(new).is_empty()
-    })?;
+    };
+    // After a restore, the data comes from that backup.
+    let mut sources = old
+        .iter()
+        .rev()
+        .filter_map(|event| match event.restored_id() {
+            Some(id) => old.iter().find(|backup| backup.id == id),
+            None => Some(event),
+        });
+    let last = sources.find(is_comparable)?;
     let last_files = old
         .iter()
         .find(|files| files.id == last.files_id() && files.id != last.id);

@@ -137,6 +137,16 @@ impl State {
         self.cluster_version < release
     }
 
+    /// Returns whether a node has yet to be upgraded, so that it ignores what is new in its orders.
+    #[must_use]
+    pub fn runs_previous_release(&self, node: crate::NodeId) -> bool {
+        self.predates(ClusterVersion::CURRENT)
+            && self
+                .nodes
+                .get(&node)
+                .is_some_and(|node| node.release() < ClusterVersion::CURRENT)
+    }
+
     /// Returns whether a node would keep a removed volume in its trash. Release 0.5 has none, and a full disk has no room.
     #[must_use]
     pub fn has_trash(&self, node: crate::NodeId) -> bool {

@@ -105,9 +105,12 @@ impl Work {
             false => order.dump_scope.coverage(targets, order.database.as_ref()),
         };
         labels.mark(match coverage {
-            Coverage::Unknown => Mark::SpareDump,
+            Coverage::Unknown => Mark::UnusedDump,
             _ => Mark::Dump,
         });
+        if let Coverage::Directory { mount, .. } = &coverage {
+            labels.set_dumped_inside(mount);
+        }
         labels.set_scripts(&self.main_scripts(task).await);
         Some(coverage)
     }

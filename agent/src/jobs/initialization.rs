@@ -35,7 +35,7 @@ impl Work {
             if let Some(script) = scripts.difference(&order.lasting_scripts).next() {
                 if began.elapsed() > INITIALIZATION {
                     return Err(failed(format!(
-                        "`{script}` has not finished initializing after {}; it was not running when the backup was made",
+                        "`{script}` has not finished initializing after {}; if it is meant to keep running, restore with the image that made the backup, or load the output of `orc backup dump` yourself",
                         cluster::age(INITIALIZATION.as_secs())
                     )));
                 }

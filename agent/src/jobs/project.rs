@@ -36,7 +36,7 @@ impl Work {
             emptied: Vec::new(),
         };
         for path in &paths {
-            let name = backup::name_of_mount(path);
+            let name = name_of(path);
             let inside = project
                 .written
                 .iter()
@@ -93,12 +93,21 @@ impl Work {
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
         for path in &missing {
-            let name = backup::name_of_mount(path);
+            let name = name_of(path);
             let directory = block_in_place(|| new.add_path(path.as_ref(), &name, &suffix))?;
             restic.restore(snapshot, &name, &directory).await?;
         }
         block_in_place(|| new.sync().and_then(|()| new.switch()))?;
         Ok(format!(" and the missing `{}`", missing.join("`, `")))
+    }
+}
+
+/// Returns the name of a path in the snapshot. File systems allow only 255 bytes.
+fn name_of(path: &str) -> String {
+    let name = backup::name_of_mount(path);
+    match name.len() <= 255 {
+        true => name,
+        false => cluster::sha256(path),
     }
 }
 

@@ -63,9 +63,9 @@ fn spare_project(order: &mut Fetch) -> Done {
     let target = left_out
         .map(|(saved, _)| saved.target.clone())
         .unwrap_or_default();
-    if project.destinations.is_empty() && !order.has_dump {
+    if project.destinations.is_empty() {
         return Err(failed(format!(
-            "the backup has only `{target}`, which is the project's own directory; copy files out with `orc backup extract {} PATH`, and give the data a mount of its own",
+            "the data is in `{target}`, which is the project's own directory; copy it out with `orc backup extract {} PATH` or `orc backup dump`, and give it a mount of its own",
             order.service
         )));
     }

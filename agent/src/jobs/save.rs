@@ -303,8 +303,8 @@ impl Work {
         if volume_was_replaced {
             note += "; the last backups of an earlier volume are kept";
         }
-        if backup.has(Mark::SpareDump) {
-            note += "; a restore uses the files and not the dump, because `covers` is not set";
+        if backup.has(Mark::UnusedDump) {
+            note += "; a restore uses the files and not the dump, because orc cannot tell which files that replaces";
         }
         if backup.has(Mark::Failing) {
             note +=

@@ -134,7 +134,17 @@ impl Backups {
     ) -> Outcome<&Snapshot> {
         let is_candidate = |backup: &Snapshot| fits(backup) && is_before(backup, at);
         let wanted = at.map(|at| format!(" from before {}", crate::docker::rfc3339(at)));
-        let best = self.best(&wanted.unwrap_or_default(), is_candidate)?;
+        let mut best = self.best(&wanted.unwrap_or_default(), is_candidate)?;
+        // A time asks for the data of that time, whatever was restored since.
+        if at.is_some() && best.has(Mark::Restored) {
+            let mut others = self
+                .all
+                .iter()
+                .filter(|other| other.id != best.id && !other.has(Mark::Damaged));
+            best = others
+                .rfind(|other| is_candidate(other) && other.at > best.at)
+                .unwrap_or(best);
+        }
         let origin = |backup: &Snapshot| {
             (
                 backup.series.clone(),

@@ -34,7 +34,7 @@ pub fn notes(backup: &Snapshot, overview: &Overview) -> String {
         ),
         (backup.is_before_update, "before an update"),
         (backup.is_dump(), "dump"),
-        (backup.has(Mark::SpareDump), "files and dump"),
+        (backup.has(Mark::UnusedDump), "files and dump"),
         (backup.has(Mark::OriginalSite), "from the original site"),
         (
             backup.series != overview.series,

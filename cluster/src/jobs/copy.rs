@@ -176,11 +176,14 @@ impl State {
 
     /// Cuts all containers off from the outside, for a drill. They have the secrets of production.
     pub(super) fn isolate(&mut self) {
-        for (_, network) in self.networks.select_mut(|_| true) {
+        for network in self.networks.values_mut() {
             network.spec.compose.internal = true;
         }
-        for (_, stack) in self.stacks.select_mut(|_| true) {
-            for (_, service) in stack.services.select_mut(|_| true) {
+        for stack in self.stacks.values_mut() {
+            for network in stack.networks.values_mut() {
+                network.compose.internal = true;
+            }
+            for service in stack.services.values_mut() {
                 let spec = Arc::make_mut(&mut service.spec);
                 remove_ways_out(&mut spec.compose);
                 if spec.networks.is_empty() {

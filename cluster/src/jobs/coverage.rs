@@ -47,15 +47,6 @@ impl ServiceSpec {
         written.any(|place| other.written_locations().any(|theirs| place.meets(&theirs)))
     }
 
-    /// Returns the path in the container and the location of each named volume and host path that a backup saves.
-    #[must_use]
-    pub fn written_mounts(&self) -> Vec<(String, Location)> {
-        let targets = self.written_targets().into_iter();
-        let locate =
-            |target: &str| Some((target.to_owned(), self.location_of(self.mount_at(target)?)?));
-        targets.filter_map(locate).collect()
-    }
-
     /// Returns the paths in the container of the declared mounts that the service writes data to.
     pub(super) fn written_targets(&self) -> Vec<&str> {
         let skipped = self.targets_without_data();

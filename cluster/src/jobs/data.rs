@@ -67,7 +67,7 @@ impl Snapshot {
     /// Returns whether it holds the output of a command.
     #[must_use]
     pub fn has_dump(&self) -> bool {
-        self.is_dump() || self.has(super::Mark::SpareDump)
+        self.is_dump() || self.has(super::Mark::UnusedDump)
     }
 
     /// Returns whether a restore loads that output.

@@ -98,8 +98,37 @@ impl State {
             .mounts
             .iter()
             .all(|other| *Path::new(&other.target) != mount.target);
-        spec.location_of(mount)
-            .filter(|_| is_new && saved.empty.is_some() && spec.is_database_path(&saved.target))
+        spec.location_of(mount).filter(|_| {
+            is_new && snapshot.has_database_in(saved) && spec.is_database_path(&saved.target)
+        })
+    }
+
+    /// Returns the data that a service's next container would write to, by its path in that container.
+    #[must_use]
+    pub fn written_mounts(&self, key: &ServiceKey) -> Vec<(String, Location)> {
+        let Some(service) = self.service(key) else {
+            return Vec::new();
+        };
+        let spec = &service.spec;
+        let locate = |target: &str| Some((target.to_owned(), self.location_now(key, target)?));
+        let mut mounts = Vec::from_iter(spec.written_targets().into_iter().filter_map(locate));
+        let paths = spec.database_paths();
+        for (_, volume) in self.slot_volumes(key, service, 1) {
+            let location = Location::Volume(volume.spec.name.clone(), String::new());
+            let is_at = |path: &str| self.location_now(key, path).as_ref() == Some(&location);
+            if mounts.iter().any(|(_, known)| *known == location)
+                || spec.per_node_targets().any(is_at)
+            {
+                continue;
+            }
+            // Only a container knows where its image declares a volume.
+            let target = paths.iter().find(|path| is_at(path)).cloned();
+            mounts.push((
+                target.unwrap_or(format!("/anonymous/{}", volume.spec.name)),
+                location,
+            ));
+        }
+        mounts
     }
 
     /// Returns the data that a service mounts at a path, including anonymous volumes.

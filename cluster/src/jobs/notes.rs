@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use compose_spec::{Keep, Recipe};
 
-use super::{RepositoryName, Snapshot};
+use super::{RepositoryName, Saved, Snapshot};
 use crate::{Timestamp, stable_hash};
 
 const DATA_ID: &str = "data=";
+const DUMPED_INSIDE: &str = "dumped-inside=";
 const FILES: &str = "files=";
 const KEPT_UNTIL: &str = "kept-until=";
 const LISTING_GAP: &str = "listing-gap=";
@@ -26,7 +27,7 @@ pub enum Mark {
     /// It has a dump. Backups of 0.3 show that only by an empty mount.
     Dump,
     /// It has a dump that a restore does not load, because it also has all files as they were at one instant.
-    SpareDump,
+    UnusedDump,
     /// It is the part of a backup that has the read-only files of the project.
     Project,
     /// Its service was crashing or unhealthy.
@@ -53,7 +54,7 @@ impl Mark {
     fn note(self) -> &'static str {
         match self {
             Self::Dump => "dump",
-            Self::SpareDump => "spare-dump",
+            Self::UnusedDump => "unused-dump",
             Self::Project => "project-files",
             Self::Failing => "failing",
             Self::Staged => "staged",
@@ -207,6 +208,19 @@ impl Snapshot {
     pub fn set_files_id(&mut self, id: &str) {
         self.notes.retain(|note| !note.starts_with(FILES));
         self.notes.push(format!("{FILES}{id}"));
+    }
+
+    /// Records that its dump replaces a directory in the mount at this path.
+    pub fn set_dumped_inside(&mut self, target: &str) {
+        self.notes.push(format!("{DUMPED_INSIDE}{target}"));
+    }
+
+    /// Returns whether its dump is known to replace all or a part of one of its mounts.
+    pub(crate) fn has_database_in(&self, mount: &Saved) -> bool {
+        mount.empty.is_some()
+            || self
+                .values(DUMPED_INSIDE)
+                .any(|target| target == mount.target)
     }
 
     /// Returns the recipe that has made its dump.

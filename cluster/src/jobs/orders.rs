@@ -205,9 +205,7 @@ pub struct Fetch {
     /// The snapshot with the project's files, and the paths to restore from it if they are missing.
     #[serde(default)]
     pub project: Option<(String, Vec<String>)>,
-    /// Whether a dump is loaded afterwards.
-    #[serde(default)]
-    pub has_dump: bool,
+
     /// Set if a destination contains the stack's Compose file.
     #[serde(default)]
     pub without_project: Option<super::WithoutProject>,

@@ -14,7 +14,7 @@ use crate::{NodeId, PathKind, ServiceSpec, StackName, State};
 pub struct ProjectFiles {
     /// The outermost read-only paths.
     pub paths: Vec<String>,
-    /// The paths that services write to, which are left out.
+    /// The paths that services write to or list in `orc.per-node`, which are left out.
     pub written: Vec<String>,
 }
 
@@ -50,8 +50,12 @@ impl State {
                 .values()
                 .filter(|service| service.spec.one_off.is_none())
         };
-        let written =
-            BTreeSet::from_iter(services().flat_map(|service| service.spec.node_paths(false)));
+        let written = BTreeSet::from_iter(
+            services()
+                .flat_map(|service| service.spec.binds())
+                .filter(|(mount, kind)| !mount.read_only || *kind == PathKind::PerNode)
+                .filter_map(|(mount, _)| mount.source.as_ref()),
+        );
         let on_node = services().filter(|service| node.is_none() || service.home == node);
         let paths = on_node
             .flat_map(|service| service.spec.node_paths(true))

@@ -175,7 +175,10 @@ impl State {
             .iter()
             .filter(|snapshot| snapshot.series == own_series || is_original(&snapshot.series));
         let last_event = history.rfind(|snapshot| {
-            snapshot.restored_id().is_some() || snapshot.is_complete && !snapshot.has(Mark::Damaged)
+            snapshot.restored_id().is_some()
+                || snapshot.is_complete
+                    && !snapshot.has(Mark::Damaged)
+                    && !snapshot.has(Mark::Shrunk)
         });
         let restored_id = last_event.and_then(Snapshot::restored_id);
         if let Some(backup) = backups

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Destination, Location, Snapshot};
+use super::{Destination, Location, Saved, Snapshot};
 use crate::{PathKind, ServiceKey, State};
 
 /// The places to restore instead, if a mount turns out to contain the project.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WithoutProject {
-    /// The Compose file in that mount. A node that lacks it gets the whole mount.
+    /// The Compose file in that mount. If it is gone, the whole mount is restored.
     pub compose_file: String,
-    /// The places of the other mounts, including those inside the project.
+    /// The places of the other mounts, including those inside the project. Empty if the backup is of no use without it.
     pub destinations: Vec<Destination>,
 }
 
@@ -60,9 +60,19 @@ impl State {
             mounts: others.cloned().collect(),
             ..snapshot.clone()
         };
+        // A dump that is loaded into the project would overwrite its data, with no way back.
+        let has_database = |saved: &Saved| snapshot.has_database_in(saved);
+        let is_database_outside = rest.mounts.iter().any(has_database)
+            && !snapshot
+                .mounts
+                .iter()
+                .any(|saved| has_database(saved) && contains(saved, file));
         Some(WithoutProject {
             compose_file: file.clone(),
-            destinations: self.destinations(key, &rest).unwrap_or_default(),
+            destinations: match !snapshot.is_dump() || is_database_outside {
+                true => self.destinations(key, &rest).unwrap_or_default(),
+                false => Vec::new(),
+            },
         })
     }
 }

@@ -89,10 +89,7 @@ impl Executor<JobController> for Jobs {
                 repository,
                 series,
                 note,
-            } => {
-                let saved = self.restic(repository).save_note(&series, &note).await;
-                saved.map(|()| Reply::DONE).map_err(Into::into)
-            }
+            } => self.save_note(repository, &series, &note).await,
             Effect::FindBackup { service, id: None } => self.newest_backup(&service).await,
             Effect::FindBackup {
                 service,

@@ -1,6 +1,7 @@
 //! Opens backup targets, and lists the backups in them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use backup::Restic;
 use cluster::jobs::{BACKUP, JobKey, Mark, Repository, RepositoryName, Snapshot};
@@ -8,6 +9,7 @@ use cluster::{ServiceKey, State};
 use tonic::Status;
 
 use super::core::Reply;
+use super::limits::SHORT_ORDER_MS;
 use super::{Jobs, Outcome, refuse};
 
 impl Jobs {
@@ -123,6 +125,22 @@ impl Jobs {
             }
         }
         Ok(backups)
+    }
+
+    pub(super) async fn save_note(
+        &self,
+        repository: Repository,
+        series: &str,
+        note: &str,
+    ) -> Outcome {
+        let restic = self.restic(repository);
+        let saved = tokio::time::timeout(
+            Duration::from_millis(SHORT_ORDER_MS),
+            restic.save_note(series, note),
+        )
+        .await;
+        saved.map_err(|_| "the target does not respond".to_owned())??;
+        Ok(Reply::DONE)
     }
 
     pub(super) async fn backup_with_id(&self, service: &ServiceKey, id: &str) -> Outcome {

@@ -32,24 +32,7 @@ services:
       keep: {last: 3, daily: 14}
       verify: "0 4 * * sun"
       # Without this, orc pauses the database for a moment and saves its files.
-      consistency:
-        dump:
-          - sh
-          - -c
-          - >-
-            pg_dump -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB"
-            --clean --if-exists --no-owner --no-privileges
-        # An init script may have created tables by now, so this starts with an empty schema (PostgreSQL 14 or later).
-        load:
-          - sh
-          - -c
-          - >-
-            psql -U "$${POSTGRES_USER:-postgres}" -d "$$POSTGRES_DB"
-            -q -o /dev/null -v ON_ERROR_STOP=1 --single-transaction
-            -c 'DROP SCHEMA public CASCADE'
-            -c 'CREATE SCHEMA public AUTHORIZATION pg_database_owner'
-            -c 'GRANT USAGE ON SCHEMA public TO PUBLIC'
-            -f -
+      consistency: postgres
       verify_command:
         - sh
         - -c

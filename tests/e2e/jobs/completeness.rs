@@ -88,7 +88,7 @@ fn a_restore_does_not_rewind_the_project() {
 #[ignore = "slow"]
 fn the_files_beside_a_database_directory_are_saved_with_its_dump() {
     let machine = Machine::new("beside-database");
-    add_directory(machine.with_box(), "vault");
+    add_directory(&machine, "vault");
     let server = "#!/bin/sh\nmkdir -p $PGDATA; exec sleep 1000\n";
     machine
         .file("postgres", server)

@@ -305,8 +305,7 @@ fn each_restore_brings_back_exactly_the_rows_and_files_of_its_backup() {
         year.up();
         let postgres = "for d in shop crm; do PGPASSWORD=x psql -h 127.0.0.1 -U postgres -d $d -c 'delete from orders'; done";
         year.output(&["exec"], "postgres", postgres);
-        let mariadb =
-            "mariadb -px -h127.0.0.1 -e 'delete from shop.orders; delete from crm.orders'";
+        let mariadb = "mariadb -px -h127.0.0.1 -e 'do 1'; mariadb -px -e 'delete from shop.orders; delete from crm.orders'";
         year.output(&["exec"], "mariadb", mariadb);
         year.write();
         year.back_up();

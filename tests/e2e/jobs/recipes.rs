@@ -56,9 +56,9 @@ fn sql(machine: &Machine, client: &str, statement: &str) -> String {
 
 fn check_recipe(file: &str, variables: &str, client: &str) {
     let check = format!(
-        "x-backup:\n      verify_command: [sh, -c, '{client} \"select n from orders\" | grep 7']"
+        "x-backup: {{verify_command: [sh, -c, '{client} \"select n from orders\" | grep 7'], "
     );
-    let machine = start(&file.replace("x-backup:", &check), variables);
+    let machine = start(&file.replace("x-backup: {", &check), variables);
     sql(&machine, client, "create table orders (n int)");
     machine.run("job run db/backup").ok();
     machine

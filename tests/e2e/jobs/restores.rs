@@ -329,8 +329,12 @@ fn a_restore_says_why_the_database_cannot_start_for_its_dump() {
     add_directory(&machine, "vault");
     machine.file("settings", "any");
     let dump = ", consistency: {covers: /data, dump: [echo, rows], load: [wc]}";
-    start_box(&machine, ", './settings:/settings:ro'", dump);
+    let file = start_box(&machine, "", dump);
     machine.run("job run box/backup").ok();
+    machine
+        .compose(&file.replace("'data:/data'", "'data:/data', './settings:/settings:ro'"))
+        .run("up -d")
+        .ok();
     machine.shell("rm settings").ok();
     machine
         .run("backup restore box")

@@ -292,7 +292,7 @@ fn a_shrunk_dump_displaces_nothing_until_it_is_accepted() {
     in_box(&machine, "rm /data/rows");
     let accept = "-p shop backup run --accept-size box";
     machine.run("backup run").exits(0).says(accept);
-    assert_eq!(marks(), "true\nfalse");
+    assert_eq!(marks(), "true\nfalse\nfalse");
     assert_eq!(problem_kinds(&machine), "backup_shrunk");
     machine
         .run("backup restore box")

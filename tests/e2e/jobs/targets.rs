@@ -196,7 +196,7 @@ fn an_unreadable_snapshot_file_stops_only_retention_and_the_choice_of_the_newest
     }
     assert_eq!(
         machine
-            .run("backup ls --format {{.ID}}")
+            .run("backup ls --expired --format {{.ID}}")
             .ok()
             .lines()
             .count(),
@@ -322,7 +322,7 @@ fn the_service_runs_during_the_upload_of_what_it_had_at_the_pause() {
     // Each upload of the service waits for the test.
     let wrapper = format!(
         r#"#!/bin/sh
-        case $RESTIC_REPOSITORY:$4 in */box:backup) echo >>{0}/uploads; read go <{0}/go ;; esac
+        case $RESTIC_REPOSITORY:$4:$* in *--stdin*) ;; */box:backup:*) echo >>{0}/uploads; read go <{0}/go ;; esac
         exec "$0.real" "$@""#,
         machine.work().display()
     );
@@ -408,7 +408,7 @@ fn a_test_needs_room_for_all_dumps_together() {
     let mount = "mkdir -p \"$ORC_DATA_DIR/volumes\"; chmod 700 \"$ORC_DATA_DIR\"; mount -t tmpfs -o size=8m none \"$ORC_DATA_DIR/volumes\"";
     machine.shell(mount).ok();
     add_directory(&machine, "vault");
-    let dump = ", consistency: {dump: [head, -c, '1500000', /dev/zero], load: [wc]}";
+    let dump = ", consistency: {dump: [head, -c, '1500000', /dev/zero], load: [wc], covers: /data}";
     let file = start_box(&machine, "", dump);
     let second = "  second: {extends: box, volumes: ['uploads:/data']}";
     machine.compose(&(file + second)).run("up -d").ok();

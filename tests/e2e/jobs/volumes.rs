@@ -41,10 +41,10 @@ fn backups_of_a_deleted_volume_stay_until_a_command_deletes_them() {
     machine.run(&format!("backup restore box {good}")).ok();
     assert_eq!(in_box(&machine, "cat /data/table"), "rows");
     machine.run("job run box/backup").ok();
-    assert_eq!(kinds(), "false\ntrue");
+    assert_eq!(kinds(), "false\ntrue\ntrue");
     let ids = machine.run("backup ls --format {{.ID}}");
     assert!(!ids.ok().contains(&good));
-    let empty = ids.ok().lines().last().expect("two backups");
+    let empty = Vec::from_iter(ids.ok().lines().skip(1)).join(" ");
     machine.run(&format!("backup rm box {empty}")).ok();
     assert_eq!(kinds(), "false");
     leaves_nothing(machine, "vault");

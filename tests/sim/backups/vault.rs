@@ -67,11 +67,12 @@ impl Vault {
             None => save.mounts.first().cloned().ok_or("no data")?,
             Some(id) => {
                 let task = world.leader_state()?.tasks.get(&id);
-                let mounts = task
-                    .ok_or("its container was removed")?
-                    .spec
-                    .written_mounts();
-                mounts.first().cloned().ok_or("no data")?
+                let spec = &task.ok_or("its container was removed")?.spec;
+                let mount = &spec.compose.volumes[0];
+                (
+                    mount.target.clone(),
+                    spec.location_of(mount).ok_or("no data")?,
+                )
             }
         };
         let is_dump = matches!(save.consistency, Consistency::Dump { .. });

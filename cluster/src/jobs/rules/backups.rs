@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::jobs::{BACKUP, JobKey, Snapshot, Target, WaitingUpdate};
 use crate::{
-    ApplyStack, Event, Refusal, RevisionOrigin, RunState, Service, ServiceKey, StackName, State,
-    StopOptions, Timestamp, Version, limits,
+    ApplyStack, Event, Refusal, RevisionOrigin, Rollout, RunState, Service, ServiceKey, StackName,
+    State, StopOptions, Timestamp, Version, limits,
 };
 
 impl State {
@@ -195,11 +195,16 @@ impl Step<'_> {
             let mut update = update.clone();
             // After `orc down`, all services are part of the update, even if the file is the same.
             let lacks_container = state.lacks_used_container(&key.service);
+            let newest = state
+                .histories
+                .get(stack)
+                .and_then(|history| history.revision(update.revision));
+            let has_run_newest = newest.is_some_and(|newest| newest.rollout == Rollout::Succeeded);
             let is_needed = !state.is_drill()
                 && !update.services.is_empty()
                 && (!lacks_container
                     || state.node_with_data(&key.service).is_some()
-                        && state.brings_other_code(request, &update));
+                        && (!has_run_newest || state.brings_other_code(request, &update)));
             // Its first container must not start during the backup of its files.
             if lacks_container && !state.is_replicated(&key.service) {
                 update.services.insert(name);

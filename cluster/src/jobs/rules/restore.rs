@@ -189,10 +189,13 @@ impl Step<'_> {
     /// only at its start. A well-known database server receives the dump itself, and may not have written it to disk.
     pub(crate) fn restart_after_load(&mut self, key: &ServiceKey, snapshot: &Snapshot) {
         let needs_restart = |service: &Service| {
-            let mut emptied = snapshot.mounts.iter().filter(|mount| mount.empty.is_some());
+            let mut dumped = snapshot
+                .mounts
+                .iter()
+                .filter(|mount| snapshot.has_database_in(mount));
             service.run == RunState::Started
                 && snapshot.recipe().is_none()
-                && !emptied.any(|mount| service.spec.is_database_path(&mount.target))
+                && !dumped.any(|mount| service.spec.is_database_path(&mount.target))
         };
         if !self.state.predates(ClusterVersion::V0_5)
             && snapshot.is_dump()

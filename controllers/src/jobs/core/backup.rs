@@ -3,12 +3,12 @@
 use crate::jobs::limits::{RECENT_CRASH_MS, START_WAIT_MS};
 use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
-use cluster::jobs::{Action, Cause, Mark, NO_DATA, NoBackup, Save, Snapshot, Step, Verdict};
+use cluster::jobs::{Action, Cause, Mark, NO_DATA, NoBackup, Save, Snapshot, Step};
 use cluster::limits::FILES_PAUSE_MS;
 use cluster::{DesiredState, Gate, NodeId, RevisionOrigin, Rollout, RunState, Task, Timestamp};
 
-use super::run::{Flow, Runner, check_node, ready_replica};
-use super::{Effect, Reply, RunError, Stage};
+use super::run::{Flow, Runner, check_node, ready_replica, skipped};
+use super::{Effect, Reply, Stage};
 
 impl<'a> Runner<'a> {
     pub(super) fn back_up(&mut self, rule: Backup) -> Flow<String> {
@@ -34,7 +34,7 @@ impl<'a> Runner<'a> {
             let save = Save {
                 task: container.map(|task| task.id),
                 mounts: if container.is_none() {
-                    spec.written_mounts()
+                    state.written_mounts(service)
                 } else {
                     Vec::new()
                 },
@@ -83,10 +83,9 @@ impl<'a> Runner<'a> {
         if self.run.place.is_none() {
             self.await_data()?;
             if state.lacks_used_container(service) && !self.may_start() {
-                let node = state.node_with_data(service).ok_or_else(|| RunError {
-                    verdict: Verdict::Skipped,
-                    reason: NO_DATA.to_owned(),
-                })?;
+                let node = state
+                    .node_with_data(service)
+                    .ok_or_else(|| skipped(NO_DATA))?;
                 return Ok((None, node));
             }
         }

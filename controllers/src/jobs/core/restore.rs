@@ -320,13 +320,19 @@ impl Runner<'_> {
                 .project_id()
                 .filter(|_| is_restore)
                 .map(|id| (id.to_owned(), project_paths)),
-            has_dump: snapshot.is_dump(),
+
             nested_data: self.state.nested_data(service, snapshot),
             without_project: self
                 .state
                 .without_project(service, snapshot)
-                .filter(|_| is_restore),
+                .filter(|_| is_restore && self.state.node_with_data(service) == Some(node)),
         };
+        let spares_files =
+            is_restore && !fetch.nested_data.is_empty() || fetch.without_project.is_some();
+        if spares_files && self.state.runs_previous_release(node) {
+            let reason = "orc 0.5 on its node would also replace the project or the data of other services; upgrade that node first";
+            return Err(reason.to_owned().into());
+        }
         self.perform(
             Stage::Fetch {
                 service: service.service.clone(),

@@ -45,7 +45,7 @@ pub(super) struct RunMemory {
     pub(super) wait_deadlines: BTreeMap<Stage, u64>,
     pub(super) issued: BTreeMap<Stage, Effect>,
     pub(super) answers: BTreeMap<Stage, Result<Reply, RunError>>,
-    /// Whether a user can work in that copy.
+    /// Whether a user can work in the copy of an open backup.
     pub(super) is_copy_open: bool,
     /// The summary of a restore whose service has worked.
     pub(super) restored: Option<String>,
@@ -129,15 +129,19 @@ impl<'a> Runner<'a> {
         if self.run.options.opened_backup.is_some()
             && (self.run.is_cancelled || is_late && self.memory.is_copy_open)
         {
-            return Err(RunError {
-                verdict: Verdict::Skipped,
-                reason: "the open backup was closed".to_owned(),
-            }
-            .into());
+            return Err(skipped("the open backup was closed"));
         }
         if is_late {
             let limit = cluster::age(self.memory.work.timeout_ms() / 1_000);
             return Err(format!("it has reached its time limit of {limit}").into());
+        }
+        let is_awaited = self
+            .state
+            .jobs
+            .get(self.job)
+            .is_some_and(|job| job.update.is_some());
+        if self.run.is_cancelled && self.run.cause == cluster::jobs::Cause::Update && !is_awaited {
+            return Err(skipped("the update has gone ahead without it"));
         }
         if self.run.is_cancelled && !self.is_switching() {
             return Err("it was stopped with `orc job stop`".to_owned().into());
@@ -369,6 +373,14 @@ pub(super) fn ignore_failure<T>(result: Flow<T>) -> Flow<()> {
         Err(Halt::Pending) => Err(Halt::Pending),
         Ok(_) | Err(Halt::Ended(_)) => Ok(()),
     }
+}
+
+/// Ends a run that has neither succeeded nor failed.
+pub(super) fn skipped(reason: &str) -> Halt {
+    Halt::Ended(RunError {
+        verdict: Verdict::Skipped,
+        reason: reason.to_owned(),
+    })
 }
 
 pub(super) fn unexpected(reply: &Reply) -> Halt {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::jobs::{Action, COPY_IS_OPEN, Snapshot, Step, Verdict};
+use cluster::jobs::{Action, COPY_IS_OPEN, Snapshot, Step};
 use cluster::{
     ChangeKind, DataAction, NodeId, Phase, ResourceAction, RolloutProgress, ServiceKey, TaskId,
 };
@@ -11,19 +11,15 @@ use cluster::{
 use super::Stage;
 use super::dump::load_command;
 use super::restore::expected_bytes;
-use super::run::{Flow, Halt, Runner, ready_replica, unexpected};
-use super::{Effect, Reply, RunError, brief_order};
+use super::run::{Flow, Halt, Runner, ready_replica, skipped, unexpected};
+use super::{Effect, Reply, brief_order};
 use crate::jobs::limits::{NODES_ASKED_FOR_ROOM, SERVICES_WAIT_MS};
 
 impl Runner<'_> {
     pub(super) fn verify(&mut self) -> Flow<String> {
         // The state does not say which backups the earlier leader has chosen.
         if self.memory.is_inherited {
-            return Err(RunError {
-                verdict: Verdict::Skipped,
-                reason: "the leader has changed during the test".to_owned(),
-            }
-            .into());
+            return Err(skipped("the leader has changed during the test"));
         }
         if !self.memory.is_copy_open {
             let backups = self.run_copy()?;

@@ -53,7 +53,7 @@ pub(super) async fn named_backups(
 
 impl Choice {
     /// Returns whether orc has to choose the backup.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_default(&self) -> bool {
         self.backup.is_none() && self.at.is_none()
     }
 

@@ -67,7 +67,8 @@ pub(super) async fn open(args: &OpenArgs, global: &Global, output: &Output) -> O
         .await_progress(&key, number, COPY_IS_OPEN, output)
         .await?
     {
-        return job::finish(&mut client, &key, number, output).await;
+        job::finish(&mut client, &key, number, output).await?;
+        return Err(Failure::new("the engine has not kept the copy running"));
     }
     output.note(&format!(
         "backup {} from {} is open; use it with `orc backup exec {name} COMMAND`, and remove it with `orc backup close`",

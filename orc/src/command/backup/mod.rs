@@ -59,11 +59,11 @@ Examples:
     /// path.
     #[command(after_help = "\
 Examples:
-  orc backup restore db             Restore the newest backup
+  orc backup restore db             Restore the backup that was made or restored last
   orc backup restore db 3800197c    Restore a backup from `orc backup ls`
   orc backup restore db --at 2h     Restore the last backup older than 2 hours")]
     Restore(restore::Args),
-    /// Test the newest backups by restoring them into a copy of the stack
+    /// Test the current backups by restoring them into a copy of the stack
     ///
     /// orc starts an isolated copy of the services and their dependencies on the restored data,
     /// waits until it is healthy, runs each `verify_command`, and then removes the copy.
@@ -105,7 +105,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   orc backup extract db /etc/app/app.conf -o app.conf
-      Copy one file out of the newest backup
+      Copy one file out of the current backup
   orc backup extract web /uploads --at 3d | tar -x
       Unpack a directory from the last backup older than 3 days")]
     Extract(files::ExtractArgs),

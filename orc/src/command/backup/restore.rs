@@ -55,7 +55,7 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
     if let Some((_, id)) = view.job.unresolved_reset(restore_job.map(|view| &view.job))
-        && args.choice.is_open()
+        && args.choice.is_default()
         && args.from.is_none()
     {
         let message = format!(

@@ -41,8 +41,8 @@ pub(crate) struct RestoreArgs {
     /// Test the restore on a spare machine while the original cluster keeps running
     ///
     /// The restored cluster writes nothing to the backup target, runs no scheduled jobs or Git
-    /// syncs, orders no certificates and sends no notifications. Its containers still have the
-    /// original secrets and network access.
+    /// syncs, orders no certificates and sends no notifications. Its containers have the original
+    /// secrets, but only internal networks and no published ports.
     #[arg(long, requires = "from", conflicts_with = "file")]
     drill: bool,
     /// Backup file created by `orc cluster backup`

@@ -6,7 +6,7 @@ globals=$(pg_dumpall --no-password --globals-only)
 initial_superuser=$(query --command='SELECT quote_ident(rolname) FROM pg_roles WHERE oid = 10')
 # A connection limit of -2 marks what is left of an interrupted DROP DATABASE.
 databases=$(query --command="SELECT datname FROM pg_database
-    WHERE datname <> 'template0' AND datconnlimit <> -2 ORDER BY datname")
+    WHERE datname NOT IN ('template0', 'orc_load') AND datconnlimit <> -2 ORDER BY datname")
 
 printf '%s\n' "$first_line"
 

@@ -5,11 +5,10 @@ IFS= read -r line || true
 [ "$line" = "$first_line" ] || fail 'The input is not a PostgreSQL dump that orc created.'
 
 # Remove everything that the init scripts created. They may have changed postgres and template1
-# too, and the dump recreates both, so work from a temporary database.
-query <<'SQL'
+# too, and the dump recreates both, so work from a temporary database. A failed load leaves that.
+query --dbname=orc_load --command='' 2>/dev/null || query --command='CREATE DATABASE orc_load TEMPLATE template0'
+query --dbname=orc_load <<'SQL'
 SET client_min_messages = warning;
-CREATE DATABASE orc_load TEMPLATE template0;
-\connect orc_load
 SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname),
     format('DROP DATABASE %I WITH (FORCE)', datname)
 FROM pg_database WHERE datname NOT IN ('template0', 'orc_load') \gexec
