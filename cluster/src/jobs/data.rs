@@ -203,8 +203,10 @@ impl State {
             .filter_map(|name| self.volumes.get(name));
         let mut volumes = named.chain(self.slot_home(key, service, 1));
         let homes = self.homes_of(key, &service.spec);
+        // While a site is restored, a directory inside its own may already be on the new node.
+        let own = homes.iter().find(|home| home.service == key.service);
         (volumes.find_map(|volume| volume.node.filter(|_| volume.spec.has_one_home())))
-            .or(homes.first().map(|home| home.node))
+            .or(own.or(homes.first()).map(|home| home.node))
             .or_else(|| self.tasks_of(key).map(|task| task.node).next())
     }
 
