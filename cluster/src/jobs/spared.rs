@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Destination, Location, Saved, Snapshot};
-use crate::{PathKind, ServiceKey, State};
+use crate::{NodeId, PathKind, ServiceKey, State};
 
 /// The places to restore instead, if a mount turns out to contain the project.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -17,19 +17,26 @@ pub struct WithoutProject {
 }
 
 impl State {
-    /// Returns the outermost places that other services write to strictly inside the mounts of a backup.
+    /// Returns the outermost places that other services write to strictly inside the mounts of a backup on a node.
     #[must_use]
-    pub fn nested_data(&self, key: &ServiceKey, snapshot: &Snapshot) -> Vec<Location> {
+    pub fn nested_data(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+        node: NodeId,
+    ) -> Vec<Location> {
         let saved = snapshot.mounts.iter();
         let own =
             Vec::from_iter(saved.filter_map(|saved| self.destination_of(key, snapshot, saved)));
         let users = self.users_of_data(key, &own);
-        let others = users
-            .iter()
-            .filter(|user| *user != key)
-            .filter_map(|user| self.service(user));
+        // While a site is restored, some services already have their data on the new node.
+        let is_near =
+            |other: &ServiceKey| users.contains(other) || self.node_with_data(other) == Some(node);
+        let others = self
+            .services()
+            .filter(|(other, _)| other != key && is_near(other));
         let mut nested = Vec::new();
-        for spec in others.map(|service| &service.spec) {
+        for spec in others.map(|(_, service)| &service.spec) {
             let is_data = |mount: &&compose_spec::Mount| {
                 !mount.read_only && spec.path_kind(mount) != PathKind::PerNode
             };

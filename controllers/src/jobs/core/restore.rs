@@ -321,7 +321,7 @@ impl Runner<'_> {
                 .filter(|_| is_restore)
                 .map(|id| (id.to_owned(), project_paths)),
 
-            nested_data: self.state.nested_data(service, snapshot),
+            nested_data: self.state.nested_data(service, snapshot, node),
             without_project: self
                 .state
                 .without_project(service, snapshot)
