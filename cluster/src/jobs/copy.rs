@@ -218,7 +218,7 @@ fn remove_ways_out(service: &mut compose_spec::Service) {
     ] {
         mode.take_if(|mode| !is_inside(mode));
     }
-    (service.devices, service.logging) = Default::default();
+    (service.ports, service.devices, service.logging) = Default::default();
     (service.privileged, service.use_api_socket) = (false, false);
 }
 
@@ -233,7 +233,7 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
         .retain(|key, _| ["x-probe", "x-on-unhealthy", "x-workload"].contains(&key.as_str()));
     own.volumes_from
         .retain(|owner| !owner.starts_with("container:"));
-    (own.ports, own.networks, own.external_links) = Default::default();
+    (own.networks, own.external_links) = Default::default();
     (own.container_name, own.mac_address, own.scale) = Default::default();
     // Proxies such as Traefik would send real requests to a container with the same labels.
     own.labels.clear();

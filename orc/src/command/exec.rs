@@ -54,6 +54,12 @@ pub(crate) struct Args {
     words: Vec<String>,
 }
 
+impl Args {
+    pub(super) fn service(&self) -> &str {
+        &self.words[0]
+    }
+}
+
 /// Runs a command and returns its exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let stack = project::existing_stack(global, output).await?;
@@ -66,7 +72,7 @@ pub(super) async fn run_in(
     args: &Args,
     global: &Global,
 ) -> Outcome {
-    let (service, command) = (&args.words[0], &args.words[1..]);
+    let (service, command) = (args.service(), &args.words[1..]);
     // No program has this name, and `orc exec web -- ls` is a common habit.
     let command = match command {
         [first, rest @ ..] if first == "--" && !rest.is_empty() => rest,

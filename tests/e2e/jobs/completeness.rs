@@ -148,6 +148,10 @@ fn an_expired_backup_can_be_opened_and_restored_and_is_then_the_current_one() {
         machine.run("backup exec -T box cat /data/rows").ok(),
         "good"
     );
+    machine
+        .run("backup exec other true")
+        .exits(1)
+        .says("is of `box`");
     machine.run("backup exec -T box rm /data/rows").ok();
     machine
         .run("backup exec -T box ip route get 192.0.2.1")
@@ -217,6 +221,44 @@ fn a_site_is_restored_although_one_service_had_no_backup_yet() {
     .exits(0)
     .says("`shop/young` had data without a backup");
     assert_eq!(in_box(&new, "cat /data/rows"), "row");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_volume_of_one_service_with_backups_can_be_deleted() {
+    let machine = Machine::new("down-with-backup");
+    add_directory(&machine, "vault");
+    let file = start_box(&machine, "", "") + "  web: {image: orc/demo, command: demo sleep}";
+    machine.compose(&file).run("up -d").ok();
+    in_box(&machine, "echo row >/data/rows");
+    machine.run("down -v box").exits(0).says("in the trash");
+    machine.run("backup run").exits(1).says("no data yet");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_lets_an_update_go_ahead_whose_backup_had_lost_its_node() {
+    let old = Machine::new("site-was-down");
+    let key = add_directory(&old, "vault");
+    let file = start_box(&old, "", ", before_update: true");
+    in_box(&old, "echo row >/data/rows");
+    old.run("backup run").ok();
+    old.run("down").ok();
+    old.file("other.yaml", &format!("services: {{web: {{image: orc/demo, command: demo sleep, volumes: [/data], x-backup: {{to: vault, schedule: {NEVER}}}}}}}"));
+    old.run("-p other -f other.yaml up -d").ok();
+    old.run("-p other backup run").ok();
+    let (new, vault) = (Machine::new("site-was-down-new"), old.work().join("vault"));
+    new.with_box()
+        .compose(&(file + "    environment: [RELEASE=2]"))
+        .install_restic();
+    new.run(&format!(
+        "cluster restore --no-install --key {key} --from {}",
+        vault.display()
+    ))
+    .ok();
+    new.run("up -d").exits(1);
+    new.run("backup restore box").ok();
+    assert_eq!(in_box(&new, "echo $RELEASE; cat /data/rows"), "2\nrow");
 }
 
 #[test]

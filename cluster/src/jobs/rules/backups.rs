@@ -236,7 +236,7 @@ impl Step<'_> {
         was_awaited
     }
 
-    /// Repeats a service's failed backup that an update waits for, because a restart may fix the cause.
+    /// Repeats a service's failed backup that an update waits for, because a restart or a restore may fix the cause.
     pub(crate) fn retry_awaited_backup(&mut self, service: &ServiceKey) {
         let key = JobKey::new(service, BACKUP);
         if let Some(job) = self.state.jobs.get_mut(&key)

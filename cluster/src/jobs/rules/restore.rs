@@ -301,6 +301,7 @@ impl Step<'_> {
             self.doubt_volume_ids(&places, *node);
         } else if run.verdict() == Some(Verdict::Succeeded) {
             self.move_to_trash(&run.restore.kept_volumes, *node);
+            self.retry_awaited_backup(&key.service);
             for place in places {
                 self.record_filled(&match place {
                     Location::Volume(name, _) => crate::Place::Volume(name),

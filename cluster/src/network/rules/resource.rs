@@ -163,7 +163,17 @@ impl Step<'_> {
         let mut users = self.state.users_of_volume(name);
         // The stack declares the volume again before such a service gets containers.
         users.retain(|key| {
-            let is_idle = |service| self.state.is_without_containers(key, service);
+            // Unlike a job, a backup starts no container.
+            let is_idle = |service: &crate::Service| {
+                service.run == crate::RunState::Absent
+                    && service
+                        .spec
+                        .compose
+                        .jobs()
+                        .is_ok_and(|jobs| jobs.is_empty())
+                    && self.state.tasks_of(key).next().is_none()
+                    || self.state.is_without_containers(key, service)
+            };
             key.stack != *stack || !self.state.service(key).is_some_and(is_idle)
         });
         refuse_while_used(&format!("volume `{name}`"), &users)?;

@@ -69,7 +69,7 @@ impl<'a> Runner<'a> {
                 is_database: task.database().is_some(),
                 probe,
             };
-            runner.memory.waiting_for = None;
+
             Ok(runner.order(task.node, Step::AwaitInitialization(order)))
         });
         match scripts {
@@ -93,8 +93,11 @@ impl<'a> Runner<'a> {
             };
             return self.wait_until(&stage, self.failing_start_ms(), Err(obstacle));
         }
-        self.memory.waiting_for = Some(format!("waiting for `{name}` to start empty"));
-        let task = self.wait_until(stage, SERVICES_WAIT_MS, ready_replica(state, target))?;
+        let replica = ready_replica(state, target);
+        self.memory.waiting_for = replica
+            .is_err()
+            .then(|| format!("waiting for `{name}` to start empty"));
+        let task = self.wait_until(stage, SERVICES_WAIT_MS, replica)?;
         self.place(task.id)?;
         Ok(task)
     }

@@ -80,7 +80,21 @@ pub(super) async fn open(args: &OpenArgs, global: &Global, output: &Output) -> O
 
 pub(super) async fn exec(args: &exec::Args, global: &Global, output: &Output) -> Outcome {
     let (mut client, stack, overview) = job::open(global, output).await?;
-    require_open(&overview, &stack)?;
+    let (job, _) = require_open(&overview, &stack)?;
+    let view = client.stack(&stack.copy().0).await?;
+    let name = args.service();
+    if !view.is_some_and(|view| {
+        view.services.contains_key(name) || client::pick::replica(Some(&view), name).is_some()
+    }) {
+        let message = format!(
+            "the open backup is of `{}`, and its copy has no `{}`",
+            job.service.service,
+            name.escape_debug()
+        );
+        return Err(
+            Failure::new(message).hint("run `orc backup close`, and open a backup of that service")
+        );
+    }
     let mut copy = crate::project::existing_stack(global, output).await?;
     copy.name = stack.copy().0;
     exec::run_in(&mut client, &copy, args, global).await
