@@ -283,11 +283,11 @@ fn a_backup_restores_deleted_data() {
         .exits(0)
         .says("backup_data-before-");
     assert_eq!(sql("TABLE note").ok(), "keep me");
-    let file = std::fs::read_to_string(machine.work().join("compose.yaml")).expect("the file");
-    machine
-        .compose(&file.replace("psql -U", "nowhere"))
-        .run("up -d")
-        .ok();
+    // The load needs a database of this name.
+    machine.file(
+        "init.sql",
+        "CREATE DATABASE orc_load ALLOW_CONNECTIONS false;",
+    );
     machine
         .run("backup restore db")
         .exits(1)
@@ -295,7 +295,7 @@ fn a_backup_restores_deleted_data() {
     eventually("the database runs on its previous data", || {
         sql("TABLE note").stdout == "keep me\n"
     });
-    machine.compose(&file).run("up -d --wait").ok();
+    machine.run("up -d --wait").ok();
     machine.run("job run analyze").exits(0).says("ANALYZE");
     crate::jobs::leaves_nothing(machine, "local");
 }
