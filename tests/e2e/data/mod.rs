@@ -108,7 +108,7 @@ fn an_import_replaces_files_only_on_request_and_never_under_a_container() {
     machine
         .run("volume export shop_data -o a.tar")
         .exits(0)
-        .says("shop-app-1 is running");
+        .never_says("warning");
     machine
         .run("volume export nothing -o a.tar")
         .exits(1)
