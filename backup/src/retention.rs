@@ -16,7 +16,7 @@ use crate::limits::{
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Returns the snapshots to remove now that `new` is complete: those of [`expired`], except for the backups that had not
+/// Returns the snapshots to remove now that `new` is complete: the [`expired`] ones, except for the backups that had not
 /// yet expired a week earlier.
 #[must_use]
 pub fn removable<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'a Snapshot> {

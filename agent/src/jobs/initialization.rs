@@ -54,6 +54,7 @@ impl Work {
                     .await
                     .is_ok_and(|result| result.is_ok_and(|succeeds| succeeds));
             }
+            // Nothing announces the end of a script.
             tokio::time::sleep(INITIALIZATION_POLL).await;
         }
     }

@@ -156,7 +156,7 @@ impl Work {
         Ok(note)
     }
 
-    /// Restores one mount into a directory, with those of the `nested` ones that belong inside it.
+    /// Restores one mount into a directory, with the `nested` mounts that belong inside it.
     async fn download(
         &self,
         order: &Fetch,

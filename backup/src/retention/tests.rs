@@ -128,7 +128,7 @@ fn each_period_keeps_its_newest_good_backup() {
     ] {
         let (all, new) = (Vec::from_iter(old.split(' ').map(snapshot)), snapshot(new));
         let found = expired(&all, &new, serde_json::from_str(keep).unwrap());
-        let ids = Vec::from_iter(found.iter().map(|own| own.id.as_str()));
+        let ids = Vec::from_iter(found.iter().map(|snapshot| snapshot.id.as_str()));
         assert_eq!(ids.join(" "), gone, "{keep} of {old}");
     }
 }

@@ -101,8 +101,8 @@ impl DumpScope {
         }
     }
 
-    /// Returns the covered mounts of a backup that can have no files: that of replicas with their own data, or one of
-    /// release 0.3. The result is empty if they are unknown.
+    /// Returns the covered mounts of a backup that can have no files, because each replica has its own data or release 0.3
+    /// made it. The result is empty if they are unknown.
     #[must_use]
     pub fn select<'a>(&self, targets: &[&'a str]) -> Vec<&'a str> {
         match self {
