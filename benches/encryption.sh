@@ -49,8 +49,8 @@ services:
   client: {<<: *host, command: demo sleep, deploy: {placement: {constraints: [node.hostname == n2]}}}
 END
 trap 'for ORC_NODES in "$work"/*/; do ORC_NODES=${ORC_NODES%/} "$nodes" down >/dev/null; done; rm -rf "$work"' EXIT
-start encrypted --encrypted
-start plain
+start encrypted
+start plain --encrypted=false
 [ -z "${BEFORE:-}" ] || ORC=$BEFORE start before
 export ORC_NODES=$work/alone
 quiet "$nodes" up 2

@@ -28,7 +28,7 @@ find_primary() {
 }
 
 quiet "$nodes" up 4
-quiet on n1 orc cluster init --encrypted
+quiet on n1 orc cluster init
 for node in n2 n3; do
     quiet on $node orc join 10.0.0.11 --token "$(on n1 orc cluster token manager -q)"
 done

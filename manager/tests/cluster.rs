@@ -181,6 +181,7 @@ impl Node {
     async fn create_cluster(&mut self, key: String) {
         let cluster = Cluster {
             is_encrypted: false,
+            allows_plain_text: true,
             id: self.authority.id(),
             authority: (&self.authority).into(),
             node_subnet: "10.255.0.0/24".parse().unwrap(),

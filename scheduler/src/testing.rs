@@ -303,6 +303,7 @@ pub(crate) fn found_cluster(bench: &mut Bench) {
         pool: None,
         tokens: Default::default(),
         is_encrypted: false,
+        allows_plain_text: true,
         former_nodes: Default::default(),
         managers: Default::default(),
         created_at: bench.now,

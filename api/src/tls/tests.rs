@@ -229,6 +229,7 @@ async fn a_replaced_authority_is_trusted_until_its_rotation_ends() {
         pool: None,
         tokens: Default::default(),
         is_encrypted: false,
+        allows_plain_text: true,
         former_nodes: Default::default(),
         managers: Default::default(),
         created_at: Default::default(),

@@ -45,6 +45,9 @@ pub struct Cluster {
     /// Whether all traffic of containers between nodes is encrypted.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_encrypted: bool,
+    /// Whether the owner has turned that off. A cluster of an earlier release may be unencrypted without anyone's choice.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub allows_plain_text: bool,
     /// When the cluster was created.
     pub created_at: Timestamp,
 }

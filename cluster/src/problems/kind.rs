@@ -25,6 +25,7 @@ pub enum Kind {
     NodeCertificateExpiring,
     NodeOutdated,
     NoStartAtBoot,
+    TrafficUnencrypted,
     PortUnavailable,
     ImageMissing,
     RollbackFailed,
@@ -88,6 +89,7 @@ impl Kind {
             | Self::NodeOutdated
             | Self::NoStartAtBoot
             | Self::ImageMissing
+            | Self::TrafficUnencrypted
             | Self::ServiceStarting
             | Self::ServicePaused
             | Self::UpdateStalled
@@ -152,6 +154,8 @@ impl Kind {
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
             Self::NodeOutdated | Self::NoStartAtBoot | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
+            // Only an upgrade leads to it.
+            Self::TrafficUnencrypted => return None,
             // A collector is often unavailable for a while, and the lines wait for it.
             Self::LogsNotForwarded => return None,
             // It is only looked for on request. If a backup is affected, its job fails.

@@ -75,6 +75,22 @@ impl Survey {
         }
     }
 
+    /// Checks that container traffic is encrypted, unless the owner has decided against that.
+    pub(super) fn check_encryption(&mut self, cluster: &crate::Cluster) {
+        if !cluster.is_encrypted && !cluster.allows_plain_text {
+            let message = "container traffic between nodes is not encrypted".to_owned();
+            self.add(
+                Problem::new(
+                    Kind::TrafficUnencrypted,
+                    Subject::Cluster,
+                    self.now,
+                    message,
+                )
+                .hint("run `orc cluster set --encrypted`, or accept that with `--encrypted=false`"),
+            );
+        }
+    }
+
     /// Checks the heartbeats, versions and published ports of a cluster's nodes.
     pub fn check_nodes(&mut self, nodes: &[&Node]) {
         let version = |node: &Node| semver::Version::parse(&node.description.program).ok();

@@ -51,14 +51,15 @@ impl Survey {
             self.returns
                 .insert(*node, returned_at.max(observed.started_at));
         }
-        if let Some(managers) = state.managers() {
+        if let Some(cluster) = &state.cluster {
             let nodes = Vec::from_iter(state.nodes.values());
             self.check_managers(&observed.group);
+            self.check_encryption(cluster);
             self.check_nodes(&nodes);
             self.check_flapping(state);
             self.check_node_certificates(
                 &nodes,
-                managers.certificates.authority_since(),
+                cluster.managers.certificates.authority_since(),
                 &observed.group,
             );
         }

@@ -37,7 +37,8 @@ impl MembershipService {
             .as_ref()
             .map_or(self.node.0, |state| state.number);
         let mut cluster = Cluster {
-            is_encrypted: false,
+            is_encrypted: true,
+            allows_plain_text: false,
             id: authority.id(),
             authority: (&authority).into(),
             node_subnet,

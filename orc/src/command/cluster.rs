@@ -4,7 +4,6 @@ mod recovery;
 pub(crate) mod settings;
 pub(crate) mod tokens;
 
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use client::api::membership::{CreateRequest, NodeOptions};
@@ -34,7 +33,7 @@ pub(crate) enum Command {
 Examples:
   orc cluster init                          Create a cluster
   orc cluster init --advertise 10.0.0.11    Choose this node's IP address
-  orc cluster init --encrypted              Encrypt traffic between containers")]
+  orc cluster init --encrypted=false        Do not encrypt container traffic")]
     Init(Box<InitArgs>),
     /// Create, list or revoke join tokens
     #[command(subcommand)]
@@ -107,7 +106,7 @@ pub(crate) struct InitArgs {
     /// Encrypt all container traffic between nodes
     ///
     /// Encrypted traffic uses the UDP port after `--data-port`.
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     encrypted: bool,
     /// IP address range to allocate network subnets from [default: any free range]
     #[arg(
@@ -156,17 +155,7 @@ async fn init(client: &mut Client, args: &InitArgs, global: &Global, output: &Ou
     let note = format!("{} is its manager, at {address}", created.name);
     join::show_done("cluster", &text, &note, output);
     args.node.install_service(client, global, output).await?;
-    if args.encrypted {
-        settings::set_encrypted(client, true, output).await?;
-    } else if created
-        .address
-        .parse::<SocketAddr>()
-        .is_ok_and(|address| is_public(address.ip()))
-    {
-        output.warning(&format!(
-            "{address} is a public address, and others may read the traffic between containers; encrypt it with `orc cluster set --encrypted`"
-        ));
-    }
+    settings::set_encrypted(client, args.encrypted, output).await?;
     join::show_stacks(&stacks, &[], output);
     show_rules(client, output).await?;
     join::show_warnings(&created, output);
@@ -192,19 +181,6 @@ async fn show_rules(client: &mut Client, output: &Output) -> Outcome {
         ));
     }
     Ok(())
-}
-
-fn is_public(address: IpAddr) -> bool {
-    match address {
-        // Providers and VPN programs use 100.64.0.0/10 as a private range (RFC 6598).
-        IpAddr::V4(ip) => {
-            !(ip.is_private()
-                || ip.is_loopback()
-                || ip.is_link_local()
-                || ip.to_bits() >> 22 == 0x191)
-        }
-        IpAddr::V6(ip) => ip.segments()[0] >> 13 == 1,
-    }
 }
 
 async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome {
@@ -326,24 +302,4 @@ fn machines(cluster: &ClusterView, now: Timestamp) -> Table {
         ]);
     }
     table.without_empty_columns()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_addresses_on_the_internet_are_public() {
-        let public = |text: &&str| is_public(text.parse().unwrap());
-        assert!(
-            ["203.0.113.7", "100.128.0.1", "2001:db8::1"]
-                .iter()
-                .all(public)
-        );
-        assert!(
-            !["10.0.0.1", "100.64.0.1", "127.0.0.1", "fd00::1", "fe80::1"]
-                .iter()
-                .any(public)
-        );
-    }
 }

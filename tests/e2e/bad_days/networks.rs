@@ -72,7 +72,7 @@ fn servers_behind_a_translating_router_form_an_encrypted_cluster() {
     n1.run("cluster init --advertise 10.0.21.3")
         .exits(1)
         .says("does not have the address 10.0.21.3");
-    cluster.create(&["--advertise", "203.0.113.1", "--encrypted"]);
+    cluster.create(&["--advertise", "203.0.113.1"]);
     n2.run(&format!(
         "join 203.0.113.1 --token {} --name n2 --advertise 203.0.113.2",
         cluster.token()
@@ -96,7 +96,7 @@ fn servers_behind_a_translating_router_form_an_encrypted_cluster() {
 fn encrypted_traffic_returns_although_one_side_cannot_begin_a_handshake() {
     skip::unless_installed(&["nft"]);
     let mut cluster = Cluster::machines("replayed-handshakes", 2);
-    cluster.create(&["--encrypted"]);
+    cluster.create(&[]);
     cluster.join(2, &[]).ok();
     let n1 = cluster.on(1);
     n1.compose(&SHOP.replace("n2", "n1")).run("up -d").ok();

@@ -151,7 +151,7 @@ fn start(cluster: &Cluster) -> (Capture, Pair, Pair) {
 #[test]
 #[ignore = "slow"]
 fn an_encrypted_network_stays_unreadable_while_engines_are_killed() {
-    let cluster = Cluster::with_managers("encrypted-kills", 3, 0);
+    let cluster = Cluster::with_managers("encrypted-kills", 3, 0).without_encryption();
     let (capture, safe, plain) = start(&cluster);
     assert_eq!(
         [&safe, &plain].map(|pair| pair.accepts_forgery(&cluster)),
@@ -182,7 +182,7 @@ fn an_encrypted_network_stays_unreadable_while_engines_are_killed() {
 #[ignore = "slow"]
 fn traffic_stops_while_encryption_fails() {
     skip::unless_installed(&["ip"]);
-    let cluster = Cluster::new("encrypted-fails", 2);
+    let cluster = Cluster::new("encrypted-fails", 2).without_encryption();
     let (capture, safe, plain) = start(&cluster);
     let n2 = cluster.on(2);
     let device = "$(ip -o link | grep -o 'o[0-9a-f]*x1')";
@@ -235,7 +235,7 @@ fn encrypted_traffic_never_leaves_in_the_clear_without_its_rules_routes_or_table
     const WIREGUARD_ROUTES: &str =
         "ip route flush table all type unicast dev $(ip -o link | grep -o 'o[0-9a-f]*x1')";
     skip::unless_installed(&["nft"]);
-    let cluster = Cluster::new("encrypted-rules", 2);
+    let cluster = Cluster::new("encrypted-rules", 2).without_encryption();
     let (capture, safe, _) = start(&cluster);
     let n2 = cluster.on(2);
     n2.shell("ip route add default via 10.0.0.11").ok();
@@ -266,15 +266,14 @@ fn encrypted_traffic_never_leaves_in_the_clear_without_its_rules_routes_or_table
 }
 
 #[test]
-fn a_cluster_encrypts_everything_on_request_and_forgets_a_removed_key() {
+fn a_cluster_encrypts_everything_by_default_and_forgets_a_removed_key() {
     let cluster = Cluster::new("encrypted-all", 2);
     let (capture, safe, plain) = start(&cluster);
     let n1 = cluster.on(1);
-    for (flag, expect) in [
-        ("--encrypted", &[][..]),
-        ("--encrypted=false", &TEXTS[1..]),
-        ("--encrypted", &[]),
-    ] {
+    assert!(safe.talks() && plain.talks());
+    assert_eq!(capture.saw(TEXTS), [""; 0]);
+    assert!(!plain.accepts_forgery(&cluster));
+    for (flag, expect) in [("--encrypted=false", &TEXTS[1..]), ("--encrypted", &[])] {
         n1.orc(&["cluster", "set", flag])
             .exits(0)
             .never_says("warning")
@@ -307,7 +306,7 @@ fn a_cluster_encrypts_everything_on_request_and_forgets_a_removed_key() {
 #[ignore = "slow"]
 fn the_status_finds_lost_packets_between_any_two_nodes() {
     skip::unless_installed(&["nft"]);
-    let cluster = Cluster::new("paths", 2);
+    let cluster = Cluster::new("paths", 2).without_encryption();
     let status = || cluster.on(1).run("cluster status");
     status().exits(0).never_says("warning").never_says("error");
     cluster.limit_packets(3, 1_400);

@@ -51,6 +51,12 @@ impl Cluster {
         cluster
     }
 
+    /// Lets only the networks with the option `encrypted` be encrypted.
+    pub(crate) fn without_encryption(self) -> Self {
+        self.on(1).run("cluster set --encrypted=false").ok();
+        self
+    }
+
     /// Makes the first machine the manager of a cluster.
     pub(crate) fn create(&self, options: &[&str]) {
         let init = ["cluster", "init", "--name", "n1"];

@@ -93,7 +93,10 @@ impl Step<'_> {
     }
 
     pub(crate) fn set_encrypted(&mut self, is_encrypted: bool) -> Result<(), Refusal> {
-        if std::mem::replace(&mut self.cluster()?.is_encrypted, is_encrypted) != is_encrypted {
+        let cluster = self.cluster()?;
+        let old = (cluster.is_encrypted, cluster.allows_plain_text);
+        (cluster.is_encrypted, cluster.allows_plain_text) = (is_encrypted, !is_encrypted);
+        if old != (is_encrypted, !is_encrypted) {
             Vec::from_iter(self.state.nodes.keys().copied())
                 .into_iter()
                 .for_each(|node| self.touch_member(node));

@@ -51,6 +51,7 @@ pub(super) fn cluster() -> State {
     };
     let cluster = Cluster {
         is_encrypted: false,
+        allows_plain_text: true,
         id: "7c1f".into(),
         authority,
         node_subnet: "10.255.0.0/29".parse().unwrap(),
@@ -302,7 +303,7 @@ fn data_is_given_up_only_on_request() {
     };
     assert_eq!(
         text(change(&mut state, 2, remove(true, false))),
-        "node n2 is connected; run `orc leave` on n2; or stop its engine, and wait until `orc node ls` shows n2 as down"
+        "node n2 is connected; run `orc leave` on n2, or empty it first with `orc node drain --with-volumes n2`"
     );
     disconnect(&mut state, 2);
     // Another machine with the same name does not have the data either.

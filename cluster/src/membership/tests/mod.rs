@@ -2,3 +2,4 @@
 
 mod brought;
 mod joining;
+mod problems;

@@ -210,6 +210,7 @@ fn cluster() -> crate::Cluster {
         pool: None,
         tokens: BTreeMap::new(),
         is_encrypted: false,
+        allows_plain_text: true,
         former_nodes: Default::default(),
         managers: Default::default(),
         created_at: Timestamp(1),

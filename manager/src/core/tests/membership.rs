@@ -32,6 +32,7 @@ impl Bench {
         };
         let cluster = Cluster {
             is_encrypted: false,
+            allows_plain_text: true,
             id: "7c1f".into(),
             authority,
             node_subnet: "10.255.0.0/24".parse().unwrap(),
