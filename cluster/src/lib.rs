@@ -129,7 +129,7 @@ pub use membership::certificates::{
 pub use membership::detection::{FormerTimeout, NodeTimeout};
 pub use membership::heartbeat::{Grant, Heartbeat, Lease, Notice};
 pub use membership::import::Import;
-pub use membership::managers::{Managers, ManagersAction};
+pub use membership::managers::{Managers, ManagersAction, voters_among};
 pub use membership::node::{
     Endpoint, Network, Node, NodeDescription, NodeState, RemovedResources, names as node_names,
     overlap,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::ELECTION_MS;
+use crate::limits::{ELECTION_MS, VOTERS};
 use crate::{Candidate, Certificates, CertificatesAction, NodeId, Role, State, Timestamp};
 
 /// The managers of a cluster.
@@ -23,6 +23,9 @@ pub struct Managers {
     /// How the managers issue certificates.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub certificates: Certificates,
+    /// The most voters that the cluster has had before it lost a manager, unless a user has accepted fewer since.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub former_voters: usize,
 }
 
 /// A change to the managers.
@@ -47,6 +50,8 @@ pub enum ManagersAction {
     SetNodeTimeout(crate::NodeTimeout),
     /// The leader has waited for the longest lease of this timeout.
     EndFormerTimeout(crate::FormerTimeout),
+    /// `orc cluster set --accept-voters`.
+    AcceptVoters,
 }
 
 impl Default for Managers {
@@ -57,8 +62,8 @@ impl Default for Managers {
             issued: 0,
             election_ms: ELECTION_MS,
             moved_at: None,
-
             certificates: Certificates::default(),
+            former_voters: 0,
         }
     }
 }
@@ -75,6 +80,12 @@ impl Managers {
         self.issued = self.issued.max(number >> 32);
         self.numbers = [(NodeId::of_member(number), number)].into();
     }
+}
+
+/// Returns how many of so many managers vote.
+#[must_use]
+pub fn voters_among(managers: usize) -> usize {
+    (managers.saturating_sub(1) / 2 * 2 + 1).min(VOTERS)
 }
 
 impl NodeId {
@@ -114,6 +125,11 @@ impl State {
             .filter(|(node, _)| role(node) == Some(Role::Manager))
             .map(|(_, number)| *number)
             .collect()
+    }
+
+    /// Returns the number of voters once the group of managers has settled.
+    pub(crate) fn wanted_voters(&self) -> usize {
+        voters_among(self.wanted_members().len())
     }
 
     /// Returns whether the request with this id has had its effect already.

@@ -16,6 +16,7 @@ pub enum Kind {
     NodeDown,
     NodeSilent,
     NodeFlapping,
+    VotersLost,
     NetworkBroken,
     NodeUnreachable,
     ClockWrong,
@@ -83,6 +84,7 @@ impl Kind {
             Self::NoLeader
             | Self::NodeSilent
             | Self::NodeFlapping
+            | Self::VotersLost
             | Self::ClockWrong
             | Self::DataDiskLow
             | Self::OutOfMemory
@@ -122,6 +124,9 @@ impl Kind {
             // A node that is back within the delay needs no attention, unless that keeps happening.
             Self::NodeDown => ("node_lost", "node_back", 15, "Node {} is back"),
             Self::NodeFlapping => ("node_flapping", "node_stable", 0, "Node {} is no longer flapping"),
+            // The delays leave time to add another manager, and to install the service.
+            Self::VotersLost => ("voters_lost", "voters_restored", 60, "The cluster no longer lacks voters"),
+            Self::NoStartAtBoot => ("no_start_at_boot", "start_at_boot", 300, "The engine of {} starts at boot"),
             Self::NetworkBroken => ("network_broken", "network_repaired", 15, "The network of {} works again"),
             // The delay leaves time for a second check, because the first may have met a restarting node.
             Self::NodeUnreachable => ("node_unreachable", "node_reachable", 8, "All nodes that are up reach each other again"),
@@ -153,7 +158,7 @@ impl Kind {
             // These soon end, or turn into one of the kinds above.
             Self::NoLeader | Self::NodeSilent | Self::ServiceStarting | Self::RollbackRunning => return None,
             // A user has caused these, and is usually watching.
-            Self::NodeOutdated | Self::NoStartAtBoot | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
+            Self::NodeOutdated | Self::ServicePaused | Self::UpdateStalled | Self::PortClosed | Self::CertificateMissing | Self::RestoreDrill => return None,
             // Only an upgrade leads to it.
             Self::TrafficUnencrypted => return None,
             // A collector is often unavailable for a while, and the lines wait for it.

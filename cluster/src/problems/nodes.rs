@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use super::{Kind, Problem, Subject, Survey};
 use crate::limits::{FIRST_CONTACT_MS, FLAPPING_MS, FLAPPING_OUTAGES, NODE_TIMEOUT_RANGE_MS};
 use crate::view::GroupView;
-use crate::{Availability, Generation, NetworkFault, Node, NodeId, NodeState, Timestamp, age};
+use crate::{
+    Availability, Generation, NetworkFault, Node, NodeId, NodeState, Role, Timestamp, age,
+};
 
 /// The stacks that the problem of a nearly full disk names.
 const LARGEST_STACKS: usize = 3;
@@ -73,6 +75,36 @@ impl Survey {
                 .hint(hint),
             );
         }
+    }
+
+    /// Checks that the cluster survives as many failed managers as it used to.
+    pub(super) fn check_voters(&mut self, state: &crate::State, former: usize) {
+        let voters = state.wanted_voters();
+        if voters >= former || state.is_drill() {
+            return;
+        }
+        let message = match voters {
+            1 => format!(
+                "the cluster has 1 voter instead of {former}, so the failure of that machine would stop all changes and failovers"
+            ),
+            _ => format!(
+                "the cluster has {voters} voters instead of {former}, so it survives fewer failures"
+            ),
+        };
+        let mut nodes = state.nodes.values();
+        let worker = nodes.find(|node| {
+            node.member.role == Role::Worker
+                && node.member.availability != Availability::Drained
+                && node.state == NodeState::Ready
+        });
+        let remedy = worker.map_or("add a manager".to_owned(), |node| {
+            format!("run `orc node promote {}`", node.name())
+        });
+        self.add(
+            Problem::new(Kind::VotersLost, Subject::Cluster, self.now, message).hint(format!(
+                "{remedy}, or accept that with `orc cluster set --accept-voters`"
+            )),
+        );
     }
 
     /// Checks that container traffic is encrypted, unless the owner has decided against that.

@@ -55,6 +55,7 @@ impl Survey {
             let nodes = Vec::from_iter(state.nodes.values());
             self.check_managers(&observed.group);
             self.check_encryption(cluster);
+            self.check_voters(state, cluster.managers.former_voters);
             self.check_nodes(&nodes);
             self.check_flapping(state);
             self.check_node_certificates(

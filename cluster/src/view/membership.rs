@@ -31,6 +31,9 @@ pub struct ClusterView {
     /// See [`crate::Cluster::is_encrypted`].
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_encrypted: bool,
+    /// See [`crate::Managers::former_voters`].
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub former_voters: usize,
 }
 
 /// [`crate::Certificates`] without the keys.
@@ -174,6 +177,7 @@ impl State {
             group: GroupView::default(),
             version: self.cluster_version,
             is_encrypted: cluster.is_encrypted,
+            former_voters: cluster.managers.former_voters,
             certificates: CertificatesView {
                 life_ms: certificates.life_ms,
                 generation: cluster.managers.generation(),

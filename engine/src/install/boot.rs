@@ -1,6 +1,6 @@
 //! Finds out whether a server's engine would start at boot.
 //!
-//! A machine counts as a server once it has been used over SSH. So does a cluster node that has a service manager.
+//! A machine counts as a server once it has been used over SSH. So does a cluster node.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ const SERVER_FILE: &str = "server";
 
 struct Check {
     /// The machine is a server if any of these files exists.
-    signs: Vec<PathBuf>,
+    signs: [PathBuf; 2],
     /// The files that a start at boot needs, each with the command that creates it.
     steps: Vec<(Option<PathBuf>, String)>,
 }
@@ -36,8 +36,7 @@ pub(super) fn forget_server(dirs: &Dirs) {
 }
 
 pub(crate) fn prepare(dirs: &Dirs) {
-    let mut signs = vec![dirs.data.join(SERVER_FILE)];
-    signs.extend(Init::of_host().map(|_| dirs.data.join(NODE_FILE)));
+    let signs = [SERVER_FILE, NODE_FILE].map(|name| dirs.data.join(name));
     let mut steps = Vec::new();
     // Unless a command has started this engine, it belongs to a supervisor of the user's choice.
     if Service::installed(dirs).is_some() || std::env::args().any(|word| word == "--child") {

@@ -19,7 +19,7 @@ kinds! {
     CreateNetwork RemoveNetwork CreateVolume RemoveVolume CreateFile UpdateFile RemoveFile Data Container ConnectTask GrantDockerApi Trust Routes Jobs
     Follow Rename Unfollow Suspend Resume Retry Permit Read Reject EndSuspensions Prune Previews
     AddToken RevokeToken Admit Import SetNode Drain MoveTasks NodeDown RemoveNode SetEncrypted
-    SetRole Renumber SetElection SetNodeTimeout Certificates Access
+    SetRole Renumber AcceptVoters SetElection SetNodeTimeout Certificates Access
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
@@ -131,6 +131,7 @@ impl Kind {
         Some(match action {
             ManagersAction::SetRole(..) => Self::SetRole,
             ManagersAction::Renumber(_) => Self::Renumber,
+            ManagersAction::AcceptVoters => Self::AcceptVoters,
             ManagersAction::SetElection(_) => Self::SetElection,
             ManagersAction::SetNodeTimeout(_) => Self::SetNodeTimeout,
             ManagersAction::Certificates(_) => Self::Certificates,

@@ -91,6 +91,7 @@ impl Requests<'_> {
             Kind::NodeDown => self.node_down([node, spare])?,
             Kind::SetEncrypted => Membership(MembershipAction::SetEncrypted(self.rng.percent(30))),
             Kind::SetNodeTimeout => Managers(self.set_node_timeout()),
+            Kind::AcceptVoters => Managers(ManagersAction::AcceptVoters),
             Kind::SetElection => Managers(ManagersAction::SetElection(self.rng.range(900, 1_200))),
             Kind::Certificates => Managers(ManagersAction::Certificates(
                 CertificatesAction::SetLife(self.rng.range(1, 9) * 86_400_000),

@@ -115,6 +115,7 @@ pub(crate) mod tests {
     pub(crate) fn cluster(nodes: Vec<NodeView>) -> ClusterView {
         ClusterView {
             is_encrypted: false,
+            former_voters: 0,
             id: "7c1f".into(),
             authority: String::new(),
             created_at: Timestamp(0),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::{Step, conflict_with_hint};
-use crate::{FoundVolume, Node, NodeId, NodeState, Place, Presence, Refusal, VolumeName};
+use crate::{FoundVolume, Node, NodeId, NodeState, Place, Presence, Refusal, Role, VolumeName};
 
 impl Step<'_> {
     /// Records that a node has got the data of a volume. It takes over from a node that is down or has left, in the same
@@ -115,6 +115,14 @@ impl Step<'_> {
     /// Removes a node and its part in networks. Its tasks count as lost.
     pub(crate) fn forget_node(&mut self, id: NodeId) {
         self.touch_tasks_on(id);
+        if self
+            .state
+            .nodes
+            .get(&id)
+            .is_some_and(|node| node.member.role == Role::Manager)
+        {
+            self.remember_voters();
+        }
         if let Some(node) = self.state.nodes.remove(&id) {
             self.remember_name(&node);
         }

@@ -47,6 +47,7 @@ impl Step<'_> {
                 let range = format!("between {least}ms and {}s", most / 1_000);
                 return Err(conflict(format!("the election timeout must be {range}")));
             }
+            ManagersAction::AcceptVoters => managers.former_voters = 0,
             ManagersAction::SetNodeTimeout(timeout) => self.set_node_timeout(timeout)?,
             ManagersAction::EndFormerTimeout(ended) => {
                 let former = &mut self.state.detection.former;
@@ -68,6 +69,14 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Must precede each change that can take away a manager.
+    pub(super) fn remember_voters(&mut self) {
+        let voters = self.state.wanted_voters();
+        if let Some(cluster) = self.state.cluster.as_mut().filter(|_| voters > 1) {
+            cluster.managers.former_voters = voters.max(cluster.managers.former_voters);
+        }
+    }
+
     /// Records that a node has a new address, if it is a manager.
     pub(crate) fn record_move(&mut self, node: NodeId) {
         if let Some(cluster) = &mut self.state.cluster
@@ -84,6 +93,9 @@ impl Step<'_> {
         if role == Role::Worker && self.state.wanted_members().len() == 1 {
             let message = "it is the only manager".to_owned();
             return Err(conflict_with_hint(message, "promote another node first"));
+        }
+        if role == Role::Worker {
+            self.remember_voters();
         }
         self.node(node)?.member.role = role;
         let managers = &mut self.cluster()?.managers;
@@ -128,6 +140,7 @@ impl Step<'_> {
     fn start_epoch(&mut self, number: u64) -> Result<(), Refusal> {
         let survivor = NodeId::of_member(number);
         self.node(survivor)?;
+        self.remember_voters();
         let managers = &mut self.cluster()?.managers;
         managers.epoch += 1;
         managers.keep_only(number);

@@ -38,6 +38,9 @@ pub(crate) struct SetArgs {
     /// encrypted.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     encrypted: Option<bool>,
+    /// Accept that the cluster has fewer voters than it used to, which ends that problem
+    #[arg(long)]
+    accept_voters: bool,
 }
 
 /// The subcommands of `orc cluster ca`.
@@ -55,6 +58,18 @@ pub(super) async fn set(client: &mut Client, args: &SetArgs, output: &Output) ->
     }
     if let Some(is_encrypted) = args.encrypted {
         set_encrypted(client, is_encrypted, output).await?;
+    }
+    if args.accept_voters {
+        let action = ManagersAction::AcceptVoters;
+        client
+            .set_managers(&action, "cannot change the cluster")
+            .await?;
+        show_done(
+            "cluster",
+            "changed",
+            "its number of voters is accepted",
+            output,
+        );
     }
     if let Some(timeout) = args.node_timeout {
         let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
