@@ -45,6 +45,18 @@ impl Step<'_> {
         self.events.insert(Event::Membership);
     }
 
+    /// Leaves the proxy on all nodes if a load balancer checks them, because it may know only the workers.
+    pub(super) fn keep_proxies_behind_load_balancer(&mut self) {
+        let mut nodes = self.state.nodes.values();
+        let has_workers = nodes.any(|node| node.member.role == crate::Role::Worker);
+        let settings = &mut self.state.routing.settings;
+        if has_workers && settings.front.health_port.is_some() && settings.constraints.is_empty() {
+            settings
+                .constraints
+                .push("node.platform.os==linux".to_owned());
+        }
+    }
+
     /// Records the homes of all services, when the cluster reaches the version that has homes.
     fn start_tracking(&mut self) {
         let mut tasks: Vec<_> = self

@@ -54,6 +54,7 @@ pub(crate) fn convert(mut state: State, now: Timestamp) -> State {
     let changed_at = state.changed_at;
     let mut step = Step::new(&mut state, now);
     step.convert_to(ClusterVersion::PREVIOUS);
+    step.keep_proxies_behind_load_balancer();
     step.finish();
     state.changed_at = changed_at;
     state.touched = Touched::everything(&state);

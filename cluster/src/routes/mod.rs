@@ -48,7 +48,7 @@ pub struct Routing {
 pub struct Settings {
     /// The host ports for HTTP and HTTPS; `None` until something has chosen them.
     pub ports: Option<(u16, u16)>,
-    /// The nodes that run the proxy, as in `deploy.placement.constraints`.
+    /// The nodes that run the proxy, as in `deploy.placement.constraints`; empty means the managers.
     pub constraints: Vec<String>,
     /// The peers whose `X-Forwarded-*` headers count.
     pub trusted_proxies: Vec<IpNet>,

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::{FileDigests, NetworkName, ServiceKey, StackName, StackSpec, State};
+use crate::{
+    Availability, FileDigests, NetworkName, Node, Role, ServiceKey, StackName, StackSpec, State,
+};
 
 /// The port for plain HTTP in the proxy's container.
 pub const HTTP_PORT: u16 = 8080;
@@ -50,6 +52,35 @@ impl ServiceKey {
 }
 
 impl State {
+    /// Returns whether the proxy has its default placement. It holds the private keys of all routes, and sees the sessions of
+    /// the dashboard. The proxies of an earlier release stay until the upgrade replaces them.
+    fn keeps_proxy_on_managers(&self, settings: &super::Settings) -> bool {
+        settings.constraints.is_empty()
+            && !self
+                .nodes
+                .keys()
+                .any(|node| self.runs_previous_release(*node))
+    }
+
+    /// Returns the availability of a node for one service. The proxy ignores a cordon or a drain if no manager is active,
+    /// because all routes would stop.
+    #[must_use]
+    pub fn availability_for(&self, service: &ServiceKey, node: &Node) -> Availability {
+        let is_active_manager = |node: &Node| {
+            node.member.role == Role::Manager
+                && node.member.availability == Availability::Active
+                && !node.state.is_down()
+        };
+        let is_last_place = service.is_proxy()
+            && !node.member.stops_tasks
+            && self.keeps_proxy_on_managers(&self.routing.settings)
+            && !self.nodes.values().any(is_active_manager);
+        match is_last_place {
+            true => Availability::Active,
+            false => node.member.availability,
+        }
+    }
+
     /// Returns the stack of the proxy for these settings.
     ///
     /// # Errors
@@ -70,7 +101,11 @@ impl State {
         service["command"] = json!(["demo", "proxy"]);
         service["ports"] = json!(ports);
         service["stop_grace_period"] = json!("40s");
-        service["deploy"]["placement"] = json!({"constraints": settings.constraints});
+        service["deploy"]["placement"]["constraints"] = match self.keeps_proxy_on_managers(settings)
+        {
+            true => json!(["node.role==manager"]),
+            false => json!(settings.constraints),
+        };
         // Without IPv6, the engine would have to carry the connections of such clients, and hide their addresses.
         let mut network = json!({"enable_ipv6": true});
         if let Some(subnet) = settings.subnet {

@@ -73,6 +73,7 @@ pub(crate) enum Reason {
 
 /// The requirements of a service for its nodes, parsed once.
 pub(crate) struct Requirements {
+    service: ServiceKey,
     pub(crate) demand: Demand,
     pub(crate) needs: Needs,
     /// Those of all services that must run on the same node.
@@ -102,6 +103,7 @@ impl Requirements {
         let deploy = service.spec.compose.deploy.as_ref();
         let placement = deploy.and_then(|deploy| deploy.placement.as_ref());
         let mut requirements = Self {
+            service: key.clone(),
             demand: Demand::of(&service.spec),
             selectors: vec![Selector::of(round, &service.spec)],
             pins: Vec::new(),
@@ -256,7 +258,10 @@ pub(crate) fn check(
         selector.check(node)?;
     }
     requirements.needs.check(node)?;
-    let absence = match (node.state, node.member.availability) {
+    let absence = match (
+        node.state,
+        state.availability_for(&requirements.service, node),
+    ) {
         (NodeState::Down { .. }, _) => Some(Reason::Down),
         (NodeState::Suspect { .. }, _) => Some(Reason::Suspect),
         (_, Availability::Cordoned) => Some(Reason::Cordoned),

@@ -50,12 +50,13 @@ pub(super) fn assign_slots(
     let mut needs = Needs::default();
     needs.add(state, key, service);
     let is_suitable = |node: &Node| {
+        let availability = state.availability_for(key, node);
         // A node that is down or cordoned keeps its task, but gets no new one.
         let takes_new = node.state == NodeState::Ready
-            && node.member.availability == Availability::Active
+            && availability == Availability::Active
             && !state.is_full(node.id)
             && needs.check(node).is_ok();
-        let is_drained = node.member.availability == Availability::Drained;
+        let is_drained = availability == Availability::Drained;
         let keeps = occupied.contains(&node.id) && (!is_drained || completed.contains(&node.id));
         (takes_new || keeps) && selector.check(node).is_ok()
     };

@@ -113,3 +113,40 @@ fn only_the_labels_of_a_token_or_a_manager_attract_services() {
     });
     cluster.leaves_nothing();
 }
+
+#[test]
+fn the_keys_of_routes_reach_a_worker_only_on_request() {
+    skip::unless_installed(&["curl", "openssl"]);
+    let cluster = Cluster::new("worker-routes", 1);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    crate::routes::certify(n1, "site", "DNS:shop.test");
+    n1.run("secret create site site.pem").ok();
+    n1.compose(
+        "name: shop
+services:
+  web: {image: orc/demo, command: demo serve, x-routes: [{host: shop.test, port: 80, certificate: site}]}
+secrets: {site: {external: true}}",
+    );
+    let worker_answers = |what: &str| {
+        let request =
+            "curl -fs --cacert site.crt --resolve shop.test:443:10.0.0.12 https://shop.test";
+        eventually(what, || n1.shell(request).code == 0);
+    };
+    let worker_has_key = || {
+        let search = format!("grep -rqs 'PRIVATE KEY' {}/routes", n2.data().display());
+        n2.shell(&search).code == 0
+    };
+    // The only manager must serve the routes although it takes no other tasks.
+    n1.run("node drain n1").ok();
+    n1.run("up -d --wait").ok();
+    worker_answers("the worker forwards requests");
+    assert!(!worker_has_key() && n2.pids_of("demo proxy").is_empty());
+
+    n1.run("route set --constraint node.role==worker").ok();
+    eventually("the worker has the key", worker_has_key);
+    worker_answers("the worker serves requests");
+    n1.orc(&["route", "set", "--constraint", ""]).ok();
+    eventually("the worker has erased the key", || !worker_has_key());
+    worker_answers("the manager serves requests again");
+    cluster.leaves_nothing();
+}

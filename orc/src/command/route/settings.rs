@@ -34,7 +34,7 @@ pub(crate) struct SetArgs {
     /// Host port for a load balancer's health checks, which fail on a drained node
     #[arg(long, value_name = "PORT")]
     health_port: Option<String>,
-    /// Run the reverse proxy only on matching nodes, such as `node.labels.edge==true`
+    /// Run the reverse proxy on matching nodes, such as `node.labels.edge==true` [default: the managers]
     #[arg(long, value_name = "CONDITIONS", value_delimiter = ',')]
     constraint: Option<Vec<String>>,
     /// Take the client's address and scheme from the `X-Forwarded-*` headers of these IP addresses or subnets
