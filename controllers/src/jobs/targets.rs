@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use api::convert::to_json;
-use cluster::State;
 use cluster::jobs::{Action, JobKey, Repository, Step, Target};
+use cluster::{Node, NodeId, Role, State, Task};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -91,21 +91,12 @@ impl Jobs {
         &self,
         names: BTreeSet<String>,
     ) -> Result<Vec<String>, Status> {
-        let nodes = |state: &State| {
-            let up = state.nodes.values().filter(|node| state.is_up(node.id));
-            let name = |node: &cluster::Node| {
-                state
-                    .cluster
-                    .as_ref()
-                    .map_or("this machine", |_| node.name())
-                    .to_owned()
-            };
-            Vec::from_iter(up.map(|node| (node.id, name(node))))
-        };
-        let (nodes, mut checks) = (self.context.state.read(nodes).await?, JoinSet::new());
+        let mut checks = JoinSet::new();
         for name in names {
             let marker = self.target(&name).await?.marker();
-            for (node, shown) in nodes.clone() {
+            let (target, has_credentials) = (name.clone(), !marker.variables.is_empty());
+            let nodes = move |state: &State| nodes_to_check(state, &target, has_credentials);
+            for (node, shown) in self.context.state.read(nodes).await? {
                 let (this, name, step) = (self.clone(), name.clone(), Step::Check(marker.clone()));
                 checks.spawn(async move {
                     let order = brief_order(&JobKey::of_target(&name), String::new(), step);
@@ -118,6 +109,22 @@ impl Jobs {
             checks.join_all().await.into_iter().flatten(),
         )))
     }
+}
+
+/// Returns nodes with their names for messages. Credentials can delete all backups, so a worker gets them only if it has
+/// backups to make.
+fn nodes_to_check(state: &State, target: &str, has_credentials: bool) -> Vec<(NodeId, String)> {
+    let uses_target = |task: &Task| task.spec.backup().is_some_and(|rule| rule.to == target);
+    let nodes = state.nodes.values().filter(|node| {
+        let is_trusted = node.member.role == Role::Manager;
+        state.is_up(node.id)
+            && (!has_credentials || is_trusted || state.tasks_on(node.id).any(uses_target))
+    });
+    let name = |node: &Node| match state.cluster {
+        Some(_) => node.name().to_owned(),
+        None => "this machine".to_owned(),
+    };
+    nodes.map(|node| (node.id, name(node))).collect()
 }
 
 pub(super) fn check_settings(target: &Repository) -> Result<(), String> {

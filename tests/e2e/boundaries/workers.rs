@@ -150,3 +150,51 @@ secrets: {site: {external: true}}",
     worker_answers("the manager serves requests again");
     cluster.leaves_nothing();
 }
+
+#[test]
+fn only_workers_with_backups_to_make_get_the_credentials_of_a_target() {
+    skip::unless_installed(&["restic"]);
+    let cluster = Cluster::machines("worker-targets", 3);
+    for number in 2..=3 {
+        // The engine inherits this `PATH`.
+        let script = "#!/bin/sh\necho $AWS_SECRET_ACCESS_KEY >>$(dirname $0)/seen\nexit 1\n";
+        let worker = cluster.on(number);
+        worker
+            .file("spy/restic", script)
+            .shell("chmod +x spy/restic; touch spy/seen")
+            .ok();
+        worker
+            .shell(&format!(
+                "PATH=$PWD/spy:$PATH ORC_ENGINE_IDLE=0 {} ls",
+                worker.orc_path()
+            ))
+            .ok();
+    }
+    cluster.create(&[]);
+    (2..=3).for_each(|number| _ = cluster.join(number, &[]).ok());
+    let n1 = cluster.on(1);
+    n1.file("keys.env", "AWS_SECRET_ACCESS_KEY=herring")
+        .shell("mkdir vault")
+        .ok();
+    let add = format!(
+        "backup target add vault {}/vault --env-file keys.env",
+        n1.work().display()
+    );
+    n1.run(&add).ok();
+    n1.compose(
+        "name: shop
+services:
+  db:
+    image: orc/demo
+    command: demo sleep
+    volumes: ['data:/data']
+    x-backup: {to: vault, schedule: '@yearly'}
+    deploy: {placement: {constraints: [node.hostname==n2]}}
+volumes: {data: }",
+    );
+    n1.run("up -d --wait").ok();
+    n1.run("up -d").says("n2 cannot use target `vault`");
+    cluster.on(2).shell("cat spy/seen").says("herring");
+    cluster.on(3).shell("cat spy/seen").never_says("herring");
+    n1.run("down -v -t 1").ok();
+}
