@@ -28,6 +28,11 @@ impl WholeState {
         read(&self.events, State::export).await
     }
 
+    /// See [`State::protections`].
+    pub async fn protections(&self) -> Result<Vec<&'static str>, Status> {
+        read(&self.events, State::protections).await
+    }
+
     /// Returns the state after the whole log.
     pub async fn newest(&self) -> Result<State, Status> {
         let newest = ask(&self.events, |answer| {

@@ -27,6 +27,24 @@ pub struct Import {
 }
 
 impl State {
+    /// Names the protections that a single machine would lose by joining a cluster, each with the command that shows it.
+    #[must_use]
+    pub fn protections(&self) -> Vec<&'static str> {
+        let all = [
+            (
+                self.trust.is_empty(),
+                "its signature requirements (`orc trust ls`)",
+            ),
+            (self.users.is_empty(), "its users (`orc access ls`)"),
+            (
+                self.audit_log.is_empty(),
+                "its audit log (`orc access log`)",
+            ),
+        ];
+        let present = all.into_iter().filter(|(is_empty, _)| !is_empty);
+        present.map(|(_, text)| text).collect()
+    }
+
     /// Returns the stacks of a single machine.
     #[must_use]
     pub fn export(&self) -> Import {

@@ -30,6 +30,9 @@ impl MembershipService {
                 "copy the whole token, or run `orc cluster token worker` on the manager again",
             )
         })?;
+        if !request.drops_protections {
+            self.check_protections().await?;
+        }
         let managers = resolve(&request.addresses).await?;
         let (address, contact) = contact(&managers, &token).await?;
 
@@ -72,6 +75,19 @@ impl MembershipService {
         let mut reply = super::reply_with_addresses(&file, warnings.into_iter().collect());
         reply.get_mut().role = admitted.role;
         Ok(reply)
+    }
+
+    async fn check_protections(&self) -> Result<(), Refused> {
+        let Some(state) = &self.state else {
+            return Ok(());
+        };
+        match state.protections().await?.as_slice() {
+            [] => Ok(()),
+            lost => Err(Refused::new(
+                format!("this machine would lose {}", lost.join(" and ")),
+                "export the log, and add the keys and users that you still need to the cluster; then run `orc join` with `--drop-protections`",
+            )),
+        }
     }
 
     /// Describes this machine for the manager.
@@ -183,7 +199,7 @@ fn hint(error: &FirstContactError) -> Option<String> {
     let hint = match error {
         FirstContactError::Refused { port } | FirstContactError::Silent { port } => {
             return Some(format!(
-                "check the address, and open TCP port {port} and UDP port {PORT} between the hosts"
+                "check the address, and open TCP port {port} between the hosts"
             ));
         }
         FirstContactError::OtherCluster { .. } => {

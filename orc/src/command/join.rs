@@ -38,6 +38,9 @@ pub(crate) struct Args {
     /// Recreate the containers of a local stack that conflicts with the cluster
     #[arg(long, value_name = "STACK")]
     recreate: Vec<String>,
+    /// Join even though this machine loses its signature requirements, users and audit log
+    #[arg(long)]
+    drop_protections: bool,
     /// Manager addresses: `HOST` or `HOST:PORT`
     #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',')]
     addresses: Vec<String>,
@@ -144,6 +147,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             ..args.node.options()
         }),
         recreate: args.recreate.clone(),
+        drops_protections: args.drop_protections,
     };
     let mut client = global.connect().await?;
     if let Some((stack, source, _)) = client.followed_stacks().await.pop()

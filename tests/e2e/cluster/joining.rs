@@ -117,3 +117,32 @@ fn a_machine_is_intact_after_its_engine_was_killed_while_joining() {
     n2.orc(&["down", "-v", "-t", "1"]).ok();
     cluster.dissolves();
 }
+
+#[test]
+fn a_machine_with_protections_joins_only_if_it_may_drop_them() {
+    skip::unless_installed(&["openssl"]);
+    let cluster = Cluster::machines("join-protections", 2);
+    cluster.create(&[]);
+    let n2 = cluster.on(2);
+    n2.shell("openssl ecparam -name prime256v1 -genkey | openssl ec -pubout -out cosign.pub")
+        .ok();
+    n2.run("trust add registry.example/shop --key cosign.pub")
+        .ok();
+    cluster
+        .join(2, &[])
+        .exits(1)
+        .says("would lose its signature requirements")
+        .never_says("its users");
+    n2.run("trust rm registry.example/shop").ok();
+    n2.run("access grant alice read shop").ok();
+    cluster
+        .join(2, &[])
+        .exits(1)
+        .says("its users")
+        .says("its audit log")
+        .says("--drop-protections");
+    n2.run("access ls").says("alice");
+    cluster.on(1).run("node ls").never_says("n2");
+    cluster.join(2, &["--drop-protections"]).ok();
+    cluster.dissolves();
+}

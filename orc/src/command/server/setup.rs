@@ -368,7 +368,7 @@ async fn join(host: &Host, args: &SetupArgs, warnings: &mut Vec<String>) -> Outc
             .await?
             .to_string(),
         node: options(host, args)?,
-        recreate: Vec::new(),
+        ..JoinRequest::default()
     };
     warnings.extend(host.connect().await?.join_cluster(request).await?.warnings);
     Ok(())
