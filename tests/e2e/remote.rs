@@ -408,7 +408,11 @@ fn a_key_can_be_limited_to_reading() {
         .never_says("Shell");
     assert_eq!(laptop.container("web")["ID"], running);
     let changed = laptop.file("web.env", "WORD=other").run("diff");
-    changed.exits(2).says("that this key cannot see");
+    changed.exits(0).says("cannot see are not compared");
+    let label = "ps --format {{.Labels}}";
+    let hash = |labels: &str| labels.split("config-hash=").nth(1).expect("a hash")[..16].to_owned();
+    let real = hash(site.cluster.on(1).run(&format!("-p shop {label}")).ok());
+    assert_ne!(hash(laptop.run(label).ok()), real);
 }
 
 #[test]

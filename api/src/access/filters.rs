@@ -1,6 +1,6 @@
 //! Turns the messages of a response into those that a caller may see.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use cluster::access::{Caller, Rights, Role, Target, View, Visible};
 use cluster::load::LoadView;
@@ -26,6 +26,12 @@ use crate::{control, node, sources};
 pub(super) type Filter = fn(&Audience, &Bytes) -> Filtered;
 type Filtered = Result<Option<Bytes>, Status>;
 
+/// See [`Caller::hash_key`].
+static HASH_KEY: LazyLock<String> = LazyLock::new(|| {
+    let bytes = host_ops::random::bytes::<32>();
+    crate::hex::encode(&bytes.expect("Linux and macOS always provide random bytes"))
+});
+
 /// The receiver of a response.
 pub(super) struct Audience {
     caller: Caller,
@@ -40,8 +46,10 @@ pub(super) struct Audience {
 
 impl Audience {
     pub(super) fn new(call: &Call, demand: &Demand) -> Self {
+        let mut caller = call.caller.clone();
+        caller.hash_key.clone_from(&HASH_KEY);
         Self {
-            caller: call.caller.clone(),
+            caller,
             demand: demand.clone(),
             memory: call.memory.clone(),
             guard: call.guard.clone(),

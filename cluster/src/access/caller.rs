@@ -55,6 +55,9 @@ pub struct Caller {
     /// The stacks that messages must not mention.
     #[serde(skip)]
     pub(super) hidden: BTreeSet<StackName>,
+    /// A secret of the engine that disguises the hashes of concealed specs, which would confirm a guessed password.
+    #[serde(skip)]
+    pub hash_key: String,
 }
 
 /// The object of a request.
@@ -103,6 +106,7 @@ impl Caller {
             name: name.to_owned(),
             rights,
             hidden: BTreeSet::new(),
+            hash_key: String::new(),
         }
     }
 
@@ -225,6 +229,7 @@ impl State {
         let hidden = known.filter(|stack| user.role_on(stack).is_none());
         Ok(Caller {
             hidden: hidden.cloned().collect(),
+            hash_key: String::new(),
             ..Caller::new(name, Rights::Limited(user))
         })
     }

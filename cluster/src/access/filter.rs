@@ -1,5 +1,7 @@
 //! Removes from responses and messages whatever a caller must not see.
 
+use std::sync::Arc;
+
 use super::{Caller, Role, Visible};
 use crate::jobs;
 use crate::load::LoadView;
@@ -8,7 +10,7 @@ use crate::routes::{self, ProxyStatus};
 use crate::view::{
     ClusterView, Move, Object, Outlook, Resources, Rules, ServiceView, StackView, TaskView,
 };
-use crate::{Conceal, History, ServiceKey, SourceView, StackName};
+use crate::{Conceal, History, ServiceKey, ServiceSpec, SourceView, StackName};
 
 /// A response with parts from many stacks.
 pub trait View {
@@ -20,6 +22,12 @@ impl Caller {
     /// Returns whether the caller gets the specs of a stack with their secret values.
     fn sees_secrets(&self, stack: &StackName) -> bool {
         self.can(Role::Deploy, Some(stack))
+    }
+
+    fn conceal_spec(&self, spec: &mut Arc<ServiceSpec>) {
+        let mut concealed = spec.concealed();
+        concealed.hash = crate::sha256(format!("{} {}", self.hash_key, concealed.hash));
+        *spec = concealed.into();
     }
 
     /// Returns whether the caller may get a stack at all. Commands for any stack wait for the reverse proxy.
@@ -41,7 +49,7 @@ impl Caller {
     /// Prepares a service of such a stack.
     pub fn filter_service(&self, stack: &StackName, view: &mut ServiceView) {
         if !self.sees_secrets(stack) {
-            view.spec.conceal();
+            self.conceal_spec(&mut view.spec);
         }
         view.pending
             .values_mut()
@@ -54,7 +62,7 @@ impl Caller {
     /// Prepares a task of such a stack.
     pub fn filter_task(&self, view: &mut TaskView) {
         if !self.sees_secrets(&view.task.service.stack) {
-            view.task.spec.conceal();
+            self.conceal_spec(&mut view.task.spec);
         }
         let reason = view.waits.iter_mut().map(|wait| &mut wait.reason);
         view.task
@@ -67,7 +75,13 @@ impl Caller {
     /// Prepares the history of such a stack.
     pub fn filter_history(&self, stack: &StackName, history: &mut History) {
         if !self.sees_secrets(stack) {
-            history.conceal();
+            history
+                .specs
+                .values_mut()
+                .for_each(|spec| self.conceal_spec(spec));
+            let revisions = history.revisions.iter_mut();
+            let volumes = revisions.flat_map(|revision| revision.volumes.values_mut());
+            volumes.for_each(Conceal::conceal);
         }
     }
 

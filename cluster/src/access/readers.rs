@@ -4,10 +4,9 @@
 //! role on all stacks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use crate::view::{Object, Resources, ServiceView, StackView, TaskView};
-use crate::{History, ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
+use crate::view::{Object, Resources};
+use crate::{ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
 
 /// Something that a reader may get.
 pub trait Conceal {
@@ -39,7 +38,8 @@ impl ServiceSpec {
     }
 
     /// A file can set the annotation, too.
-    pub(crate) fn is_concealed(&self) -> bool {
+    #[must_use]
+    pub fn is_concealed(&self) -> bool {
         self.compose.annotations.contains_key(CONCEALED) && *self == self.concealed()
     }
 
@@ -47,12 +47,6 @@ impl ServiceSpec {
     #[must_use]
     pub fn hash_of_file(&self) -> &str {
         self.external.as_ref().map_or(&self.hash, |own| &own.hash)
-    }
-}
-
-impl Conceal for Arc<ServiceSpec> {
-    fn conceal(&mut self) {
-        *self = Arc::new(self.concealed());
     }
 }
 
@@ -66,26 +60,6 @@ impl Conceal for VolumeSpec {
             labels: own.labels,
             driver_opts: names_only(own.driver_opts, &["type"]),
         };
-    }
-}
-
-impl Conceal for TaskView {
-    fn conceal(&mut self) {
-        self.task.spec.conceal();
-    }
-}
-
-impl Conceal for ServiceView {
-    fn conceal(&mut self) {
-        self.spec.conceal();
-        self.tasks.values_mut().for_each(Conceal::conceal);
-    }
-}
-
-impl Conceal for StackView {
-    fn conceal(&mut self) {
-        self.services.values_mut().for_each(Conceal::conceal);
-        (self.volumes.values_mut()).for_each(|volume| volume.spec.conceal());
     }
 }
 
@@ -103,17 +77,6 @@ impl Conceal for Resources {
         (self.volumes.iter_mut()).for_each(|view| view.volume.spec.conceal());
         // A digest confirms a guessed password.
         (self.files.iter_mut()).for_each(|view| view.file.digest.clear());
-    }
-}
-
-impl Conceal for History {
-    fn conceal(&mut self) {
-        self.specs.values_mut().for_each(Conceal::conceal);
-        let volumes = self
-            .revisions
-            .iter_mut()
-            .flat_map(|own| own.volumes.values_mut());
-        volumes.for_each(Conceal::conceal);
     }
 }
 

@@ -51,6 +51,8 @@ pub struct Difference {
 /// Returns the differences between two specs of a service; none if they mean the same.
 #[must_use]
 pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
+    // A reader's hashes are disguised, and cannot be compared with a file's.
+    let compares_hashes = old.is_concealed() == new.is_concealed();
     let concealed = old.is_concealed().then(|| new.concealed());
     let new = concealed.as_ref().unwrap_or(new);
     let (before, after) = (attributes(old), attributes(new));
@@ -95,7 +97,7 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         }
     }
     found.extend(changed_files(old, new));
-    if found.is_empty() && old.hash_of_file() != new.hash_of_file() {
+    if found.is_empty() && compares_hashes && old.hash_of_file() != new.hash_of_file() {
         let (attribute, text) = match concealed {
             Some(_) => ("settings", "a value changed that this key cannot see"),
             None => ("networks", "definition changed"),

@@ -76,6 +76,10 @@ async fn compare_with_file(args: &Args, global: &Global, output: &Output) -> Out
     let found = client.history(stack).await?;
     let mut running = history::running_services(found.as_ref());
     let new = history::services_in(&put);
+    let mut specs = found.iter().flat_map(|history| history.specs.values());
+    if specs.any(|spec| spec.is_concealed()) {
+        output.note("values that this key cannot see are not compared");
+    }
     // `up` does not change services whose profile is disabled.
     running.retain(|name, _| new.contains_key(name) || !put.declared_services.contains(name));
     let (old, new) = (("running".to_owned(), running), ("file".to_owned(), new));
