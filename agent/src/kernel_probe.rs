@@ -80,6 +80,7 @@ pub async fn create_network() -> overlay_net::Result<()> {
         link_local: Default::default(),
         open_ports: Default::default(),
         is_kept_from_host: false,
+        is_kept_from_nodes: false,
         is_router: false,
     };
     let balancer = BalancerSpec {

@@ -67,6 +67,7 @@ fn restriction(
         cache: format!("{} {}", source.first_name, source.settings.url),
         given: given.map(str::to_owned).collect(),
         foreign: foreign.map(str::to_owned).collect(),
+        is_kept_from_nodes: source.preview.is_some() && !source.permits.contains(&Permit::host()),
         source: (source.preview.as_ref()).map_or(name, |it| Restriction::previews_of(&it.source)),
     };
     Ok(Some((restriction, images.collect())))

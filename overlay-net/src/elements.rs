@@ -105,9 +105,7 @@ fn endpoint_entry(
         };
         let masquerade = network.masquerade && !network.internal && reach != GatewayMode::Routed;
         let names = names(ip);
-        if endpoint.is_kept_from_host {
-            entry.inet.extend(kept_from_host(ip, relayed_host));
-        }
+        entry.inet.extend(restrictions(endpoint, ip, relayed_host));
         let ip = Datum::ip(ip);
         match reach {
             _ if network.internal => {}
@@ -150,15 +148,27 @@ fn endpoint_entry(
     entry
 }
 
-fn kept_from_host(ip: IpAddr, relayed_host: &[IpAddr]) -> impl Iterator<Item = Element> {
-    let (kept_out, kept_from) = match ip {
-        IpAddr::V4(_) => (KEPT_OUT, KEPT_FROM),
-        IpAddr::V6(_) => (KEPT_OUT6, KEPT_FROM6),
+/// Returns the elements that keep an address of an endpoint from its host, or from all nodes.
+fn restrictions(endpoint: &EndpointSpec, ip: IpAddr, relayed_host: &[IpAddr]) -> Vec<Element> {
+    let (kept_out, kept_from, kept_apart) = match ip {
+        IpAddr::V4(_) => (KEPT_OUT, KEPT_FROM, V4.kept_apart),
+        IpAddr::V6(_) => (KEPT_OUT6, KEPT_FROM6, V6.kept_apart),
     };
-    let hosts = relayed_host
-        .iter()
-        .filter(move |host| host.is_ipv4() == ip.is_ipv4());
-    let pairs = hosts.map(move |host| (kept_from, vec![Datum::ip(ip), Datum::ip(*host)]));
-    let all = pairs.chain([(kept_out, vec![Datum::ip(ip)])]);
-    all.map(|(set, key)| Element::new(set, key, Value::None))
+    let mut all = Vec::new();
+    if endpoint.is_kept_from_host {
+        let hosts = relayed_host
+            .iter()
+            .filter(|host| host.is_ipv4() == ip.is_ipv4());
+        all.extend(hosts.map(|host| (kept_from, vec![Datum::ip(ip), Datum::ip(*host)])));
+        all.push((kept_out, vec![Datum::ip(ip)]));
+    }
+    all.extend(
+        endpoint
+            .is_kept_from_nodes
+            .then(|| (kept_apart, vec![Datum::ip(ip)])),
+    );
+    Vec::from_iter(
+        all.into_iter()
+            .map(|(set, key)| Element::new(set, key, Value::None)),
+    )
 }

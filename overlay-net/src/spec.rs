@@ -117,6 +117,8 @@ pub struct EndpointSpec {
     pub open_ports: BTreeSet<(Protocol, u16)>,
     /// Whether the host refuses connections from its addresses, except to published ports.
     pub is_kept_from_host: bool,
+    /// Whether it also cannot connect to published ports, or to the hosts of other nodes.
+    pub is_kept_from_nodes: bool,
     /// Whether it may also send from addresses that no container or host has, unless `enable_icc` is false.
     pub is_router: bool,
 }

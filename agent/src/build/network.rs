@@ -126,6 +126,10 @@ impl Build {
             .collect();
         let own = EndpointSpec {
             is_kept_from_host: self.restriction.is_some(),
+            is_kept_from_nodes: self
+                .restriction
+                .iter()
+                .any(|limits| limits.is_kept_from_nodes),
             is_router: false,
             ..endpoint(NETWORK, "eth0", address)
         };
@@ -229,6 +233,7 @@ fn endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
         link_local: BTreeSet::new(),
         open_ports: BTreeSet::new(),
         is_kept_from_host: false,
+        is_kept_from_nodes: false,
         is_router: false,
     }
 }

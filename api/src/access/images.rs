@@ -88,6 +88,7 @@ impl Call {
             cache,
             given: given.into_iter().collect(),
             foreign: foreign.into_iter().collect(),
+            is_kept_from_nodes: false,
         })
     }
 

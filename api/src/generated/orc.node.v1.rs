@@ -623,6 +623,9 @@ pub struct Restriction {
     /// the images that other stacks build
     #[prost(string, repeated, tag = "4")]
     pub foreign: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// its steps cannot connect to any node, not even to published ports
+    #[prost(bool, tag = "5")]
+    pub is_kept_from_nodes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestrictedBuildRequest {

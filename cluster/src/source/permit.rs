@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     Target,
     /// A host port below 1024, or a range of them.
     Port,
-    /// `services`: connections to the node's own addresses.
+    /// `services`: connections to the node's own addresses. A preview needs it for any node, and for published ports too.
     Host,
     /// The name of an image that users build for a stack. Other stacks cannot begin to use that name.
     Build,
@@ -82,7 +82,9 @@ impl Permit {
         Self { kind, name }
     }
 
-    pub(crate) fn host() -> Self {
+    /// Creates the permit `host:services`.
+    #[must_use]
+    pub fn host() -> Self {
         Self::new(Kind::Host, "services")
     }
 

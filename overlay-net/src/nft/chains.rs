@@ -113,6 +113,8 @@ fn forward_chains(names: &Names) -> Vec<Chain> {
                     in_set(&[Field::Saddr6, Field::Daddr6], KEPT_FROM6),
                     RejectProhibited,
                 ]),
+                apart_from_nodes(&V4),
+                apart_from_nodes(&V6),
                 overlay::forged(&V4),
                 overlay::forged(&V6),
                 rule([Accept]),
@@ -131,6 +133,15 @@ fn forward_chains(names: &Names) -> Vec<Chain> {
             ],
         ),
     ]
+}
+
+fn apart_from_nodes(family: &FamilyNames) -> Rule {
+    rule([
+        Statement::IsFamily(family.family),
+        in_set(&[family.saddr], family.kept_apart),
+        in_set(&[family.daddr], family.host),
+        Statement::RejectProhibited,
+    ])
 }
 
 /// Returns rules that continue in the chain of the packet's address family.
@@ -163,8 +174,16 @@ pub(super) fn family_chains(names: &Names, family: &FamilyNames) -> Vec<Chain> {
         map: family.vip,
     };
     let addr = [family.daddr, L4Proto, DestPort];
+    // Without a translation, the packet is for the host, which rejects it.
+    let apart = rule([
+        in_set(&[family.saddr], family.kept_apart),
+        Statement::Return,
+    ]);
     let mut chains = vec![
-        chain(container_nat, vec![rule([vip]), rule([goto(host_nat)])]),
+        chain(
+            container_nat,
+            vec![rule([vip]), apart, rule([goto(host_nat)])],
+        ),
         chain(host_nat, host_nat_rules(family)),
         chain(source_nat, source_nat_rules(names, family)),
         chain(

@@ -135,8 +135,10 @@ pub(crate) struct FamilyNames {
     pub(crate) underlay: &'static str,
     /// Addresses from which packets of containers are accepted, each with the mark for them.
     pub(crate) origin: &'static str,
-    /// All addresses of the hosts of other nodes.
+    /// All addresses of the hosts of other nodes, and this node's address for them.
     pub(crate) host: &'static str,
+    /// Containers that must reach neither those addresses nor published ports.
+    pub(crate) kept_apart: &'static str,
     /// Backends on other nodes that see the addresses of their clients.
     pub(crate) direct: &'static str,
     /// Tasks whose packets never travel in the clear.
@@ -177,6 +179,7 @@ pub(crate) const V4: FamilyNames = FamilyNames {
     underlay: "underlay4",
     origin: "origin4",
     host: "host4",
+    kept_apart: "kept_apart4",
     direct: "direct4",
     encrypted: "encrypted4",
     allowed_sources: "own4",
@@ -220,6 +223,7 @@ pub(crate) const V6: FamilyNames = FamilyNames {
     underlay: "underlay6",
     origin: "origin6",
     host: "host6",
+    kept_apart: "kept_apart6",
     direct: "direct6",
     encrypted: "encrypted6",
     allowed_sources: "own6",

@@ -170,6 +170,7 @@ fn family_sets(names: &FamilyNames) -> Vec<Set> {
         set(names.underlay, vec![names.saddr]),
         map(names.origin, vec![names.saddr], Gives::Mark),
         set(names.host, vec![names.saddr]),
+        set(names.kept_apart, vec![names.saddr]),
         set(names.direct, vec![names.daddr]),
         set(names.encrypted, vec![names.daddr]),
     ]

@@ -114,6 +114,8 @@ impl Fact {
                 spec.nodes
                     .values()
                     .flat_map(|node| node.addresses.iter().chain([&node.underlay]))
+                    // A router may translate it, so that it is not a local address.
+                    .chain([&spec.underlay])
                     .copied()
                     .map(Fact::Host),
             );
@@ -209,6 +211,7 @@ mod tests {
         let expect = [
             "data_port { udp . 4790 }",
             "direct4 { 10.1.0.11 }",
+            "host4 { 192.0.2.1 }",
             "host4 { 192.0.2.2 }",
             "node4 { 10.255.0.2 }",
             "node4 { 251.255.0.1 }",

@@ -41,6 +41,7 @@ fn endpoint(network: &str, interface: &str, last: u8) -> EndpointSpec {
         link_local: Default::default(),
         open_ports: Default::default(),
         is_kept_from_host: false,
+        is_kept_from_nodes: false,
         is_router: false,
     }
 }

@@ -556,6 +556,7 @@ pub(super) fn endpoint(number: u8, index: usize, last: u8) -> EndpointSpec {
         link_local: Default::default(),
         open_ports: Default::default(),
         is_kept_from_host: false,
+        is_kept_from_nodes: false,
         is_router: false,
     }
 }

@@ -120,6 +120,7 @@ pub(crate) fn endpoints(task: &Task) -> Result<Vec<EndpointSpec>, String> {
                 .unwrap_or_default(),
             open_ports: compose.ports.iter().filter_map(open_port).collect(),
             is_kept_from_host: task.spec.is_kept_from_host(),
+            is_kept_from_nodes: task.spec.is_kept_from_host() && task.spec.marks.is_preview,
             is_router: has_net_admin(compose),
         });
     }

@@ -2,7 +2,7 @@
 
 use super::{MANIFEST, answers, delete, end, exec, file, follow, preview, previews, push, serves};
 use crate::routes::{Pebble, certify, set_hosts};
-use crate::support::{GitServer, Machine, Receiver, eventually};
+use crate::support::{Cluster, GitServer, Machine, Receiver, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -287,4 +287,50 @@ fn previews_use_a_wildcard_certificate_or_a_small_budget() {
     server.push(&production(&hosts), "Add two hosts");
     issued(22);
     end(&machine);
+}
+
+#[test]
+fn a_preview_reaches_production_on_no_node_until_it_is_permitted() {
+    skip::unless_installed(&["curl"]);
+    let cluster = Cluster::new("preview-isolation", 1);
+    let n1 = cluster.on(1);
+    n1.compose(
+        "name: db\nservices: {db: {image: orc/demo, command: demo serve, ports: ['5432:80']}}",
+    )
+    .run("up -d --wait")
+    .ok();
+    let server = GitServer::new(n1, "10.0.0.11:9418");
+    follow(n1, &server, "max: 1", "--interval 1s");
+    let commit = push(n1, "preview/a", &file("branch", ""));
+    let stack = serves(n1, "preview/a", &commit, "branch");
+    let reaches = |stack: &str, address: &str| {
+        let request = format!("-p {stack} exec -T web demo get http://{address}/");
+        n1.run(&request).code == 0
+    };
+    let production = ["10.0.0.11:5432", "10.0.0.12:5432"];
+    for address in production {
+        eventually(address, || reaches("shop", address));
+        assert!(!reaches(&stack, address), "{address}");
+    }
+    assert!(reaches(&stack, "web"));
+
+    n1.file(
+        "source/Dockerfile",
+        &format!(
+            "FROM orc/demo\nRUN [\"demo\", \"get\", \"http://{}/\"]\n",
+            production[1]
+        ),
+    );
+    let built = file("built", "build: .").replace("    image: orc/demo\n", "");
+    let commit = push(n1, "preview/a", &built);
+    preview(n1, "preview/a", "Detail", &commit[..7]);
+    preview(n1, "preview/a", "State", "rejected");
+
+    n1.run("git grant infra --previews host:services").ok();
+    serves(n1, "preview/a", &commit, "built");
+    for address in production {
+        eventually(address, || reaches(&stack, address));
+    }
+    n1.run("-p db down -t 1").ok();
+    end(n1);
 }
