@@ -31,6 +31,7 @@ use crate::core::{
     Action, ActionId, CheckOutput, Failure, FailureKind, LogAuthor, Outcome, Record,
 };
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
+use crate::logins::StoredLogins;
 use crate::obtain;
 use crate::peers::Peers;
 use crate::probe;
@@ -160,7 +161,8 @@ impl Tools {
                 policy,
                 signed_as,
                 takes_newest,
-            } => (self.image_for_task(reference, policy, signed_as, takes_newest)).await,
+                stack,
+            } => (self.image_for_task(&stack.0, reference, policy, signed_as, takes_newest)).await,
             Action::FetchBlob { digest } => fetch(&self.manager, &digest).await.map(Outcome::Blob),
             Action::CopyBundle(name, parts) => self.copy_bundle(name, parts).await,
             Action::EnsureNetwork(spec) => of_net(net.ensure_network(&spec).await),
@@ -292,6 +294,7 @@ impl Tools {
 
     async fn image_for_task(
         &self,
+        stack: &str,
         reference: String,
         policy: PullPolicy,
         signed_as: Option<String>,
@@ -301,14 +304,14 @@ impl Tools {
             let refreshed = self.peers.refresh(&self.images, &reference).await;
             refreshed.map_err(|error| image_failure(&error))?;
         }
-        let found = self.obtain_image(reference.clone(), policy).await;
+        let found = self.obtain_image(stack, reference.clone(), policy).await;
         let source = self.sources.borrow().get(&reference).cloned();
         let is_lost = |failure: &Failure| {
             failure.kind == FailureKind::Gone && reference.parse::<Digest>().is_ok()
         };
         let image = match (found, source) {
             (Err(lost), Some(source)) if is_lost(&lost) => {
-                match self.obtain_image(source, PullPolicy::Missing).await {
+                match self.obtain_image(stack, source, PullPolicy::Missing).await {
                     Ok(pulled) if pulled.id == reference => pulled,
                     Err(failure) if failure.kind != FailureKind::Gone => return Err(failure),
                     _ => return Err(lost),
@@ -325,9 +328,10 @@ impl Tools {
         })
     }
 
-    /// Gets an image. Tasks and spare copies that need the same one share the work.
+    /// Gets an image. Tasks and spare copies that need the same one share the work. A spare copy has no `stack`.
     pub(crate) async fn obtain_image(
         &self,
+        stack: &str,
         reference: String,
         policy: PullPolicy,
     ) -> Result<Image, Failure> {
@@ -336,6 +340,10 @@ impl Tools {
             peers: self.peers.clone(),
             reference: reference.clone(),
             credentials: self.credentials.clone(),
+            stored_logins: Some(StoredLogins {
+                manager: self.manager.clone(),
+                stack: stack.to_owned(),
+            }),
             tracker: self.tracker.clone(),
             progress: Arc::new(|_: &_, _| {}),
         };

@@ -42,6 +42,7 @@ mod jobs;
 mod keeper;
 pub mod kernel_probe;
 pub mod limits;
+mod logins;
 mod machine;
 mod needs;
 mod node;

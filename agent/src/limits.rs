@@ -360,3 +360,6 @@ pub(crate) const SERVER_START: Duration = Duration::from_secs(15);
 pub(crate) const PROJECT_PATH_BYTES: u64 = 1_000_000_000;
 /// The number of files in such a path.
 pub(crate) const PROJECT_PATH_FILES: u64 = 200_000;
+
+/// The wait for a manager's stored registry logins, before a pull goes ahead without them.
+pub(crate) const LOGINS_WAIT: Duration = Duration::from_secs(5);

@@ -1,6 +1,7 @@
 //! Decides where an image comes from: this node, another node, or a registry.
 //!
-//! Registries are asked with the credentials of this node, which never leave it. So an image that only one node may pull
+//! Registries are asked with stored logins, or with the credentials of this node, which never leave it.
+//! So an image that only one node may pull
 //! still runs on every node.
 //!
 //! To resolve an image name, the agent asks the managers and the registry before it asks other workers, which are less
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use images::{Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProgress, Variant};
 
+use crate::logins::StoredLogins;
 use crate::peers::{From, Peers};
 use crate::pull::pull;
 use crate::pull_tracker::{PullTracker, Transfer};
@@ -35,6 +37,8 @@ pub(crate) struct Request<P> {
     /// A name, or a complete id.
     pub(crate) reference: String,
     pub(crate) credentials: Credentials,
+    /// `None` for a request that belongs to no stack.
+    pub(crate) stored_logins: Option<StoredLogins>,
     pub(crate) tracker: PullTracker,
     pub(crate) progress: Arc<P>,
 }
@@ -60,7 +64,16 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Sources for Request
     type Image = Image;
 
     async fn registry(&self, policy: PullPolicy) -> Result<Image, Error> {
-        let (reference, credentials) = (self.reference.clone(), self.credentials.clone());
+        let (reference, mut credentials) = (self.reference.clone(), self.credentials.clone());
+        // An image that is present must not wait for a manager.
+        let may_ask_registry = match policy {
+            PullPolicy::Never => false,
+            PullPolicy::Missing => self.images.id_of(&reference).is_none(),
+            _ => true,
+        };
+        if let Some(logins) = self.stored_logins.as_ref().filter(|_| may_ask_registry) {
+            credentials = logins.add_to(credentials, &reference).await;
+        }
         let progress = self.progress.clone();
         let progress = move |news: &PullProgress, transfer| progress(news, transfer);
         let images = self.images.clone();

@@ -32,7 +32,7 @@ impl Verifier {
         Self(crate::credentials(config))
     }
 
-    /// Returns the key that has signed an image.
+    /// Returns the key that has signed an image. `login` is a registry with a stored login for it.
     ///
     /// # Errors
     ///
@@ -41,8 +41,12 @@ impl Verifier {
         &self,
         request: SignatureRequest,
         keys: Vec<String>,
+        login: Option<(String, Vec<u8>)>,
     ) -> Result<String, String> {
-        let credentials = self.0.clone();
+        let mut credentials = self.0.clone();
+        if let Some((registry, entry)) = login {
+            credentials.add_login(&registry, &entry);
+        }
         let found = on_own_thread(async move || {
             let SignatureRequest {
                 name,

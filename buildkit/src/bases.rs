@@ -89,6 +89,7 @@ async fn pull(job: &Job, name: &str, line: usize, build: &ImageBuildRequest) -> 
         reference: name.to_owned(),
         always: build.pull,
         docker_config: String::new(),
+        stack: String::new(),
         environment: build.environment.clone(),
     };
     let mut step = job.progress.begin(&format!("[internal] load image {name}"));

@@ -42,6 +42,8 @@ pub struct Client {
     pub(crate) site: Site,
     /// The `config.json` with the logins for builds, if it is not the user's.
     pub(crate) logins: Option<String>,
+    /// The stack whose stored logins pulls and builds use; empty for none.
+    pub(crate) logins_of: String,
     /// Set if builds are those of a restricted source.
     pub(crate) restriction: Option<api::node::Restriction>,
 }
@@ -73,6 +75,7 @@ impl Client {
             stale: None,
             membership: api::membership_client(channel),
             target: None,
+            logins_of: String::new(),
             logins: None,
             restriction: None,
             site,

@@ -171,3 +171,8 @@ pub(crate) const DOCKER_CONFIG_BYTES: usize = 16 << 20;
 pub(crate) const MANIFEST_ERRORS: usize = 5;
 /// A program can write this long before its start time is recorded.
 pub(crate) const START_MARGIN_MS: u64 = 100;
+
+/// The stored registry logins. Each stack pattern counts as one.
+pub(crate) const LOGINS: usize = 1_000;
+/// The size of one. The keys of service accounts are whole JSON files.
+pub(crate) const LOGIN_BYTES: usize = 64 << 10;

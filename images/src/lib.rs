@@ -93,7 +93,7 @@ pub use config::{HealthCheck, ImageConfig};
 pub use digest::Digest;
 pub use download::{Download, download};
 pub use error::{Error, RejectedEntry, Result, chain};
-pub use login::{Login, change_login};
+pub use login::{Login, change_login, check_login, registry_name};
 pub use reference::Reference;
 pub use registry::LOGIN_ADVICE;
 pub use registry::artifact::{MAIN_FILE, ProjectFiles, add_document, pull_project, push_project};
@@ -169,6 +169,8 @@ pub struct Credentials {
     pub docker_config: Option<PathBuf>,
     /// Logins from [`export_logins`]. They come before all files.
     pub sent_logins: serde_json::Map<String, serde_json::Value>,
+    /// The stack that needs the image, if only a login that the managers store can help it. Hints name it.
+    pub stack: Option<String>,
     /// Podman's `auth.json` files, for registries that `docker_config` does not know.
     pub podman_logins: Vec<PathBuf>,
     /// Docker's `certs.d`: one directory per registry with the certificates that are trusted for it.
@@ -181,6 +183,20 @@ pub struct Credentials {
     pub node_name: Option<String>,
     /// The variables of the command that asks, for credential helpers.
     pub environment: std::collections::BTreeMap<String, String>,
+}
+
+impl Credentials {
+    /// Adds an entry of a `config.json`, which replaces all other logins for its registry.
+    pub fn add_login(&mut self, registry: &str, entry: &[u8]) {
+        let entry = serde_json::from_slice(entry).unwrap_or_default();
+        let logins = self
+            .sent_logins
+            .entry("auths")
+            .or_insert(serde_json::json!({}));
+        if let Some(logins) = logins.as_object_mut() {
+            logins.insert(registry.to_owned(), entry);
+        }
+    }
 }
 
 /// Progress of a pull or push. Sizes are in bytes.

@@ -15,20 +15,40 @@ pub struct Login {
     pub password: String,
 }
 
+/// Turns a registry as `docker login` accepts it into its name in image references.
+#[must_use]
+pub fn registry_name(text: &str) -> String {
+    match text {
+        "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
+        name => name
+            .trim_start_matches("https://")
+            .trim_start_matches("http://")
+            .trim_end_matches('/'),
+    }
+    .to_owned()
+}
+
+/// Checks credentials with their registry.
+///
+/// # Errors
+/// [`Error::Login`] if the registry rejects them.
+pub async fn check_login(login: &Login, settings: &Credentials) -> Result<()> {
+    let reference = any_image(&login.registry)?;
+    let (user, password) = (login.user.clone(), login.password.clone());
+    let checked = Registry::check_login(&reference, user, password, settings).await;
+    checked.map_err(|error| match error {
+        Error::Registry { reason, .. } => failed(&login.registry, reason),
+        other => other,
+    })
+}
+
 /// Logs in, or logs out if the user is empty. The registry is named as `docker login` accepts it. Returns whether anything
 /// has changed, and the file that contains the password, if any.
 ///
 /// # Errors
 /// The registry rejects the credentials, or Docker's configuration cannot be changed.
 pub async fn change_login(mut login: Login, settings: &Credentials) -> Result<(bool, String)> {
-    login.registry = match login.registry.as_str() {
-        "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY.to_owned(),
-        name => name
-            .trim_start_matches("https://")
-            .trim_start_matches("http://")
-            .trim_end_matches('/')
-            .to_owned(),
-    };
+    login.registry = registry_name(&login.registry);
     if login.user.is_empty() {
         return Ok((log_out(&login.registry, settings).await?, String::new()));
     }
@@ -42,13 +62,7 @@ pub async fn change_login(mut login: Login, settings: &Credentials) -> Result<(b
 /// # Errors
 /// [`Error::Login`] if the registry rejects the credentials, or they cannot be stored.
 pub(crate) async fn log_in(login: Login, settings: &Credentials) -> Result<Option<PathBuf>> {
-    let reference = any_image(&login.registry)?;
-    let (user, password) = (login.user.clone(), login.password.clone());
-    let checked = Registry::check_login(&reference, user, password, settings).await;
-    checked.map_err(|error| match error {
-        Error::Registry { reason, .. } => failed(&login.registry, reason),
-        other => other,
-    })?;
+    check_login(&login, settings).await?;
     let stored = open(&login.registry, settings)?.store(&login.user, &login.password);
     stored
         .await

@@ -9,8 +9,8 @@ use api::assignments::{Outgoing, Queued};
 use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{
-    BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest, ObserveRequest,
-    Observed, SignatureReply, SignatureRequest,
+    BlobData, BlobRequest, ImportPart, ImportReply, LeaveReply, LeaveRequest, LoginsReply,
+    LoginsRequest, ObserveRequest, Observed, SignatureReply, SignatureRequest,
 };
 use api::limits::CHUNK_BYTES;
 use api::refusal;
@@ -64,6 +64,14 @@ impl DispatchService {
             true => Ok(Some(node)),
             false => Err(refusal::not_a_member()),
         }
+    }
+
+    async fn blob(&self, digest: &str) -> Result<Vec<u8>, Status> {
+        if let Some(group) = &self.group {
+            group.fetch_blob(digest).await;
+        }
+        let content = self.blobs.load(digest).await?;
+        content.ok_or_else(|| Status::not_found(format!("blob {digest} does not exist")))
     }
 
     /// Refuses secrets and configs that no task on the node uses.
@@ -126,12 +134,7 @@ impl Dispatch for DispatchService {
         if let Some(node) = caller {
             self.check_use(node, &digest).await?;
         }
-        if let Some(group) = &self.group {
-            group.fetch_blob(&digest).await;
-        }
-        let content = self.blobs.load(&digest).await?;
-        let content =
-            content.ok_or_else(|| Status::not_found(format!("blob {digest} does not exist")))?;
+        let content = self.blob(&digest).await?;
         let chunks: Vec<_> = content
             .chunks(CHUNK_BYTES)
             .map(|data| {
@@ -141,6 +144,31 @@ impl Dispatch for DispatchService {
             })
             .collect();
         Ok(Response::new(tokio_stream::iter(chunks)))
+    }
+
+    async fn get_logins(
+        &self,
+        request: Request<LoginsRequest>,
+    ) -> Result<Response<LoginsReply>, Status> {
+        let caller = self.caller(&request).await?;
+        let LoginsRequest { stack, image } = request.into_inner();
+        let stack = (!stack.is_empty()).then_some(cluster::StackName(stack));
+        let found = read(&self.events, move |state| {
+            let digests = state.logins_for(caller, stack.as_ref(), &image);
+            (
+                digests,
+                stack.filter(|stack| state.needs_stored_logins(stack)),
+            )
+        });
+        let (digests, stack) = found.await?;
+        let mut reply = LoginsReply {
+            stack: stack.map(|stack| stack.0).unwrap_or_default(),
+            ..LoginsReply::default()
+        };
+        for (registry, digest) in digests {
+            reply.logins.insert(registry, self.blob(&digest).await?);
+        }
+        Ok(Response::new(reply))
     }
 
     async fn check_signature(

@@ -10,9 +10,9 @@ use crate::command::{
     access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
     df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
     image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
-    node, notify, pause, port, prune, ps, publish, pull, push, rollback, route, run, scale, secret,
-    server, stats, status, top, trash, trust, ui, unshare, up, version, volume, volumes, wait,
-    watch, why,
+    node, notify, pause, port, prune, ps, publish, pull, push, registry, rollback, route, run,
+    scale, secret, server, stats, status, top, trash, trust, ui, unshare, up, version, volume,
+    volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -259,6 +259,9 @@ pub(crate) enum Command {
     /// Manage users and their roles, and show the audit log
     #[command(subcommand)]
     Access(access::Command),
+    /// Store registry logins for stacks
+    #[command(subcommand)]
+    Registry(registry::Command),
     /// Require signatures for images
     #[command(subcommand)]
     Trust(trust::Command),

@@ -6,7 +6,7 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 use crate::cli::Command;
 use crate::command::{
     access, backup, cluster, context, docker, engine, git, image, import, job, network, node,
-    notify, route, secret, server, trash, trust, volume,
+    notify, registry, route, secret, server, trash, trust, volume,
 };
 
 /// The effect of a command.
@@ -118,7 +118,7 @@ describe! {
         groups: Access(access::Command), Backup(backup::Command), Job(job::Command),
             Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
-            Notify(notify::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trash(trash::Command), Trust(trust::Command), Volume(volume::Command);
+            Notify(notify::Command), Registry(registry::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trash(trash::Command), Trust(trust::Command), Volume(volume::Command);
     }
     access::Command {
         [Grant, Revoke, Unconfine] => Changes;
@@ -194,6 +194,10 @@ describe! {
         [Setup, Upgrade] => Plans;
     }
     trust::Command {
+        [Add, Rm] => Changes;
+        [Ls] => Reads;
+    }
+    registry::Command {
         [Add, Rm] => Changes;
         [Ls] => Reads;
     }

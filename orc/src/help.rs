@@ -56,6 +56,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
             "node",
             "rebalance",
             "secret",
+            "registry",
             "trust",
             "access",
         ],

@@ -129,6 +129,8 @@ pub enum Action {
         signed_as: Option<String>,
         /// Whether a manager's newer image of this name replaces the one on this node.
         takes_newest: bool,
+        /// The stack that needs it, and may have a login for its registry.
+        stack: Box<cluster::StackName>,
     },
     /// Downloads a secret or config from the manager. Results in [`Outcome::Blob`].
     FetchBlob {

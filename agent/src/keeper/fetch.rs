@@ -67,7 +67,7 @@ impl Shared {
             Some(_) if !is_id => PullPolicy::Missing,
             _ => PullPolicy::Never,
         };
-        let Err(failure) = self.tools.obtain_image(image.to_owned(), policy).await else {
+        let Err(failure) = self.tools.obtain_image("", image.to_owned(), policy).await else {
             return Ok(());
         };
         let Some(source) =
@@ -83,7 +83,11 @@ impl Shared {
         let pinned = match name.parse::<Reference>() {
             Ok(name) if name.digest().is_some() => name,
             _ => {
-                let credentials = self.node.credentials.clone();
+                let logins = crate::logins::StoredLogins {
+                    manager: self.node.manager.clone(),
+                    stack: String::new(),
+                };
+                let credentials = logins.add_to(self.node.credentials.clone(), name).await;
                 let resolved = crate::pull::resolve(images.clone(), name.to_owned(), credentials);
                 resolved.await.map_err(|error| chain(&error))?
             }
@@ -91,7 +95,10 @@ impl Shared {
         let pinned = units::variant(&pinned.to_string(), processor.as_deref());
         let attempt = (image.to_owned(), pinned.clone());
         if !moved.contains(&attempt) {
-            let pulled = self.tools.obtain_image(pinned, PullPolicy::Missing).await;
+            let pulled = self
+                .tools
+                .obtain_image("", pinned, PullPolicy::Missing)
+                .await;
             if pulled.map_err(|failure| failure.message)?.id == image {
                 return Ok(());
             }

@@ -7,13 +7,16 @@ use super::images::with_config;
 use super::{Answer, Answers, NodeService};
 
 impl NodeService {
-    pub(super) fn build(
+    pub(super) async fn build(
         &self,
         request: ImageBuildRequest,
         restriction: Option<Restriction>,
     ) -> Response<Answers<BuildProgress>> {
         let (config, variables) = (request.docker_config.clone(), request.environment.clone());
-        let credentials = with_config(self.credentials.clone(), config, variables);
+        let mut credentials = with_config(self.credentials.clone(), config, variables);
+        if let Some(logins) = self.stored_logins(&request.stack) {
+            credentials = logins.add_to(credentials, "").await;
+        }
         let progress = self.builder.build(request, credentials, restriction);
         Response::new(Box::pin(progress))
     }

@@ -20,6 +20,7 @@ use tonic::{Status, Streaming};
 use super::Answers;
 use crate::chain;
 use crate::limits::STREAM_PARTS;
+use crate::logins::StoredLogins;
 use crate::obtain;
 use crate::peers::Peers;
 use crate::pull_tracker::{PullTracker, Transfer};
@@ -29,6 +30,7 @@ pub(super) fn stream_pull(
     images: ImageStore,
     peers: Peers,
     credentials: Credentials,
+    stored_logins: Option<StoredLogins>,
     tracker: PullTracker,
     request: ImagePullRequest,
 ) -> Answers<ImageProgress> {
@@ -50,6 +52,7 @@ pub(super) fn stream_pull(
             peers,
             reference: request.reference,
             credentials,
+            stored_logins,
             tracker,
             progress: Arc::new(progress),
         };
@@ -95,9 +98,13 @@ pub(super) fn copy_from_docker(
 pub(super) async fn resolve(
     images: ImageStore,
     credentials: Credentials,
+    stored_logins: Option<StoredLogins>,
     request: ImageResolveRequest,
 ) -> Result<ImageResolveReply, Status> {
-    let credentials = with_config(credentials, request.docker_config, request.environment);
+    let mut credentials = with_config(credentials, request.docker_config, request.environment);
+    if let Some(logins) = stored_logins {
+        credentials = logins.add_to(credentials, &request.reference).await;
+    }
     let pinned = crate::pull::resolve(images, request.reference, credentials).await;
     Ok(ImageResolveReply {
         pinned: pinned.map_err(|error| status(&error))?.to_string(),

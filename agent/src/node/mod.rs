@@ -189,6 +189,7 @@ impl Node for NodeService {
             self.images.clone(),
             self.peers.clone(),
             self.credentials.clone(),
+            self.stored_logins(&request.get_ref().stack),
             self.tracker.clone(),
             request.into_inner(),
         )))
@@ -203,7 +204,8 @@ impl Node for NodeService {
         request: Request<ImageResolveRequest>,
     ) -> Answer<ImageResolveReply> {
         let (images, credentials) = (self.images.clone(), self.credentials.clone());
-        images::resolve(images, credentials, request.into_inner())
+        let stored_logins = self.stored_logins(&request.get_ref().stack);
+        images::resolve(images, credentials, stored_logins, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -212,7 +214,7 @@ impl Node for NodeService {
         &self,
         request: Request<ImageBuildRequest>,
     ) -> Answer<Self::ImageBuildStream> {
-        Ok(self.build(request.into_inner(), None))
+        Ok(self.build(request.into_inner(), None).await)
     }
 
     async fn restricted_build(
@@ -221,7 +223,9 @@ impl Node for NodeService {
     ) -> Answer<Self::ImageBuildStream> {
         let request = request.into_inner();
         let restriction = Some(request.restriction.unwrap_or_default());
-        Ok(self.build(request.build.unwrap_or_default(), restriction))
+        Ok(self
+            .build(request.build.unwrap_or_default(), restriction)
+            .await)
     }
 
     async fn check_image(&self, request: Request<CheckImageRequest>) -> Answer<Done> {

@@ -11,6 +11,7 @@ use tonic::Status;
 use super::Answers;
 use super::images::{status, with_config};
 use crate::limits::STREAM_PARTS;
+use crate::logins::StoredLogins;
 use crate::pull::on_own_thread;
 use crate::pull_tracker::Layers;
 
@@ -57,6 +58,16 @@ pub(super) fn push(
     Box::pin(ReceiverStream::new(stream))
 }
 
+impl super::NodeService {
+    /// Returns the stored logins for a request, unless it names no stack.
+    pub(super) fn stored_logins(&self, stack: &str) -> Option<StoredLogins> {
+        (!stack.is_empty()).then(|| StoredLogins {
+            manager: self.manager.clone(),
+            stack: stack.to_owned(),
+        })
+    }
+}
+
 /// Checks and stores credentials, or removes them.
 ///
 /// # Errors
@@ -71,7 +82,12 @@ pub(super) async fn log_in(
         user: request.user,
         password: request.password,
     };
-    let done = on_own_thread(async move || images::change_login(login, &settings).await);
+    let done = on_own_thread(async move || match request.only_checks {
+        true => images::check_login(&login, &settings)
+            .await
+            .map(|()| Default::default()),
+        false => images::change_login(login, &settings).await,
+    });
     let (changed, file) = done.await.map_err(|error| status(&error))?;
     Ok(LoginReply { changed, file })
 }

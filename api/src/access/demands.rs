@@ -110,9 +110,14 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
     let request: control::SetResourceRequest = decode(bytes)?;
     let deploy = |action| demand.clone().needs(Role::Deploy, action);
     let admin = |action| demand.clone().named(action);
+    let is_login = |key: &str| cluster::LoginScope::of_key(key).is_some();
     Ok(match from_json(&request.action_json, "the action")? {
         Action::RemoveNetwork(name) => deploy("network rm").on(Target::Network(name)),
         Action::RemoveVolume(name) => deploy("volume rm").volume(name),
+        Action::CreateFile { key, .. } | Action::UpdateFile { key, .. } if is_login(&key) => {
+            admin("registry add").on(Target::File(key))
+        }
+        Action::RemoveFile(key) if is_login(&key) => admin("registry rm").on(Target::File(key)),
         Action::CreateFile { key, .. } => deploy("secret create").on(Target::File(key)),
         Action::UpdateFile { key, .. } => deploy("secret update").on(Target::File(key)),
         Action::RemoveFile(key) => deploy("secret rm").on(Target::File(key)),

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use cluster::StackName;
+use cluster::access::Role;
 use cluster::trust::repository;
 use tonic::Status;
 
@@ -78,6 +80,16 @@ pub(super) fn built_as(name: &str, id: &str) -> String {
 }
 
 impl Call {
+    /// Lets the caller use the stored logins only of a stack that they can deploy.
+    fn keep_own_stack(&self, stack: &mut String) {
+        if !self
+            .caller
+            .can(Role::Deploy, Some(&StackName(stack.clone())))
+        {
+            stack.clear();
+        }
+    }
+
     async fn restriction(&self) -> Result<Restriction, Status> {
         let ((given, foreign), command) = self
             .decide(|state, caller| Ok((state.image_lists(caller), state.grant_command(caller))))
@@ -155,6 +167,7 @@ impl Call {
     pub(super) async fn check_pull(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: node::ImagePullRequest = incoming.decode()?;
         keep_sent_logins(&mut request.docker_config, &mut request.environment);
+        self.keep_own_stack(&mut request.stack);
         incoming.replace(&request);
         self.check_pulled(&request.reference).await
     }
@@ -162,6 +175,7 @@ impl Call {
     pub(super) async fn check_resolve(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: node::ImageResolveRequest = incoming.decode()?;
         keep_sent_logins(&mut request.docker_config, &mut request.environment);
+        self.keep_own_stack(&mut request.stack);
         incoming.replace(&request);
         self.check_pulled(&request.reference).await
     }
@@ -216,6 +230,7 @@ impl Call {
     pub(super) async fn check_build(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut build: node::ImageBuildRequest = incoming.decode()?;
         keep_sent_logins(&mut build.docker_config, &mut build.environment);
+        self.keep_own_stack(&mut build.stack);
         let further = build
             .contexts
             .values()

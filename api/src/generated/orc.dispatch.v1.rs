@@ -54,6 +54,26 @@ pub struct BlobData {
     pub data: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoginsRequest {
+    /// empty: the stacks that run `image`
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub image: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoginsReply {
+    /// cluster::RegistryLogin, by registry
+    #[prost(map = "string, bytes", tag = "1")]
+    pub logins: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
+    /// set if `orc login` would not help this stack
+    #[prost(string, tag = "2")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SignatureRequest {
     /// as in the Compose file
     #[prost(string, tag = "1")]
@@ -247,6 +267,28 @@ pub mod dispatch_client {
                 .insert(GrpcMethod::new("orc.dispatch.v1.Dispatch", "GetBlob"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the stored registry logins that the calling node may use for a stack or an image.
+        pub async fn get_logins(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LoginsRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoginsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/orc.dispatch.v1.Dispatch/GetLogins",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("orc.dispatch.v1.Dispatch", "GetLogins"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Succeeds if an image may run under a name: no key is trusted for that name, or one of its keys has signed the image.
         pub async fn check_signature(
             &mut self,
@@ -378,6 +420,11 @@ pub mod dispatch_server {
             &self,
             request: tonic::Request<super::BlobRequest>,
         ) -> std::result::Result<tonic::Response<Self::GetBlobStream>, tonic::Status>;
+        /// Returns the stored registry logins that the calling node may use for a stack or an image.
+        async fn get_logins(
+            &self,
+            request: tonic::Request<super::LoginsRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoginsReply>, tonic::Status>;
         /// Succeeds if an image may run under a name: no key is trusted for that name, or one of its keys has signed the image.
         async fn check_signature(
             &self,
@@ -568,6 +615,49 @@ pub mod dispatch_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/orc.dispatch.v1.Dispatch/GetLogins" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetLoginsSvc<T: Dispatch>(pub Arc<T>);
+                    impl<T: Dispatch> tonic::server::UnaryService<super::LoginsRequest>
+                    for GetLoginsSvc<T> {
+                        type Response = super::LoginsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LoginsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatch>::get_logins(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetLoginsSvc(inner);
+                        let codec = crate::codec::SmallCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

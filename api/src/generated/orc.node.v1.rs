@@ -437,6 +437,7 @@ pub mod copy_part {
 }
 /// `docker_config` is the path of a `config.json`. A client on another host sends its content in `environment`, see `SENT_LOGINS`.
 /// `environment` has the variables of the command, for credential helpers. It is sent only to the engine of the same host.
+/// `stack` needs the image, and may have stored logins.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImagePullRequest {
     #[prost(string, tag = "1")]
@@ -450,6 +451,8 @@ pub struct ImagePullRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(string, tag = "5")]
+    pub stack: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageFromDockerRequest {
@@ -487,6 +490,8 @@ pub struct ImageResolveRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(string, tag = "4")]
+    pub stack: ::prost::alloc::string::String,
 }
 /// The full name with the digest: `registry.example/app:1@sha256:...`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -608,6 +613,8 @@ pub struct ImageBuildRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(string, tag = "28")]
+    pub stack: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Restriction {
@@ -833,6 +840,9 @@ pub struct LoginRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// stores nothing
+    #[prost(bool, tag = "6")]
+    pub only_checks: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoginReply {

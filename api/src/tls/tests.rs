@@ -73,6 +73,13 @@ impl Dispatch for Whoami {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn get_logins(
+        &self,
+        _: Request<crate::dispatch::LoginsRequest>,
+    ) -> Result<Response<crate::dispatch::LoginsReply>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn get_blob(
         &self,
         request: Request<BlobRequest>,

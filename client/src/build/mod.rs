@@ -248,6 +248,7 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             no_cache: self.no_cache,
             pull: self.pull,
             docker_config: docker_config_text(),
+            stack: String::new(),
             environment: Default::default(),
             secrets: self.secrets.clone().into_iter().collect(),
             created: jiff::Timestamp::now().to_string(),

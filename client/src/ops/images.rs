@@ -75,6 +75,7 @@ impl NeededImages<'_> {
             return Ok(BuiltImages::new());
         };
         let mut project = project.clone();
+        client.use_logins_of(&project.name);
         crate::build::link_builds(self.loaded, &mut project, &DiskFiles::default());
         let project = &project;
         let names = in_build_order(project, &self.services)?;

@@ -5,6 +5,7 @@ pub mod certificates;
 pub(crate) mod image_names;
 mod images;
 mod jobs;
+pub mod logins;
 pub mod membership;
 pub mod monitor;
 mod node;

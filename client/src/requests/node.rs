@@ -158,12 +158,18 @@ impl Client {
         }
     }
 
+    /// Makes all further pulls and builds use the registry logins that are stored for a stack.
+    pub fn use_logins_of(&mut self, stack: &str) {
+        stack.clone_into(&mut self.logins_of);
+    }
+
     /// Builds an image.
     pub async fn build(
         &mut self,
         mut request: ImageBuildRequest,
     ) -> Outcome<Streaming<BuildProgress>> {
         request.environment = self.environment();
+        request.stack.clone_from(&self.logins_of);
         request.docker_config = self.logins.clone().unwrap_or(request.docker_config);
         let values = request
             .args
@@ -228,6 +234,7 @@ impl Client {
         mut request: ImagePullRequest,
     ) -> Outcome<Streaming<ImageProgress>> {
         request.environment = self.environment();
+        request.stack.clone_from(&self.logins_of);
         remote::send_logins(
             &self.site,
             &request.reference,
@@ -261,6 +268,7 @@ impl Client {
     /// Returns the full name of an image with its current digest from the registry.
     pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
         request.environment = self.environment();
+        request.stack.clone_from(&self.logins_of);
         remote::send_logins(
             &self.site,
             &request.reference,

@@ -24,6 +24,8 @@ pub enum FileKind {
     Config,
     /// The URL of a receiver of notifications. It often contains a password.
     Receiver,
+    /// A [`crate::RegistryLogin`], named by its [`crate::LoginScope`].
+    Login,
 }
 
 impl FileKind {
@@ -48,6 +50,7 @@ impl std::fmt::Display for FileKind {
             Self::Secret => "secret",
             Self::Config => "config",
             Self::Receiver => "receiver",
+            Self::Login => "login",
         })
     }
 }

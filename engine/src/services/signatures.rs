@@ -21,6 +21,35 @@ impl Signatures {
         }
     }
 
+    /// Returns the key that has signed an image, or why there is none. The request names no stack, so each stored login
+    /// for the registry is tried, and then the node's own.
+    async fn signer(
+        &self,
+        request: SignatureRequest,
+        keys: Vec<String>,
+    ) -> Result<Result<String, String>, Status> {
+        let name = request.name.clone();
+        let logins = self
+            .state
+            .read(move |state| state.logins_for_registry_of(&name));
+        let mut logins = logins.await?;
+        logins.dedup();
+        let mut reasons = Vec::new();
+        for (registry, digest) in logins {
+            let login = Some((registry, self.state.blob(&digest).await?));
+            match self
+                .verifier
+                .signer(request.clone(), keys.clone(), login)
+                .await
+            {
+                Ok(key) => return Ok(Ok(key)),
+                Err(reason) => reasons.push(reason),
+            }
+        }
+        let found = self.verifier.signer(request, keys, None).await;
+        Ok(found.map_err(|reason| reasons.pop().unwrap_or(reason)))
+    }
+
     /// Returns the prefix and the keys that an image must be checked with, unless it may run.
     async fn keys_to_check(
         &self,
@@ -48,15 +77,11 @@ impl api::Signatures for Signatures {
             return Ok(());
         };
         let (name, image) = (request.name.clone(), request.id.clone());
-        let key = self
-            .verifier
-            .signer(request, keys)
-            .await
-            .map_err(|reason| {
-                Status::failed_precondition(format!(
-                    "image `{name}` needs a signature: {reason}; see `orc trust ls`"
-                ))
-            })?;
+        let key = self.signer(request, keys).await?.map_err(|reason| {
+            Status::failed_precondition(format!(
+                "image `{name}` needs a signature: {reason}; see `orc trust ls`"
+            ))
+        })?;
         let action = ResourceAction::Trust(prefix, TrustAction::Signed { key, image });
         self.state.submit(ChangeKind::SetResource(action)).await
     }

@@ -85,6 +85,7 @@ impl<'a> Registry<'a> {
             insecure_registries: Arc::new(InsecureRegistries::of(settings)),
             credentials: Auth::Anonymous,
             helper_problem: None,
+            stack: settings.stack.clone(),
             auth: Mutex::new(Auth::Anonymous),
             reference,
             access,

@@ -52,6 +52,8 @@ pub(super) struct Registry<'a> {
     credentials: Auth,
     /// Why there are none, if their helper has failed. Public images need no credentials.
     helper_problem: Option<String>,
+    /// See [`crate::Credentials::stack`].
+    stack: Option<String>,
     /// The authentication that the registry accepts for these credentials.
     auth: Mutex<Auth>,
     reference: &'a Reference,
@@ -285,10 +287,16 @@ impl Registry<'_> {
     /// Returns what to do about a refused pull. Registries also refuse a repository that does not exist.
     fn advice_after_refusal(&self, refusal: &str) -> String {
         let registry = self.reference.registry();
-        let change =
-            format!("`orc login {registry}` replaces it, and `orc logout {registry}` removes it");
+        let (log_in, log_out) = match &self.stack {
+            Some(stack) => (
+                format!("orc registry add {registry} --stack {stack}"),
+                "orc registry rm",
+            ),
+            None => (format!("orc login {registry}"), "orc logout"),
+        };
+        let change = format!("`{log_in}` replaces it, and `{log_out} {registry}` removes it");
         if self.credentials == Auth::Anonymous {
-            format!("check the image name, or run `orc login {registry}` if the image is private")
+            format!("check the image name, or run `{log_in}` if the image is private")
         } else if refusal.starts_with(token::LOGIN_FAILED) {
             format!("the stored login was rejected: {change}")
         } else {

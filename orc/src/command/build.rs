@@ -207,6 +207,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
+    client.use_logins_of(&project::project(&loaded)?.name);
     let (site, is_dry_run) = (client.site().clone(), global.dry_run || args.check);
     site.prepare_stack(&loaded, &always_building(), is_dry_run)
         .await?;

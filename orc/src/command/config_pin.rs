@@ -23,6 +23,7 @@ pub(super) async fn pin(loaded: &mut Loaded, global: &Global) -> Outcome {
     }
     let docker_config = project::docker_config_text();
     let mut client = global.connect().await?;
+    client.use_logins_of(&project::project(loaded)?.name);
     for (image, pinned) in &mut pinned {
         let request = ImageResolveRequest {
             reference: image.clone(),

@@ -13,17 +13,26 @@ use crate::project;
 /// Flags of `orc login`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Username
-    #[arg(short, long, value_name = "NAME")]
-    username: Option<String>,
+    #[command(flatten)]
+    credentials: CredentialFlags,
     /// Not supported, because other users could see the password
     #[arg(short, long, hide = true)]
     password: Option<String>,
+
+    /// Registry to log in to, such as `registry.example:5000` [default: Docker Hub]
+    registry: Option<String>,
+}
+
+/// Flags that `orc login` and `orc registry add` have in common.
+#[derive(Debug, clap::Args)]
+pub(super) struct CredentialFlags {
+    /// Username
+    #[arg(short, long, value_name = "NAME")]
+    username: Option<String>,
+
     /// Read the password from standard input
     #[arg(long)]
     password_stdin: bool,
-    /// Registry to log in to, such as `registry.example:5000` [default: Docker Hub]
-    registry: Option<String>,
 }
 
 /// Flags of `orc logout`.
@@ -33,35 +42,42 @@ pub(crate) struct LogoutArgs {
     registry: Option<String>,
 }
 
+impl CredentialFlags {
+    /// Returns the username and the password, and asks for those that the flags leave open.
+    pub(super) fn read(&self) -> Outcome<(String, String)> {
+        let is_terminal = std::io::stdin().is_terminal();
+        if self.password_stdin && self.username.is_none() {
+            return Err(Failure::new("`--password-stdin` needs `--username`"));
+        }
+        if !self.password_stdin && !is_terminal {
+            return Err(
+                Failure::new("cannot ask for the password: stdin is not a terminal")
+                    .hint("use `--username NAME --password-stdin`"),
+            );
+        }
+        let user = match &self.username {
+            Some(user) => user.clone(),
+            None => ask("Username: ", true)?,
+        };
+        let password = match self.password_stdin {
+            true => read_line()?,
+            false => ask("Password: ", false)?,
+        };
+        if user.is_empty() || password.is_empty() {
+            return Err(Failure::new("user name and password must not be empty"));
+        }
+        Ok((user, password))
+    }
+}
+
 /// Checks the credentials with the registry, and stores them in Docker's configuration.
 pub(crate) async fn log_in(args: &Args, global: &Global, output: &Output) -> Outcome {
     if args.password.is_some() {
         let failure = Failure::new("a password on the command line is visible to other users");
-        return Err(
-            failure.hint("use `--password-stdin`: `orc login -u NAME --password-stdin < FILE`")
-        );
+        return Err(failure.hint("use `-u NAME --password-stdin < FILE`"));
     }
-    let is_terminal = std::io::stdin().is_terminal();
-    if args.password_stdin && args.username.is_none() {
-        return Err(Failure::new("`--password-stdin` needs `--username`"));
-    }
-    if !args.password_stdin && !is_terminal {
-        return Err(
-            Failure::new("cannot ask for the password: stdin is not a terminal")
-                .hint("use `--username NAME --password-stdin`"),
-        );
-    }
-    let user = match &args.username {
-        Some(user) => user.clone(),
-        None => ask("Username: ", true)?,
-    };
-    let password = match args.password_stdin {
-        true => read_line()?,
-        false => ask("Password: ", false)?,
-    };
-    if user.is_empty() || password.is_empty() {
-        return Err(Failure::new("user name and password must not be empty"));
-    }
+    let (user, password) = args.credentials.read()?;
+
     let request = request(args.registry.as_ref(), user, password);
     let stored = send(request, global).await?;
     output.line("logged in");

@@ -50,6 +50,7 @@ pub(crate) mod ps;
 pub(crate) mod publish;
 pub(crate) mod pull;
 pub(crate) mod push;
+pub(crate) mod registry;
 mod resource;
 pub(crate) mod rollback;
 pub(crate) mod route;
@@ -219,6 +220,7 @@ pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Ou
         Command::Route(command) => run_async(route::run(&command, global, output)),
         Command::Access(command) => run_async(access::run(&command, global, output)),
         Command::Trash(command) => run_async(trash::run(&command, global, output)),
+        Command::Registry(command) => run_async(registry::run(&command, global, output)),
         Command::Trust(command) => run_async(trust::run(&command, global, output)),
         Command::Notify(command) => run_async(notify::run(&command, global, output)),
         Command::Server(command) => run_async(server::run(&command, global, output)),

@@ -45,6 +45,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let output = &output.quiet_if(args.quiet);
     let (mut client, mut images) = (global.connect().await?, BTreeMap::new());
     let project = project::project(&loaded)?;
+    client.use_logins_of(&project.name);
     for (name, service) in &project.services {
         let named = args.services.is_empty() || args.include_deps || args.services.contains(name);
         if !named {

@@ -3,6 +3,7 @@
 mod checks;
 mod files;
 mod leaders;
+mod logins;
 mod previews;
 mod secrets;
 mod sources;

@@ -140,6 +140,7 @@ impl LocalTask {
     ) -> Result<Action, Pending> {
         let (reference, policy) = self.or_permanent_failure(translate::image_of(task, other))?;
         Ok(Action::PullImage {
+            stack: task.service.stack.clone().into(),
             // Without an id, this node may have an older image of that name.
             takes_newest: other == Some(&reference) && task.spec.brought_by().is_none(),
             signed_as: context.signed(other.or(task.spec.compose.image.as_deref())),

@@ -73,6 +73,7 @@ impl Client {
         output: &dyn Report,
     ) -> Outcome {
         let view = self.stack(&put.spec.name.0).await?;
+        self.use_logins_of(&put.spec.name.0);
         for (name, spec, tag, id) in started_images(put, history) {
             // A failed lookup must not block a rollback.
             if !matches!(pin::exists(self, view.as_ref(), name, id).await, Ok(false)) {

@@ -128,6 +128,7 @@ impl Up {
     ) -> Outcome<Self> {
         let stack = &request.put.spec.name.0;
         let doing = format!("cannot apply stack {stack}");
+        client.use_logins_of(stack);
         let watch = match StackWatch::open(&mut client, stack).await {
             Ok(watch) => watch,
             Err(failure) => return Err(client.explain_refusal(&doing, failure).await),

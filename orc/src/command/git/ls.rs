@@ -291,18 +291,19 @@ fn summary(view: &SourceView, now: Timestamp) -> String {
 }
 
 async fn mention_moved_tags(view: &mut SourceView, client: &Client) {
-    let healthy = view
-        .stacks
-        .values_mut()
-        .filter(|stack| stack.state == SyncState::Healthy);
-    let healthy: Vec<&mut FollowedView> = healthy.collect();
-    let images: BTreeSet<_> = healthy
-        .iter()
-        .flat_map(|stack| stack.images.values().cloned())
-        .filter(|(tag, _)| pinned::can_move(tag))
-        .collect();
-    let checks = images.into_iter().map(|(tag, id)| {
-        let client = client.clone();
+    let mut healthy = Vec::from_iter(&mut view.stacks);
+    healthy.retain(|(_, stack)| stack.state == SyncState::Healthy);
+    let mut images = BTreeMap::new();
+    for (name, stack) in &healthy {
+        let movable = stack
+            .images
+            .values()
+            .filter(|(tag, _)| pinned::can_move(tag));
+        images.extend(movable.map(|image| (image.clone(), *name)));
+    }
+    let checks = images.into_iter().map(|((tag, id), stack)| {
+        let mut client = client.clone();
+        client.use_logins_of(&stack.0);
         async move { is_moved(client, &tag, &id).await.then_some((tag, id)) }
     });
     let moved: BTreeSet<_> = checks
@@ -312,7 +313,7 @@ async fn mention_moved_tags(view: &mut SourceView, client: &Client) {
         .into_iter()
         .flatten()
         .collect();
-    for stack in healthy {
+    for (_, stack) in healthy {
         if let Some((tag, _)) = stack.images.values().find(|image| moved.contains(image)) {
             stack.detail = format!("tag `{tag}` has moved; apply it with `orc git sync --pull`");
         }

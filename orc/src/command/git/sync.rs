@@ -111,18 +111,18 @@ async fn pull(
             images.push((name, service, tag, id));
         }
     }
-    let mut tags = Vec::new();
-    for tag in BTreeSet::from_iter(images.iter().map(|(_, _, tag, _)| tag)) {
-        // An image without a digest was created on this node.
-        let local = client.images(Some(tag.clone())).await?;
-        tags.extend(
-            local
-                .iter()
-                .all(|image| !image.digests.is_empty())
-                .then(|| tag.clone()),
-        );
+    let mut pulled = BTreeSet::new();
+    for of_stack in images.chunk_by(|a, b| a.0 == b.0) {
+        let mut tags = Vec::new();
+        for tag in BTreeSet::from_iter(of_stack.iter().map(|(_, _, tag, _)| tag)) {
+            // An image without a digest was created on this node.
+            let local = client.images(Some(tag.clone())).await?;
+            let is_pulled = local.iter().all(|image| !image.digests.is_empty());
+            tags.extend((is_pulled && pulled.insert(tag)).then(|| tag.clone()));
+        }
+        client.use_logins_of(&of_stack[0].0.0);
+        transfer::pull(&Nodes::local(&client), &tags, true, output).await?;
     }
-    transfer::pull(&Nodes::local(&client), &tags, true, output).await?;
     let mut moved: BTreeMap<StackName, BTreeMap<_, _>> = BTreeMap::new();
     for (name, service, tag, old) in images {
         let Some(image) = client.images(Some(tag)).await?.pop() else {
