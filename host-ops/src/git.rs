@@ -25,6 +25,17 @@ pub const INHERITED: [&str; 9] = [
     "SSL_CERT_DIR",
 ];
 
+/// Returns the flag with which `git init` creates a repository that can hold an object, if the text is the id of one.
+#[must_use]
+pub fn object_format(id: &str) -> Option<&'static str> {
+    match id.len() {
+        _ if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) => None,
+        40 => Some("--object-format=sha1"),
+        64 => Some("--object-format=sha256"),
+        _ => None,
+    }
+}
+
 /// A failed call.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

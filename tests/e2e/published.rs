@@ -331,3 +331,31 @@ fn a_published_stack_runs_on_a_cluster_and_any_manager_inspects_it() {
             .says("OF_IMAGE=1");
     }
 }
+
+#[test]
+fn files_and_build_contexts_come_from_repositories_with_either_hash_function() {
+    skip::unless_installed(&["git"]);
+    let machine = Machine::new("object-formats");
+    let server = crate::support::GitServer::new(&machine, "127.0.0.1:9418");
+    machine
+        .file("app/compose.yaml", "services: {web: {image: orc/demo}}")
+        .file("app/Dockerfile", "FROM scratch\nCOPY compose.yaml /\n");
+    for format in ["sha1", "sha256"] {
+        let create = format!(
+            "cd app && rm -rf .git && git init -q -b main --object-format={format} && git add . \
+             && git -c user.name=dev -c user.email=dev@example.org commit -qm Start \
+             && git clone -q --bare . ../served/{format}.git && git rev-parse HEAD"
+        );
+        let commit = machine.shell(&create).ok().trim().to_owned();
+        for version in ["", &format!("#{commit}")] {
+            let url = server.url.replace("infra", format) + version;
+            machine
+                .run(&format!("-f {url} config --services"))
+                .exits(0)
+                .says("web");
+            machine
+                .run(&format!("image build --no-cache -t app {url}"))
+                .ok();
+        }
+    }
+}

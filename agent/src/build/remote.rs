@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dockerfile::Remote;
+use host_ops::git::object_format;
 use images::Digest;
 use serde_json::{Value, json};
 
@@ -249,7 +250,7 @@ pub(super) async fn download(
 
 /// Returns the commit that a branch or tag points to.
 async fn find_commit(url: &str, reference: &str, agent: Option<&str>) -> Result<String, String> {
-    if reference.len() == 40 && reference.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if object_format(reference).is_some() {
         return Ok(reference.to_owned());
     }
     let tag = format!("{reference}^{{}}");
@@ -282,7 +283,10 @@ async fn check_out(
     agent: Option<&str>,
 ) -> Result<(), String> {
     let run = async |args: &[&str]| git(into, agent, args).await;
-    run(&["init", "--quiet"]).await?;
+    run(&Vec::from_iter(
+        ["init", "--quiet"].into_iter().chain(object_format(id)),
+    ))
+    .await?;
     run(&["remote", "add", "--", "origin", url]).await?;
     let latest = ["fetch", "--quiet", "--depth=1", "--", "origin", reference];
     if run(&latest).await.is_err() || run(&["cat-file", "-e", id]).await.is_err() {

@@ -43,23 +43,9 @@ impl Repository {
             directory: temporary_directory(data)?,
             first_bytes: OnceLock::new(),
         };
-        let format = if target.commit.len() == 64 {
-            "sha256"
-        } else {
-            "sha1"
-        };
-        new.run(
-            access,
-            &[
-                "init",
-                "-q",
-                "--bare",
-                "--template=",
-                "--object-format",
-                format,
-            ],
-        )
-        .await?;
+        let mut init = vec!["init", "-q", "--bare", "--template="];
+        init.extend(host_ops::git::object_format(&target.commit));
+        new.run(access, &init).await?;
         Ok(new)
     }
 

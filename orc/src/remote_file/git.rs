@@ -6,6 +6,7 @@ use std::path::Path;
 
 use client::failure::{Failure, Outcome};
 use client::project::variable;
+use host_ops::git::object_format;
 
 use super::address::Address;
 use crate::limits::{REPOSITORY_BYTES, REPOSITORY_WAIT};
@@ -20,22 +21,31 @@ pub(super) async fn fetch(address: &Address, repository: &Path) -> Outcome<Strin
         })
     };
     let (url, version) = (address.repository.as_str(), address.version.as_str());
-    run(&["init", "--quiet", "--bare"]).await?;
+
     // Without a terminal, ssh must not ask questions. `GIT_SSH_COMMAND` overrides this setting by itself.
     let has_own_ssh =
         variable("GIT_SSH").is_some() || run(&["config", "core.sshCommand"]).await.is_ok();
     let settings = ["-c", "core.sshCommand=ssh -o BatchMode=yes"];
-    let fetch = async |flags: &[&str]| {
+    let ask_server = async |command: &[&str], name: &str| {
         let settings = if has_own_ssh { &[][..] } else { &settings };
-        run(&[
-            settings,
-            &["fetch", "--quiet"],
-            flags,
-            &["--", url, version],
-        ]
-        .concat())
-        .await
+        run(&[settings, command, &["--", url, name]].concat()).await
     };
+    if !repository.join("HEAD").exists() {
+        // The copy needs the server's hash function, which the length of any id shows.
+        let listed = match object_format(version) {
+            Some(_) => version.to_owned(),
+            None => ask_server(&["ls-remote"], version).await?,
+        };
+        let Some(format) = listed.split_whitespace().next().and_then(object_format) else {
+            let shown = address.shown();
+            return Err(Failure::new(format!(
+                "cannot fetch `{shown}`: it has no branch or tag `{version}`"
+            )));
+        };
+        run(&["init", "--quiet", "--bare", format]).await?;
+    }
+    let fetch =
+        async |flags: &[&str]| ask_server(&[&["fetch", "--quiet"], flags].concat(), version).await;
     // Only git's plain protocol over HTTP cannot leave out the history.
     match fetch(&["--depth=1"]).await {
         Err(Failure::Problem(problem)) if problem.message.contains("shallow") => fetch(&[]).await?,
