@@ -46,7 +46,8 @@ const PROGRAMS: [Program; 5] = [
         name: "cosign",
         version_argument: "version",
         needed_for: "verifying image signatures",
-        oldest: None,
+        // Earlier versions do not find the signatures of cosign 3.
+        oldest: Some([3, 0]),
     },
 ];
 
