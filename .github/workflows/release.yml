@@ -25,7 +25,7 @@ jobs:
       - run: rustup default 1.100
       - run: packaging/build target/packages
       - run: sudo packaging/check target/packages/*.{deb,tar.gz}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: target/packages
@@ -39,7 +39,7 @@ jobs:
       - run: rustup default 1.100
       - run: cargo build --locked --profile dist
       - run: tests/client/smoke target/aarch64-apple-darwin/dist/orc
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: macos-binary
           path: target/aarch64-apple-darwin/dist/orc
@@ -52,7 +52,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: macos-binary
           path: target
@@ -66,7 +66,7 @@ jobs:
           packaging/notices aarch64-apple-darwin >"target/$name/THIRD-PARTY-NOTICES"
           tar -czf "target/packages/$name.tar.gz" -C target "$name"
           cd target/packages && sha256sum "$name.tar.gz" >"$name.sha256"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: macos
           path: target/packages
@@ -77,7 +77,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." orc_*
