@@ -214,7 +214,8 @@ describe! {
         [Ls] => Reads;
     }
     volume::Command {
-        [Create, Prune, Rm] => Changes;
+        [Prune] => Plans;
+        [Create, Rm] => Changes;
         [Inspect, Ls] => Reads;
         flattened: Data(volume::data::Command);
     }

@@ -162,12 +162,28 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             filter,
         } => {
             let names = unused(&mut client, *all, filter, output).await?;
-            if !force && !names.is_empty() {
-                global.confirm(&format!("Remove `{}`?", names.join("`, `")))?;
-            }
-            remove(&mut client, &names, *purge, output).await
+            prune(&mut client, &names, (*force, *purge), global, output).await
         }
     }
+}
+
+async fn prune(
+    client: &mut Client,
+    names: &[String],
+    (force, purges): (bool, bool),
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    if global.dry_run {
+        names
+            .iter()
+            .for_each(|name| output.line(&format!("remove  volume {name}")));
+        return Ok(());
+    }
+    if !force && !names.is_empty() {
+        global.confirm(&format!("Remove `{}`?", names.join("`, `")))?;
+    }
+    remove(client, names, purges, output).await
 }
 
 async fn existing(client: &mut Client, names: &[String]) -> Outcome<Vec<String>> {

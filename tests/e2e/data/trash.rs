@@ -216,3 +216,23 @@ fn a_restore_takes_a_service_back_to_the_node_of_its_data() {
     eventually("the moved copy is, too", || entries() == "n2\nn1");
     cluster.leaves_nothing();
 }
+
+#[test]
+fn a_dry_run_of_prune_names_the_volumes_and_keeps_them() {
+    let machine = Machine::new("prune-dry-run");
+    machine.run("volume create old").ok();
+    machine
+        .run("volume prune --dry-run")
+        .exits(0)
+        .never_says("remove  volume");
+    machine
+        .run("volume prune --all --dry-run")
+        .exits(0)
+        .says("remove  volume old");
+    assert_eq!(machine.run("volume ls -q").ok().trim(), "old");
+    machine
+        .run("volume forget first second")
+        .exits(1)
+        .says("`first`")
+        .says("`second`");
+}

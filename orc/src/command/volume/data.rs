@@ -96,8 +96,9 @@ Examples:
     /// somewhere else, such as on a lost node. This command makes orc forget where the data is, and
     /// ends the warning about data that a service has left behind. No files are deleted.
     Forget {
-        /// Volume name, or a path from `orc volume ls --paths`
-        place: String,
+        /// Volume names, or paths from `orc volume ls --paths`
+        #[arg(required = true, value_name = "PLACE")]
+        places: Vec<String>,
     },
 }
 
@@ -162,11 +163,16 @@ pub(super) async fn run(
             deletion.finish(client, &replaced, false, output).await
         }
         Command::Restore { volumes } => volume::restore(client, volumes, output).await,
-        Command::Forget { place } => {
+        Command::Forget { places } => {
+            let names = places.join("`, `");
             global.confirm_on_terminal(&format!(
-                "Let services start without the data in `{place}`?"
+                "Let services start without the data in `{names}`?"
             ))?;
-            forget(client, place, output).await
+            let mut failures = Vec::new();
+            for place in places {
+                failures.extend(forget(client, place, output).await.err());
+            }
+            output.missing(&failures)
         }
     }
 }
