@@ -45,6 +45,10 @@ pub(super) async fn drain(
     let version = client
         .set_membership(&action, &format!("cannot drain node {name}"))
         .await?;
+    if !failures.is_empty() {
+        return Err(Failure::new(format!("{name} is drained, but not all of its volumes have moved"))
+            .hint("its other services move in the background; repeat the command when the cause is solved"));
+    }
     if node.state == NodeState::Ready {
         let cause = if all { Cause::DrainAll } else { Cause::Drain };
         follow(client, &tasks, (cause, version), output).await?;
@@ -59,7 +63,7 @@ pub(super) async fn drain(
         &format!("`orc node activate {name}` ends this"),
         output,
     );
-    failures.is_empty().then_some(()).ok_or(Failure::Exit(1))
+    Ok(())
 }
 
 /// Spreads the tasks over the nodes again.

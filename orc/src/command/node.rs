@@ -81,7 +81,7 @@ Examples:
         /// Node name or ID
         node: String,
     },
-    /// Remove a permanently lost node from the cluster
+    /// Remove a node that is permanently lost, or drained and empty
     #[command(alias = "remove")]
     Rm {
         /// Start the node's services without their data instead of waiting for a restore
@@ -150,9 +150,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             force,
             node,
         } => {
-            let node = &find_node(&cluster, node)?.node;
+            let node = find_node(&cluster, node)?;
             if !force {
-                global.confirm_on_terminal(&format!("Remove node {}?", node.name()))?;
+                global.confirm_on_terminal(&format!("Remove node {}?", node.node.name()))?;
             }
             remove(&mut client, node, *lose_volumes, *force, output).await
         }
@@ -161,16 +161,26 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
 
 async fn remove(
     client: &mut Client,
-    node: &Node,
+    view: &NodeView,
     lose_volumes: bool,
     force: bool,
     output: &Output,
 ) -> Outcome {
+    let node = &view.node;
+    let is_retired = node.state == NodeState::Ready
+        && node.member.availability == Availability::Drained
+        && view.volumes.is_empty()
+        && client.tasks(|task| task.node == node.id && task.is_alive()).await?.is_empty()
+        // Its engine could not answer once it is a worker.
+        && client.node_id().await? != node.id;
+    if is_retired && node.member.role == Role::Manager {
+        demote(client, node, output).await?;
+    }
     let action = MembershipAction::RemoveNode {
         node: node.id,
         lose_volumes,
         force,
-        leaving: false,
+        leaving: is_retired,
     };
     let doing = format!("cannot remove node {}", node.name());
     client.set_membership(&action, &doing).await?;

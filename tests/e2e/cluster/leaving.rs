@@ -93,3 +93,26 @@ fn up_says_what_differs_on_a_cluster() {
     n1.orc(&["network", "rm", "shared"]).ok();
     cluster.leaves_nothing();
 }
+
+#[test]
+fn a_connected_node_can_be_removed_once_it_is_drained_and_empty() {
+    let cluster = Cluster::with_managers("remove-drained", 2, 0);
+    let n1 = cluster.on(1);
+    let file = "name: shop
+services:
+  db: {image: orc/demo, command: demo sleep, volumes: ['data:/data'], deploy: {placement: {constraints: [node.labels.db==yes]}}}
+volumes: {data: }";
+    n1.run("node set n2 --label db=yes").ok();
+    n1.compose(file).run("up -d --wait").ok();
+    n1.run("node rm n2").exits(1).says("is connected");
+    n1.run("node drain --with-volumes n2")
+        .exits(1)
+        .says("not all of its volumes have moved");
+    n1.run("node rm n2").exits(1).says("is connected");
+    n1.run("node set n1 --label db=yes").ok();
+    n1.run("node drain --with-volumes n2").ok();
+    eventually("the old copy is gone", || n1.run("node rm n2").code == 0);
+    assert_eq!(n1.run("node ls -q").ok().lines().count(), 1);
+    n1.run("status").exits(0).never_says("voter");
+    n1.run("down -v -t 1").ok();
+}

@@ -82,7 +82,7 @@ impl Step<'_> {
             return Err(conflict_with_hint(
                 format!("node {name} is connected"),
                 &format!(
-                    "run `orc leave` on {name}; or stop its engine, and wait until `orc node ls` shows {name} as down"
+                    "run `orc leave` on {name}, or empty it first with `orc node drain --with-volumes {name}`"
                 ),
             ));
         }
