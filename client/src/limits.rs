@@ -52,6 +52,8 @@ pub const MOVE_PASSES: u32 = 5;
 pub const SHORT_PASS: Duration = Duration::from_secs(1);
 /// How long a move waits for new containers to be created, and then to start.
 pub const MOVE_START: Duration = Duration::from_secs(60);
+/// How long it then waits for them to become ready.
+pub const MOVE_READY: Duration = Duration::from_secs(5 * 60);
 /// Milliseconds for which a command waits for a node that is down or has no room.
 pub(crate) const STALL_MS: u64 = 5_000;
 /// The time in which a Docker daemon must answer a simple question.

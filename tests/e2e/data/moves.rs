@@ -187,3 +187,29 @@ fn a_drained_node_runs_its_service_again_if_the_new_container_fails() {
         .says("stays in use");
     assert_eq!([files(n1, "app", "/d"), node_of(n1, "app")], ["f", "n1"]);
 }
+
+#[test]
+fn a_move_ends_when_its_service_is_ready_again() {
+    let cluster = Cluster::new("move-ready", 1);
+    let n1 = cluster.on(1);
+    n1.run("node cordon n2").ok();
+    n1.compose(
+        "name: shop
+services:
+  db:
+    image: orc/demo
+    command: demo serve
+    volumes: ['data:/data']
+    healthcheck: {test: [CMD, demo, sleep, '2'], start_period: 1m, start_interval: 10ms, interval: 1h}
+volumes: {data: }",
+    );
+    n1.run("up -d --wait").ok();
+    n1.run("node activate n2").ok();
+    n1.run("volume move shop_data n2").ok();
+    let container = n1.container("db");
+    assert_eq!(
+        (&container["Node"], &container["Health"]),
+        (&"n2".into(), &"healthy".into())
+    );
+    cluster.leaves_nothing();
+}

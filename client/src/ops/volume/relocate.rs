@@ -15,7 +15,7 @@ use super::stream::{Download, Meter, Pipe, Upload, copy};
 use super::{find, node_of, without_data};
 use crate::Client;
 use crate::failure::{Failure, Outcome};
-use crate::limits::{MOVE_PASSES, MOVE_START, SHORT_PASS};
+use crate::limits::{MOVE_PASSES, MOVE_READY, MOVE_START, SHORT_PASS};
 use crate::report::Report;
 use crate::report::progress::Board;
 use crate::requests::refusal::{incompatible_reply, refusal};
@@ -69,7 +69,7 @@ pub async fn move_volume(
         .map_err(|failure: Failure| failure.while_doing(&format!("cannot move volume `{name}`")))?;
     started.map(|()| volumes).map_err(|failure| {
         failure.while_doing(&format!(
-            "volume `{name}` has moved, but its services do not run"
+            "volume `{name}` has moved, but its services are not ready"
         ))
     })
 }
@@ -169,7 +169,19 @@ impl Move<'_> {
                 || task.has_finished()
                 || *service.run_of(task.slot) != RunState::Started
         };
-        let started = self.wait_for_successors(&tasks, version, has_started).await;
+        let mut started = self
+            .wait_for_successors(&tasks, version, MOVE_START, has_started)
+            .await;
+        if started.is_ok() {
+            // A replica that has never been ready says nothing about the move.
+            let served = Vec::from_iter(tasks.iter().filter(|old| old.ready_at.is_some()).cloned());
+            let is_ready = |service: &ServiceView, task: &Task| {
+                task.is_ready() || !task.is_running() && has_started(service, task)
+            };
+            started = self
+                .wait_for_successors(&served, version, MOVE_READY, is_ready)
+                .await;
+        }
         let seconds = stopped_at.elapsed().as_secs_f64();
         let pause = format!(", services stopped for {seconds:.1}s");
         show_done(&pipes, if tasks.is_empty() { "" } else { &pause });
@@ -277,7 +289,8 @@ impl Move<'_> {
         let is_ready = |_: &ServiceView, task: &Task| {
             task.is_prepared() || task.spec.owners().next().is_some()
         };
-        self.wait_for_successors(&tasks, version, is_ready).await?;
+        self.wait_for_successors(&tasks, version, MOVE_START, is_ready)
+            .await?;
         Ok(tasks)
     }
 
@@ -285,6 +298,7 @@ impl Move<'_> {
         &self,
         tasks: &[Task],
         version: u64,
+        limit: Duration,
         is_done: impl Fn(&ServiceView, &Task) -> bool,
     ) -> Outcome {
         let waiting = self.wait(tasks, version, |service, old| {
@@ -312,11 +326,11 @@ impl Move<'_> {
         let late = |_| {
             Err(Failure::new(format!(
                 "the new containers need more than {}s",
-                MOVE_START.as_secs()
+                limit.as_secs()
             ))
             .hint("see `orc why`"))
         };
-        tokio::time::timeout(MOVE_START, waiting)
+        tokio::time::timeout(limit, waiting)
             .await
             .unwrap_or_else(late)
     }
