@@ -354,7 +354,7 @@ impl Survey {
             let largest =
                 Vec::from_iter(largest.map(|(name, bytes)| format!("{name} ({})", size(bytes))));
             if !largest.is_empty() {
-                problem.detail = format!("most is used by {}", largest.join(", "));
+                problem.detail = format!("its largest stacks are {}", largest.join(", "));
             }
             self.add(problem.hint(format!(
                 "see `orc df`, and run `orc image prune --all --cache{flag}`"
