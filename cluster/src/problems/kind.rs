@@ -55,6 +55,7 @@ pub enum Kind {
     RestoreDrill,
     SourceUnreachable,
     SyncFailed,
+    SyncSlow,
     SyncSuspended,
     CommitWarning,
     PreviewSkipped,
@@ -105,6 +106,7 @@ impl Kind {
             | Self::PreviewSkipped
             | Self::VolumeDiverged
             | Self::DataLeft
+            | Self::SyncSlow
             | Self::SyncSuspended
             | Self::CommitWarning
             | Self::ReceiverFailing
@@ -151,6 +153,8 @@ impl Kind {
             Self::PreviewSkipped => ("preview_skipped", "previews_complete", 0, "No branch is waiting for a preview of {}"),
             Self::VolumeDiverged => ("volume_diverged", "volume_resolved", 60, "Each volume of {} has one copy again"),
             Self::DataLeft => ("data_left", "data_resolved", 60, "No service of {} runs without its data"),
+            // A commit that has waited for a dependency or a suspension is late from the start.
+            Self::SyncSlow => ("sync_slow", "sync_continued", 60, "{} no longer waits for its images"),
             Self::SyncSuspended => ("sync_suspended", "sync_resumed", 0, "{} follows its source again"),
             Self::CommitWarning => ("commit_warning", "commit_warning_ended", 0, "{} has no new warnings"),
             // The message would only add to the receiver's queue.

@@ -2,7 +2,7 @@
 
 use super::{Kind, Problem, Subject, Survey};
 use crate::limits::SOURCE_OUTAGE_MS;
-use crate::{SourceView, SyncState, Timestamp};
+use crate::{FollowedView, SourceView, StackName, SyncState, Timestamp};
 
 impl Survey {
     /// Checks for commits that wait for the end of a suspension, or that have put data at risk.
@@ -38,6 +38,21 @@ impl Survey {
         }
     }
 
+    fn check_slow_sync(&mut self, stack: &StackName, followed: &FollowedView) {
+        if followed.state == SyncState::Applying
+            && (followed.is_overdue || followed.look_again.is_some_and(|at| self.has_passed(at)))
+        {
+            let message = format!(
+                "the images for the newest commit of stack {stack} take longer than its `timeout`"
+            );
+            let subject = Subject::Stack {
+                name: stack.clone(),
+            };
+            let hint = format!("see `orc -p {stack} logs --build`; a new commit replaces this one");
+            self.add(Problem::new(Kind::SyncSlow, subject, self.now, message).hint(hint));
+        }
+    }
+
     /// Checks that a source can be fetched, and that its stacks run its newest commit.
     pub fn check_source(&mut self, source: &SourceView) {
         let name = &source.name;
@@ -57,6 +72,9 @@ impl Survey {
             );
         }
         for (stack, followed) in &source.stacks {
+            if source.preview.is_none() {
+                self.check_slow_sync(stack, followed);
+            }
             if !followed.skipped_previews.is_empty() {
                 let message = format!("stack {stack} has {}", followed.skipped_previews.join("; "));
                 let subject = Subject::Stack {

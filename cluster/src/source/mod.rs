@@ -115,6 +115,9 @@ pub struct Followed {
     pub removal: Option<Removal>,
     /// Set while it is not updated.
     pub suspension: Option<Suspension>,
+    /// When the definition was read, until it is applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_at: Option<Timestamp>,
 }
 
 /// A stack as a commit defines it.

@@ -53,6 +53,15 @@ pub struct SyncDecision {
     pub wake_at: Option<Timestamp>,
 }
 
+impl Followed {
+    /// Returns when the wait for its new definition is longer than a whole rollout may take.
+    pub(super) fn overdue_at(&self) -> Option<Timestamp> {
+        let retry_at = self.rejection.as_ref().map(|rejection| rejection.retry_at);
+        let since = retry_at.or(self.read_at)?;
+        Some(since.plus_ms(self.definition.policy.timeout_ms))
+    }
+}
+
 /// The state of a followed stack with its reason.
 pub(crate) struct Status {
     pub(crate) state: SyncState,
@@ -281,7 +290,16 @@ impl State {
                 look_again: Some(rejection.retry_at),
                 ..rejected(&rejection.reason)
             },
-            None => Status::new(SyncState::Applying, commit),
+            None => match stack.overdue_at() {
+                Some(at) if at <= now => Status::new(
+                    SyncState::Applying,
+                    format!("{commit}: still building or pulling images"),
+                ),
+                look_again => Status {
+                    look_again,
+                    ..Status::new(SyncState::Applying, commit)
+                },
+            },
         }
     }
 

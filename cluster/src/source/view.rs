@@ -97,6 +97,9 @@ pub struct FollowedView {
     pub is_progressing: bool,
     /// When the state may change only because time has passed.
     pub look_again: Option<Timestamp>,
+    /// Whether it has been applying a commit for longer than its timeout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overdue: bool,
     /// When its running rollout fails.
     pub deadline: Option<Timestamp>,
     /// Whether its commit has succeeded, but can still fail because the engine is watching it.
@@ -211,6 +214,8 @@ impl State {
             detail: status.detail,
             is_progressing: status.is_progressing,
             look_again: status.look_again,
+            is_overdue: status.state == SyncState::Applying
+                && stack.overdue_at().is_some_and(|at| at <= now),
             running: self.running_commit(name, stack),
             deadline: self.guard_of(name).map(|guard| guard.deadline),
             is_watched: history.is_some_and(|history| history.assessment.watch.is_some()),

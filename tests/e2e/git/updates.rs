@@ -210,3 +210,32 @@ fn a_moved_tag_is_applied_only_on_request() {
     orc(&machine, "down -v -t 0").ok();
     remove_all(&machine, &["infra"]);
 }
+
+#[test]
+fn a_build_that_hangs_is_a_problem_until_another_commit_replaces_it() {
+    let machine = Machine::new("hanging-build");
+    let server = GitServer::local(&machine);
+    machine
+        .file("source/orc.yaml", "stacks: {shop: {path: ., timeout: 2s}}")
+        .file(
+            "source/Dockerfile",
+            "FROM orc/demo\nRUN [\"demo\", \"sleep\"]\n",
+        );
+    server.push("services: {web: {build: ., command: demo sleep}}", "Hang");
+    machine
+        .run(&format!("git add --detach {}", server.url))
+        .exits(0)
+        .says("still building");
+    machine.run("git sync --detach").ok();
+    machine
+        .run("status --format json")
+        .says("sync_slow")
+        .says("logs --build");
+    machine
+        .file("source/orc.yaml", "stacks: {shop: {path: .}}")
+        .file("source/Dockerfile", "FROM orc/demo\n");
+    server.commit("Repair");
+    machine.run("git sync").ok();
+    machine.run("status --format json").never_says("sync_slow");
+    machine.run("git rm infra --down").ok();
+}

@@ -145,7 +145,7 @@ impl Step<'_> {
         let is_unchanged = self.state.repeats_rolled_back(&source, stack, &request);
         if is_unchanged || self.state.has_rejected_files(&name, stack, &commit) {
             self.change_followed(source, &name, |stack| {
-                stack.rejection = None;
+                (stack.rejection, stack.read_at) = (None, None);
                 if let Some(applied) = &mut stack.applied {
                     (applied.inputs, applied.has_waiting_variables) = (inputs, !is_unchanged);
                 }

@@ -218,6 +218,7 @@ impl Step<'_> {
             let stack = source.stacks.entry(name).or_default();
             stack.is_owned |= is_free;
             (stack.definition, stack.removal, stack.rejection) = (definition, None, None);
+            stack.read_at = (!stack.has_applied(&stack.definition.inputs)).then_some(self.at);
         }
     }
 

@@ -17,7 +17,7 @@ use client::ops::transfer;
 /// Flags of `orc git sync`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Do not wait until the stacks are healthy
+    /// Do not wait until the stacks are healthy, or for builds that outlast a stack's timeout
     #[arg(short, long)]
     detach: bool,
     /// Remove stacks that the source no longer defines; their volumes are kept
@@ -161,7 +161,7 @@ pub(super) async fn wait(
         std::iter::empty(),
     ));
     let is_awaited = |stack: &FollowedView| {
-        stack.is_progressing && (!detach || stack.state == SyncState::Applying)
+        stack.is_progressing && (!detach || stack.state == SyncState::Applying && !stack.is_overdue)
     };
     let mut shown = BTreeSet::new();
     while view.mistake.is_none() {
