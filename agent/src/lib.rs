@@ -75,7 +75,6 @@ use tonic::transport::Channel;
 
 use settings::{credentials, machine_of, net_config, runtime_config};
 
-pub use backup::OLDEST_RESTIC;
 pub use disk::Space;
 pub use execute::TaskSocket;
 pub use images::{DOCKER_CERTS, DOCKER_DAEMON, docker_daemon_settings, insecure_registries};

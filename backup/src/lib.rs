@@ -28,11 +28,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster::jobs::{Repository, Snapshot};
+use cluster::limits::OLDEST_RESTIC;
 use cluster::step::Transfer;
 use serde_json::Value;
 
 pub use labels::name_of_mount;
-pub use limits::OLDEST_RESTIC;
+
 pub use listing::Listing;
 pub use maintenance::{ReadData, is_damage_record, is_out_of_space, is_parent_damaged};
 pub use program::{Error, Running};

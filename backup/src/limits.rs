@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-/// The first version whose exit codes tell a missing repository from a lock.
-pub const OLDEST_RESTIC: [u32; 2] = [0, 17];
 /// The first version whose check names the corrupt files.
 pub(crate) const OLDEST_REPAIRING_RESTIC: [u32; 2] = [0, 18];
 /// The time for a check of a target.

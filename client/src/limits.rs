@@ -178,3 +178,8 @@ pub(crate) const START_MARGIN_MS: u64 = 100;
 pub(crate) const LOGINS: usize = 1_000;
 /// The size of one. The keys of service accounts are whole JSON files.
 pub(crate) const LOGIN_BYTES: usize = 64 << 10;
+
+/// How long a shared SSH connection waits for its server to answer.
+pub(crate) const SHARED_CONNECT_SECONDS: u32 = 30;
+/// How long it stays open while unused, and so after its command was killed.
+pub(crate) const SHARED_IDLE_SECONDS: u32 = 120;

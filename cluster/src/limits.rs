@@ -226,3 +226,6 @@ pub(crate) const FIRST_REPORT_MS: u64 = 600_000;
 pub(crate) const LOST_MESSAGES_MS: u64 = 24 * 3_600_000;
 /// The longest pause of a service with a `dump` command whose files are saved.
 pub const FILES_PAUSE_MS: u64 = 30_000;
+
+/// The first version of restic whose exit codes tell a missing repository from a lock.
+pub const OLDEST_RESTIC: [u32; 2] = [0, 17];

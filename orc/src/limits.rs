@@ -43,8 +43,6 @@ pub(crate) const REMOTE_FILES: usize = 64;
 pub(crate) const SSH_KEY_BYTES: u64 = 16 << 10;
 /// The longest wait for the memory usage of a node.
 pub(crate) const MEMORY_WAIT: Duration = Duration::from_secs(1);
-/// How long `orc server` waits for an SSH server to answer.
-pub(crate) const SERVER_CONNECT_SECONDS: u32 = 30;
 /// The output that is read from one script on a host.
 pub(crate) const SERVER_OUTPUT_BYTES: u64 = 1 << 20;
 /// The size of a binary that `orc server` installs.
@@ -52,3 +50,5 @@ pub(crate) const SERVER_BINARY_BYTES: usize = 1 << 30;
 /// How long `orc server` waits for the nodes to be ready, and how often it looks.
 pub(crate) const SERVER_READY_WAIT: Duration = Duration::from_secs(120);
 pub(crate) const SERVER_READY_PAUSE: Duration = Duration::from_millis(500);
+/// How often `orc server setup` finds a link between nodes blocked before it fails.
+pub(crate) const SERVER_LINK_CHECKS: usize = 3;

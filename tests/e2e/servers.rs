@@ -36,7 +36,7 @@ pub(crate) fn interrupt(servers: &Servers, line: &str, file: &str) {
         .laptop
         .pids_of("orc server")
         .into_iter()
-        .chain(servers.laptop.pids_of("ssh -oConnect"))
+        .chain(servers.laptop.pids_of("ssh -oControl"))
     {
         servers.laptop.shell(&format!("kill -KILL {pid}"));
     }
@@ -144,6 +144,11 @@ fn no_host_is_changed_unless_all_are_suitable() {
             "forced command",
         ),
         (
+            format!("sed -i 's/^/command=\"echo Log in as ubuntu; exit 142\" /' {key}"),
+            format!("sed -i 's/^command=.*142. //' {key}"),
+            "Log in as ubuntu",
+        ),
+        (
             format!("mkdir -p {rootless}"),
             format!("rmdir {rootless}"),
             "rootless stacks",
@@ -224,4 +229,91 @@ fn a_removed_manager_that_returns_is_told_to_leave() {
     let leave = "env -u ORC_DATA_DIR /usr/local/bin/orc leave --force";
     servers.cluster.on(3).shell(leave).ok();
     servers.run(SETUP).exits(0).says("manager at 10.0.0.13");
+}
+
+#[test]
+#[ignore = "downloads an SSH server and restic"]
+fn hardened_hosts_are_set_up_through_one_connection_each() {
+    skip::unless_installed(&["nft"]);
+    let servers = Servers::new("server-hardened", 2);
+    let (laptop, n1, n2) = (
+        &servers.laptop,
+        servers.cluster.on(1),
+        servers.cluster.on(2),
+    );
+    laptop.install_restic();
+    n1.shell("umask 337; echo 'deploy ALL=(ALL) ALL' >/etc/sudoers.d/waagent; hostname app.fra.example.org").ok();
+    n2.shell("echo 'deploy ALL=(ALL) ALL' >>/etc/sudoers; hostname app.ams.example.org")
+        .ok();
+    n2.shell("sed -i s/0.19.1/0.14.0/ /usr/local/bin/restic")
+        .ok();
+    // It stands for ufw, and blocks the encrypted traffic.
+    n2.file("bin/ufw", "#!/bin/sh\necho 'Status: active'\n").shell(
+        "chmod +x bin/ufw; nft 'add table inet wall; add chain inet wall input { type filter hook input priority 0; }; add rule inet wall input udp dport 4791 drop'",
+    ).ok();
+    for host in [n1, n2] {
+        host.shell("echo 127.0.0.1 localhost $(uname -n) >/etc/hosts")
+            .ok();
+    }
+    let restic = laptop
+        .shell("readlink -f $(command -v restic)")
+        .ok()
+        .trim()
+        .to_owned();
+    let setup = format!("setup prod ssh://deploy@n1,n2 --yes --restic {restic}");
+    servers
+        .run(&format!("{setup} --dry-run"))
+        .exits(0)
+        .says("install restic")
+        .says("sudo ufw allow 4790/tcp");
+    servers
+        .run(&setup)
+        .exits(1)
+        .says("on UDP port 4791")
+        .says("On n2, open the cluster's ports with `sudo ufw allow 4790/tcp && sudo ufw allow 4790:4791/udp`");
+    n2.shell("nft delete table inet wall").ok();
+    servers
+        .run(&setup)
+        .exits(0)
+        .never_says("ufw")
+        .never_says("restic 0.17");
+    for host in [n1, n2] {
+        assert_eq!(
+            host.shell("grep -c 'Accepted publickey' ssh.log")
+                .ok()
+                .trim(),
+            "3"
+        );
+    }
+    assert_eq!(laptop.pids_of("[mux]"), [0; 0]);
+    n2.shell(&format!("cmp /usr/local/bin/restic {restic}"))
+        .ok();
+    n1.shell("cat /etc/sudoers").never_says("orc");
+    laptop
+        .run("--context prod node ls")
+        .says("app.fra.example.org")
+        .says("app.ams.example.org");
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_server_can_have_another_data_directory() {
+    let servers = Servers::new("server-directory", 1);
+    let setup = "setup prod ssh://deploy@n1/var/lib/other --yes";
+    servers.run(setup).ok();
+    servers.laptop.run("--context prod volume create kept").ok();
+    servers
+        .cluster
+        .on(1)
+        .shell("ls /var/lib")
+        .says("other")
+        .never_says("orc");
+    servers
+        .run(&format!("{setup} --dry-run"))
+        .says("nothing to do");
+    servers.run("upgrade prod").exits(0).says("already run");
+    servers
+        .laptop
+        .run("--context prod volume rm --purge kept")
+        .ok();
 }

@@ -1,9 +1,10 @@
 //! The address of an engine on other hosts: `ssh://[USER@]HOST[:PORT][,HOST...][/DATA-DIRECTORY]`.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use crate::limits::REMOTE_HOSTS;
+use crate::limits::{REMOTE_HOSTS, SHARED_CONNECT_SECONDS, SHARED_IDLE_SECONDS};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
@@ -11,6 +12,8 @@ pub struct Address {
     /// Each is `[USER@]HOST[:PORT]`. A host without a user has that of the first.
     pub(super) hosts: Vec<String>,
     pub(super) data: Option<String>,
+    /// The directory with the sockets through which all commands share one connection to each host.
+    control: Option<PathBuf>,
 }
 
 impl FromStr for Address {
@@ -65,6 +68,7 @@ impl FromStr for Address {
             text: format!("ssh://{rest}"),
             hosts,
             data: data.map(str::to_owned),
+            control: None,
         })
     }
 }
@@ -73,12 +77,57 @@ impl Address {
     /// Returns a separate address for each host.
     #[must_use]
     pub fn split(&self) -> Vec<Self> {
-        let single = |host: &String| Self {
-            text: format!("ssh://{host}{}", self.data.as_deref().unwrap_or_default()),
-            hosts: vec![host.clone()],
-            data: self.data.clone(),
-        };
+        let single = |host: &String| self.with_hosts(vec![host.clone()]);
         self.hosts.iter().map(single).collect()
+    }
+
+    /// Returns the address of those hosts that meet a condition, if there are any.
+    #[must_use]
+    pub fn only(&self, is_kept: impl Fn(&Self) -> bool) -> Option<Self> {
+        let kept = self.split().into_iter().filter(is_kept);
+        let mut hosts = Vec::from_iter(kept.flat_map(|address| address.hosts));
+        // Behind a host with a user, one without would get that user.
+        hosts.sort_by_key(|host| host.contains('@'));
+        (!hosts.is_empty()).then(|| self.with_hosts(hosts))
+    }
+
+    fn with_hosts(&self, hosts: Vec<String>) -> Self {
+        let user = |host: &str| host.rsplit_once('@').map(|(user, _)| user.to_owned());
+        let shown = hosts
+            .iter()
+            .enumerate()
+            .map(|(index, host)| match host.rsplit_once('@') {
+                Some((_, name)) if index > 0 && user(host) == user(&hosts[0]) => name,
+                _ => host,
+            });
+        let (shown, data) = (Vec::from_iter(shown).join(","), self.data.as_deref());
+        Self {
+            text: format!("ssh://{shown}{}", data.unwrap_or_default()),
+            hosts,
+            ..self.clone()
+        }
+    }
+
+    /// Returns an address whose commands share one SSH connection to each host, with its socket in this directory.
+    #[must_use]
+    pub fn shared_through(&self, directory: &Path) -> Self {
+        Self {
+            control: Some(directory.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the options of `ssh` for a shared connection, if this address has one.
+    pub(super) fn sharing_options(&self) -> Vec<String> {
+        let options = self.control.iter().flat_map(|directory| {
+            [
+                "-oControlMaster=auto".to_owned(),
+                format!("-oControlPath={}/%C", directory.display()),
+                format!("-oControlPersist={SHARED_IDLE_SECONDS}"),
+                format!("-oConnectTimeout={SHARED_CONNECT_SECONDS}"),
+            ]
+        });
+        options.collect()
     }
 
     /// Returns the first host as `HOST[:PORT]`, and the data directory.
@@ -92,9 +141,9 @@ impl Address {
 
     /// Returns the `ssh` command that logs in to the first host. The caller adds the remote command.
     #[must_use]
-    pub fn ssh_command(&self, connect_seconds: u32) -> std::process::Command {
+    pub fn ssh_command(&self) -> std::process::Command {
         let mut command = std::process::Command::new("ssh");
-        command.arg(format!("-oConnectTimeout={connect_seconds}"));
+        command.args(self.sharing_options());
         command.args(super::ssh::arguments(&self.hosts[0]));
         command
     }
@@ -151,6 +200,26 @@ mod tests {
                 [hosts, Vec::from_iter(data)].concat().join(" ")
             });
             assert_eq!(found.ok().as_deref(), expect, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_other_hosts_keep_their_users() {
+        for (text, expect) in [
+            (
+                "ssh://deploy@n1,n2,n3:22/srv",
+                Some("ssh://deploy@n2,n3:22/srv"),
+            ),
+            ("ssh://n1,root@n2,n3", Some("ssh://n3,root@n2")),
+            ("ssh://a@n1,b@n2,n3", Some("ssh://b@n2,a@n3")),
+            ("ssh://n1", None),
+        ] {
+            let others = text
+                .parse::<Address>()
+                .unwrap()
+                .only(|host| host.parts().0 != "n1");
+            assert_eq!(others.as_ref().map(ToString::to_string).as_deref(), expect);
+            assert_eq!(others, expect.map(|text| text.parse().unwrap()));
         }
     }
 }

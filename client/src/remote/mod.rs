@@ -61,6 +61,8 @@ pub struct Greeting {
 impl Greeting {
     /// Begins the line. A login script may print others before it.
     pub const MARK: &str = "orc-engine ";
+    /// Begins an earlier line, which is not meant for the client.
+    pub const USAGE_MARK: &str = "orc-usage ";
 }
 
 /// The connection to an engine on another host.

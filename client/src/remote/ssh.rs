@@ -36,7 +36,8 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
         .ok_or(io::ErrorKind::BrokenPipe)
         .map_err(io::Error::from)
         .doing(doing)?;
-    if let Some(greeting) = read_greeting(&mut stream) {
+    let mut printed = Vec::new();
+    if let Some(greeting) = read_greeting(&mut stream, &mut printed) {
         std::thread::spawn(move || (io::copy(&mut messages, &mut io::sink()), ssh.wait()));
         return stream
             .set_nonblocking(true)
@@ -49,7 +50,8 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
     let (code, mut text) = (ssh.wait().doing(doing)?.code(), Vec::new());
     let _ = rustix::io::ioctl_fionbio(&messages, true)
         .map(|()| messages.take(SSH_TEXT_BYTES).read_to_end(&mut text));
-    let text = String::from_utf8_lossy(&text);
+    // A forced command may explain itself on either stream.
+    let text = String::from_utf8_lossy(&[text, printed].join(&b'\n')).into_owned();
     let lines = text.lines().map(|line| {
         line.trim()
             .trim_start_matches("error: ")
@@ -77,7 +79,9 @@ pub(super) fn open(address: &Address, host: &str) -> Outcome<Opened> {
 
 fn command(address: &Address, host: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-c", SCRIPT, "sh"]);
+    command
+        .args(["-c", SCRIPT, "sh"])
+        .args(address.sharing_options());
     if address.hosts.len() > 1 {
         command.arg(format!("-oConnectTimeout={SSH_CONNECT_SECONDS}"));
     }
@@ -106,17 +110,21 @@ pub(super) fn arguments(host: &str) -> Vec<&str> {
     arguments
 }
 
-/// Reads up to the end of the greeting, and not further.
-fn read_greeting(stream: &mut impl Read) -> Option<Greeting> {
+/// Reads up to the end of the greeting, and not further. `printed` gets the lines that came before.
+fn read_greeting(stream: &mut impl Read, printed: &mut Vec<u8>) -> Option<Greeting> {
     let (mut line, mut byte) = (Vec::new(), [0]);
     for _ in 0..SSH_TEXT_BYTES {
         stream.read_exact(&mut byte).ok()?;
         line.extend(byte);
-        if byte == *b"\n"
-            && let Some((_, json)) =
-                String::from_utf8_lossy(&std::mem::take(&mut line)).split_once(Greeting::MARK)
-        {
-            return serde_json::from_str(json).ok();
+        if byte == *b"\n" {
+            let text = String::from_utf8_lossy(&line);
+            if let Some((_, json)) = text.split_once(Greeting::MARK) {
+                return serde_json::from_str(json).ok();
+            }
+            if !text.starts_with(Greeting::USAGE_MARK) {
+                printed.extend(&line);
+            }
+            line.clear();
         }
     }
     None

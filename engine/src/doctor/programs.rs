@@ -34,7 +34,7 @@ const PROGRAMS: [Program; 5] = [
         name: "restic",
         version_argument: "version",
         needed_for: "backups",
-        oldest: Some(agent::OLDEST_RESTIC),
+        oldest: Some(cluster::limits::OLDEST_RESTIC),
     },
     Program {
         name: "sops",

@@ -5,10 +5,12 @@ use super::{Cluster, Machine, Outcome};
 /// It needs quoting in a shell.
 const PASSWORD: &str = "it's $ecret";
 
-/// Gives a machine empty directories for programs and data, and the user `deploy`, whose `sudo` needs a password.
+/// Gives a machine its own directories for programs and data, a stand-in that prevents the download of restic, and the user `deploy`, whose `sudo` needs a password.
 const PREPARE: &str = r#"set -e
 mkdir -m 755 bin lib /run/sshd
 mount --bind bin /usr/local/bin
+printf '#!/bin/sh\necho restic 0.19.1\n' >bin/restic; chmod +x bin/restic
+
 mount --bind lib /var/lib
 ln -s "$PWD/lib/orc" "$ORC_DATA_DIR"
 mount -t tmpfs -o mode=755 none /home
@@ -86,7 +88,7 @@ impl Servers {
 
     /// Returns the names of a server's programs, including hidden ones, and of the files that were uploaded to it.
     pub(crate) fn files(&self, number: usize) -> String {
-        let list = "ls -A /usr/local/bin; ls -A /home/deploy | grep orc";
+        let list = "ls -A /usr/local/bin | grep -vx restic; ls -A /home/deploy | grep orc";
         self.cluster.on(number).shell(list).stdout.trim().to_owned()
     }
 }

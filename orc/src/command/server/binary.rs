@@ -19,13 +19,17 @@ pub(super) struct Binaries(Vec<Binary>);
 
 impl Binaries {
     /// Reads the files, or else this program if it can run on a server.
-    pub(super) fn read(files: &[PathBuf]) -> Outcome<Self> {
+    pub(super) fn of_orc(files: &[PathBuf]) -> Outcome<Self> {
         if files.is_empty() {
             let own = std::env::current_exe()
                 .ok()
                 .and_then(|path| read(&path).ok());
             return Ok(Self(Vec::from_iter(own)));
         }
+        Self::read(files).map_err(|failure| failure.hint("use `bin/orc` from a release archive"))
+    }
+
+    pub(super) fn read(files: &[PathBuf]) -> Outcome<Self> {
         files
             .iter()
             .map(|path| read(path))
@@ -33,13 +37,19 @@ impl Binaries {
             .map(Self)
     }
 
+    pub(super) fn add(&mut self, binary: Binary) {
+        self.0.push(binary);
+    }
+
+    pub(super) fn find(&self, host: &Host) -> Option<&Binary> {
+        let mut binaries = self.0.iter();
+        binaries.find(|binary| binary.architecture == host.fact("architecture"))
+    }
+
+    /// Returns the binary of orc for a host.
     pub(super) fn for_host(&self, host: &Host) -> Outcome<&Binary> {
         let architecture = host.fact("architecture");
-        let found = self
-            .0
-            .iter()
-            .find(|binary| binary.architecture == architecture);
-        found.ok_or_else(|| {
+        self.find(host).ok_or_else(|| {
             Failure::new(format!("{} needs a static Linux binary for {architecture}", host.name())).hint(format!(
                 "unpack the archive of orc {VERSION} for that architecture, and pass its `bin/orc` with `--binary`"
             ))
@@ -48,22 +58,23 @@ impl Binaries {
 }
 
 fn read(path: &Path) -> Outcome<Binary> {
-    let doing = || format!("cannot use `{}`", path.display());
-    let bytes = host_ops::file::read_regular(path, SERVER_BINARY_BYTES).doing(doing)?;
-    let architecture = architecture_of(&bytes).filter(|_| host_ops::elf::loader(&bytes).is_none());
-    let architecture = architecture.ok_or_else(|| {
-        Failure::new(format!(
-            "{}: it is not a static Linux binary for x86_64 or aarch64",
-            doing()
-        ))
-        .hint("use `bin/orc` from a release archive")
-    })?;
-    let checksum = client::api::hex::sha256(&bytes);
-    Ok(Binary {
-        bytes,
-        checksum,
-        architecture,
-    })
+    let doing = format!("cannot use `{}`", path.display());
+    let bytes = host_ops::file::read_regular(path, SERVER_BINARY_BYTES).doing(|| doing.clone())?;
+    Binary::new(bytes).map_err(|failure| failure.while_doing(&doing))
+}
+
+impl Binary {
+    pub(super) fn new(bytes: Vec<u8>) -> Outcome<Self> {
+        let architecture =
+            architecture_of(&bytes).filter(|_| host_ops::elf::loader(&bytes).is_none());
+        let architecture = architecture
+            .ok_or_else(|| Failure::new("it is not a static Linux binary for x86_64 or aarch64"))?;
+        Ok(Self {
+            checksum: client::api::hex::sha256(&bytes),
+            bytes,
+            architecture,
+        })
+    }
 }
 
 /// Reads the field `e_machine` of a 64-bit, little-endian ELF file.

@@ -10,7 +10,7 @@ use client::remote::Address;
 use client::{Client, Site};
 
 use crate::command::login;
-use crate::limits::{SERVER_CONNECT_SECONDS, SERVER_OUTPUT_BYTES};
+use crate::limits::SERVER_OUTPUT_BYTES;
 use crate::output::Output;
 
 /// Begins the output of a script. A login script may print other lines before it.
@@ -23,16 +23,12 @@ pub(super) struct Host {
     /// The output of `inspect.sh` and `inspect-as-root.sh`.
     facts: BTreeMap<String, String>,
     sudo_password: Option<String>,
+    /// Whether the SSH user could not reach the engine without a password when the host was inspected.
+    pub(super) needs_rule: bool,
 }
 
 /// Inspects the hosts in turn, because `ssh` and `sudo` may ask questions.
 pub(super) fn inspect_all(address: &Address, output: &Output) -> Outcome<Vec<Host>> {
-    if address.parts().1.is_some_and(|data| data != SYSTEM_DATA) {
-        return Err(Failure::new(format!(
-            "`orc server` manages only the engine in `{SYSTEM_DATA}`"
-        ))
-        .hint("remove the data directory from the address"));
-    }
     let mut hosts: Vec<Host> = Vec::new();
     for address in address.split() {
         output.note(&format!("checking {}", address.parts().0));
@@ -51,6 +47,7 @@ impl Host {
             address,
             facts: BTreeMap::new(),
             sudo_password: None,
+            needs_rule: false,
         };
         let doing = format!("cannot check {}", host.name());
         let text = host.run(include_str!("inspect.sh"), &[]);
@@ -69,6 +66,8 @@ impl Host {
         }
         let text = host.run_as_root(include_str!("inspect-as-root.sh"), &[]);
         host.add_facts(&text.map_err(|failure| failure.while_doing(&doing))?);
+        host.needs_rule =
+            !host.is_root() && host.fact("sudo") == "password" && host.try_rule().is_err();
         Ok(host)
     }
 
@@ -100,6 +99,22 @@ impl Host {
                 .while_doing(&doing)
                 .hint("check the password and that the user may run any command, or log in as root")
         })
+    }
+
+    /// Checks that `sudo` lets the SSH user reach the engine without a password. Only a trial tells, because the last
+    /// matching rule counts.
+    pub(super) fn try_rule(&self) -> Outcome {
+        let flag = self
+            .other_data_dir()
+            .map_or(["--as", "anyone"], |data| ["--data-dir", data]);
+        let script = r#"sudo -k -n "$1" engine connect "$2" "$3" --help >/dev/null"#;
+        self.run(script, &[self.program(), flag[0], flag[1]])
+            .map(drop)
+    }
+
+    /// Returns the engine's data directory, unless it is the default one.
+    fn other_data_dir(&self) -> Option<&str> {
+        self.address.parts().1.filter(|data| *data != SYSTEM_DATA)
     }
 
     fn add_facts(&mut self, text: &str) {
@@ -169,8 +184,15 @@ impl Host {
     }
 
     /// Runs a script as root. It fails at its first failing command, and finishes even if the connection breaks.
+    /// `$sudo_path` is the `PATH` that `sudo` has set.
     pub(super) fn run_as_root(&self, script: &str, arguments: &[&str]) -> Outcome<String> {
-        let body = format!("set -e; cd /; PATH={ROOT_PATH}\n{script}");
+        let data = self
+            .other_data_dir()
+            .map(|data| format!("export ORC_DATA_DIR={}", quote(data)));
+        let body = format!(
+            "set -e; cd /; sudo_path=$PATH; PATH={ROOT_PATH}; {}\n{script}",
+            data.unwrap_or_default()
+        );
         // A write to a closed connection would kill the script halfway, so its output is collected first.
         let script = format!(
             "exec </dev/null; text=$(exec 2>&1; {body}\n); code=$?; printf '%s\\n' \"$text\" >&$((code == 0 ? 1 : 2)); exit $code"
@@ -200,7 +222,7 @@ impl Host {
 
     /// Runs a constant command with some input, and returns its output after [`MARK`].
     fn send(&self, command: &str, input: &[u8]) -> Outcome<String> {
-        let mut ssh = self.address.ssh_command(SERVER_CONNECT_SECONDS);
+        let mut ssh = self.address.ssh_command();
         // A shared connection of `ssh` can keep a pipe open for longer than the command.
         let doing = || "cannot run `ssh`".to_owned();
         let files = [
@@ -225,11 +247,14 @@ impl Host {
                     .hint("use a key that can open a shell"))
             }
             _ => {
-                let lines = stderr
-                    .lines()
-                    .map(str::trim)
-                    .filter(|line| !line.is_empty());
-                let mut lines = lines.map(|line| line.trim_start_matches("error: ").to_owned());
+                // A forced command may explain itself on either stream.
+                let printed = stdout.split_once(MARK).map_or(&*stdout, |(_, text)| text);
+                let lines = stderr.lines().chain(printed.lines()).map(|line| {
+                    line.trim()
+                        .trim_start_matches("error: ")
+                        .replace(char::is_control, "")
+                });
+                let mut lines = lines.filter(|line| !line.is_empty());
                 let first = lines
                     .next()
                     .unwrap_or_else(|| format!("`ssh` has ended with {status}"));

@@ -6,11 +6,17 @@
 //! The steps are shell scripts, which are sent through the same `ssh` that reaches a remote engine.
 
 mod binary;
+mod connections;
+mod firewall;
+mod formation;
 mod host;
 mod nodes;
 mod progress;
 mod setup;
 mod staging;
+mod sudoers;
+mod tools;
+
 mod upgrade;
 
 use std::path::PathBuf;
@@ -29,8 +35,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) enum Command {
     /// Install orc on one or more hosts over SSH, and save them as a context
     ///
-    /// Several hosts form an encrypted cluster, whose first three nodes are managers. Repeat the
-    /// command to continue after an interruption, or with more hosts to add them.
+    /// Several hosts form a cluster, whose first three nodes are managers. orc offers to install git
+    /// and restic where they are missing. Repeat the command to continue after an interruption, or with more hosts to add them.
     #[command(after_help = "\
 Examples:
   orc server setup prod ssh://deploy@n1          Set up one server
@@ -54,6 +60,9 @@ pub(crate) struct SetupArgs {
     advertise_subnet: Option<ipnet::IpNet>,
     #[command(flatten)]
     binaries: BinaryFlags,
+    /// Static restic binary for hosts that lack one; repeat for each architecture [default: download]
+    #[arg(long = "restic", value_name = "FILE")]
+    restics: Vec<PathBuf>,
 }
 
 /// Flags of `orc server upgrade`.

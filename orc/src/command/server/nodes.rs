@@ -2,13 +2,18 @@
 
 use std::time::Instant;
 
-use client::cluster::NodeState;
 use client::cluster::view::ClusterView;
+use client::cluster::{Node, NodeState, Role};
 use client::failure::{Failure, Outcome};
 use client::remote::Address;
 
 use super::host;
 use crate::limits::{SERVER_READY_PAUSE, SERVER_READY_WAIT};
+
+pub(super) fn managers(cluster: &ClusterView) -> impl Iterator<Item = &Node> {
+    let nodes = cluster.nodes.iter().map(|view| &view.node);
+    nodes.filter(|node| node.member.role == Role::Manager)
+}
 
 /// Returns why the cluster could not lose a further node without harm, if it could not.
 pub(super) fn trouble(cluster: &ClusterView) -> Option<String> {

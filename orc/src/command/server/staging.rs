@@ -1,5 +1,7 @@
 //! Copies the binary to all hosts and tries it there, before it replaces anything.
 
+use std::path::Path;
+
 use client::failure::{Context, Failure, Outcome};
 use serde::Deserialize;
 
@@ -9,15 +11,15 @@ use super::host::Host;
 use super::progress::Progress;
 use crate::output::Output;
 
-/// Makes an upload `.orc-new` beside the program `$1`. Root's own copy is the one that is verified.
-const STAGE: &str = r#"new=${1%/*}/.orc-new
-trap 'rm -f "$2"' EXIT
+/// Makes the upload `$2` the program `$1`. Root's own copy is the one that is verified.
+const PLACE: &str = r#"trap 'rm -f "$2"' EXIT
 mkdir -p "${1%/*}"
-rm -f "$new"
-install -m 755 "$2" "$new"
-[ "$(sha256sum <"$new" | cut -c -64)" = "$3" ] || { echo "the upload is incomplete or damaged"; exit 1; }
-sync "$new" 2>/dev/null || sync
-"$new" version --short"#;
+rm -f "$1"
+install -m 755 "$2" "$1"
+[ "$(sha256sum <"$1" | cut -c -64)" = "$3" ] || { rm "$1"; echo "the upload is incomplete or damaged"; exit 1; }
+sync "$1" 2>/dev/null || sync"#;
+
+const VERSION_OF: &str = r#""${1%/*}/.orc-new" version --short"#;
 
 /// Its exit code is 1 if a check has failed, which the output shows too.
 const DOCTOR: &str = r#"program=${1%/*}/.orc-new
@@ -69,6 +71,13 @@ pub(super) fn stage_all(
     Err(results.into_iter().filter_map(Result::err).collect())
 }
 
+/// Copies a binary to a path on a host.
+pub(super) fn place(host: &Host, binary: &Binary, path: &str) -> Outcome {
+    let upload = host.upload(&binary.bytes)?;
+    host.run_as_root(PLACE, &[path, &upload, &binary.checksum])
+        .map(drop)
+}
+
 /// Removes a staged binary. If that fails, the next attempt replaces it.
 pub(super) fn discard(host: &Host) {
     let _ = host.run_as_root(DISCARD, &[host.program()]);
@@ -84,8 +93,9 @@ pub(super) fn refuse(failures: &[Failure], output: &Output) -> Outcome {
 fn stage(host: &Host, binary: Option<&Binary>, progress: &Progress) -> Outcome<Vec<String>> {
     if let Some(binary) = binary {
         progress.working(host, "uploading");
-        let upload = host.upload(&binary.bytes)?;
-        let version = host.run_as_root(STAGE, &[host.program(), &upload, &binary.checksum])?;
+        let staged = Path::new(host.program()).with_file_name(".orc-new");
+        place(host, binary, &staged.to_string_lossy())?;
+        let version = host.run_as_root(VERSION_OF, &[host.program()])?;
         if version != VERSION {
             return Err(Failure::new(format!(
                 "the binary is orc {version}, but this command is orc {VERSION}"
@@ -104,10 +114,9 @@ fn stage(host: &Host, binary: Option<&Binary>, progress: &Progress) -> Outcome<V
         return Err(Failure::new(format!("{}: {}", check.name, check.message)).hint(&check.fix));
     }
     progress.working(host, "waiting");
-    let is_needed = |check: &&Check| {
-        check.status == "warning"
-            || check.status == "missing" && ["git", "restic"].contains(&&*check.name)
-    };
+    // The module `tools` reports these two.
+    let is_needed =
+        |check: &&Check| check.status == "warning" && !["git", "restic"].contains(&&*check.name);
     let warning = |check: &Check| format!("{}: {}; {}", check.name, check.message, check.fix);
     Ok(checks
         .iter()

@@ -9,6 +9,7 @@ use client::remote::Address;
 use client::remote::contexts::Contexts;
 
 use super::binary::{Binaries, Binary};
+use super::connections::Connections;
 use super::host::{self, Host};
 use super::progress::Progress;
 use super::{UpgradeArgs, VERSION, nodes, staging};
@@ -52,8 +53,9 @@ struct Server<'a> {
 }
 
 pub(super) async fn run(args: &UpgradeArgs, global: &Global, output: &Output) -> Outcome {
-    let address = address_of(&args.target)?;
-    let binaries = Binaries::read(&args.binaries.files)?;
+    let connections = Connections::new()?;
+    let address = connections.share(&address_of(&args.target)?);
+    let binaries = Binaries::of_orc(&args.binaries.files)?;
     let hosts = host::inspect_all(&address, output)?;
     let (mut servers, mut failures) = (Vec::new(), Vec::new());
     for host in &hosts {

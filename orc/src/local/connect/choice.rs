@@ -42,7 +42,7 @@ impl Usage {
 
     /// Returns the line that tells a user about root's data directory. Clients skip all lines before the greeting.
     pub(super) fn line(self) -> String {
-        format!("orc-usage {self:?}")
+        format!("{}{self:?}", client::remote::Greeting::USAGE_MARK)
     }
 
     /// Connects to root's engine without sending a request, because the sudoers rule allows no other command. Returns
