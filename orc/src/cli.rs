@@ -267,7 +267,7 @@ pub(crate) enum Command {
     Trust(trust::Command),
     /// Manage external secrets and configs
     Secret(secret::Args),
-    /// Set up and upgrade servers over SSH
+    /// Set up, upgrade and remove servers over SSH
     #[command(subcommand)]
     Server(server::Command),
     /// Create, inspect and recover a cluster

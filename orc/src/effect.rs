@@ -191,7 +191,7 @@ describe! {
         [Logs, Ls] => Reads;
     }
     server::Command {
-        [Setup, Upgrade] => Plans;
+        [Remove, Setup, Upgrade] => Plans;
     }
     trust::Command {
         [Add, Rm] => Changes;

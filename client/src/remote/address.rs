@@ -139,6 +139,12 @@ impl Address {
         )
     }
 
+    /// Returns the first host without its user and port.
+    #[must_use]
+    pub fn hostname(&self) -> &str {
+        split_port(self.parts().0).0
+    }
+
     /// Returns the `ssh` command that logs in to the first host. The caller adds the remote command.
     #[must_use]
     pub fn ssh_command(&self) -> std::process::Command {

@@ -19,6 +19,7 @@ fn the_site_returns_with_its_rows_and_its_certificate_after_all_nodes_are_lost()
     let Servers {
         laptop,
         mut cluster,
+        ..
     } = Servers::new("tutorial", 4);
     cluster.serve_images();
     let s3 = S3::start(&laptop, OUTSIDE);

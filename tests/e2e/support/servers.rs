@@ -28,6 +28,7 @@ ssh-keygen -q -t ed25519 -N '' -f host_key
 pub(crate) struct Servers {
     pub(crate) laptop: Machine,
     pub(crate) cluster: Cluster,
+    pub(crate) count: usize,
 }
 
 impl Servers {
@@ -66,13 +67,20 @@ impl Servers {
         laptop
             .shell("mount --bind ssh_config /etc/ssh/ssh_config")
             .ok();
-        Self { laptop, cluster }
+        Self {
+            laptop,
+            cluster,
+            count,
+        }
     }
 
     /// Returns the shell command that runs `orc server` on the laptop, with the password on its standard input.
     pub(crate) fn command(&self, line: &str) -> String {
         // A client without an engine cannot upload itself.
-        let binary = match super::client() != super::program() && !line.contains("--binary") {
+        let binary = match super::client() != super::program()
+            && !line.contains("--binary")
+            && !line.starts_with("remove")
+        {
             true => format!("--binary {}", super::program()),
             false => String::new(),
         };

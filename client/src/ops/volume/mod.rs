@@ -21,7 +21,7 @@ use crate::requests::membership::find_node;
 
 pub use detached::restore;
 pub(crate) use detached::{mention_detached, mention_replaced};
-pub use relocate::{move_all, move_volume};
+pub use relocate::{move_all, move_volume, plan_all};
 use stream::{Download, Meter, Upload};
 pub(crate) use users::without_users;
 

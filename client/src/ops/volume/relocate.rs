@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use api::control::PlanVolumeMoveRequest;
 use api::node::{ImagePullRequest, VolumePart};
 use cluster::limits::MOVE_LEASE_MS;
-use cluster::view::{ServiceView, VolumePlan};
+use cluster::view::{ServiceView, VolumePlan, VolumeView};
 use cluster::{DataAction, MoveStep, NodeId, RunState, Task, Version, VolumeName};
 
 use super::stream::{Download, Meter, Pipe, Upload, copy};
@@ -37,18 +37,7 @@ pub async fn move_volume(
         return Ok(BTreeSet::new());
     }
     let moved = async {
-        let request = PlanVolumeMoveRequest {
-            volume: name.to_owned(),
-            from: from.0,
-            to: to.map(|to| to.0),
-        };
-        let reply = client
-            .control
-            .plan_volume_move(request)
-            .await
-            .map_err(|status| refusal("cannot plan the move", &status))?;
-        let plan: VolumePlan = api::convert::from_json(&reply.get_ref().moves_json, "the move")
-            .map_err(|status| incompatible_reply(&status))?;
+        let plan = plan_move(client, name, from, to).await?;
         let board = Board::new(
             output.progress(),
             plan.volumes.iter().map(|name| name.0.as_str()),
@@ -74,6 +63,23 @@ pub async fn move_volume(
     })
 }
 
+async fn plan_move(
+    client: &mut Client,
+    name: &str,
+    from: NodeId,
+    to: Option<NodeId>,
+) -> Outcome<VolumePlan> {
+    let request = PlanVolumeMoveRequest {
+        volume: name.to_owned(),
+        from: from.0,
+        to: to.map(|to| to.0),
+    };
+    let reply = client.control.plan_volume_move(request).await;
+    let reply = reply.map_err(|status| refusal("cannot plan the move", &status))?;
+    api::convert::from_json(&reply.get_ref().moves_json, "the move")
+        .map_err(|status| incompatible_reply(&status))
+}
+
 /// Moves all volumes away from a node, except those of which each node has its own. Returns the failures.
 pub async fn move_all(
     client: &mut Client,
@@ -81,24 +87,9 @@ pub async fn move_all(
     output: &dyn Report,
 ) -> Outcome<Vec<Failure>> {
     let (mut moved, mut failures) = (BTreeSet::new(), Vec::new());
-    let stacks = client.list(None).await?;
-    let is_global = |key: &cluster::ServiceKey| {
-        let stack = stacks.iter().find(|stack| stack.name == key.stack);
-        stack
-            .and_then(|stack| stack.services.get(&key.service))
-            .is_some_and(|service| service.spec.is_global())
-    };
-    for view in client.resources().await?.volumes {
-        let (volume, name) = (&view.volume, &view.volume.spec.name);
-        let owner = volume.tracking.owner.as_ref().map(|owner| &owner.service);
-        let is_per_node = view.users.iter().chain(owner).map(is_global).min() == Some(true)
-            || volume.spec.is_named_after_node();
-        if volume.is_on(node)
-            && !volume.removing
-            && !volume.spec.is_remote()
-            && !is_per_node
-            && !moved.contains(name)
-        {
+    for view in volumes_to_move(client, node).await? {
+        let name = &view.volume.spec.name;
+        if !moved.contains(name) {
             match move_volume(client, &name.0, Some(node), None, output).await {
                 Ok(volumes) => moved.extend(volumes),
                 Err(failure) => failures.push(failure),
@@ -106,6 +97,44 @@ pub async fn move_all(
         }
     }
     Ok(failures)
+}
+
+/// Returns each volume that [`move_all`] would move, or the reason why it cannot.
+pub async fn plan_all(client: &mut Client, node: NodeId) -> Outcome<Vec<Outcome<VolumeName>>> {
+    let mut plans = Vec::new();
+    for view in volumes_to_move(client, node).await? {
+        let name = &view.volume.spec.name;
+        let planned = match node_of(&view, Some(node), "--from") {
+            Ok(_) => plan_move(client, &name.0, node, None).await,
+            Err(failure) => Err(failure),
+        };
+        let doing = format!("cannot move volume `{name}`");
+        plans.push(
+            planned
+                .map(|_| name.clone())
+                .map_err(|failure| failure.while_doing(&doing)),
+        );
+    }
+    Ok(plans)
+}
+
+async fn volumes_to_move(client: &mut Client, node: NodeId) -> Outcome<Vec<VolumeView>> {
+    let stacks = client.list(None).await?;
+    let is_global = |key: &cluster::ServiceKey| {
+        let stack = stacks.iter().find(|stack| stack.name == key.stack);
+        stack
+            .and_then(|stack| stack.services.get(&key.service))
+            .is_some_and(|service| service.spec.is_global())
+    };
+    let mut volumes = client.resources().await?.volumes;
+    volumes.retain(|view| {
+        let volume = &view.volume;
+        let owner = volume.tracking.owner.as_ref().map(|owner| &owner.service);
+        let is_per_node = view.users.iter().chain(owner).map(is_global).min() == Some(true)
+            || volume.spec.is_named_after_node();
+        volume.is_on(node) && !volume.removing && !volume.spec.is_remote() && !is_per_node
+    });
+    Ok(volumes)
 }
 
 struct Move<'a> {

@@ -1,6 +1,6 @@
-//! `orc server`: installs and upgrades orc on other hosts, through the user's `ssh` and the hosts' `sudo`.
+//! `orc server`: installs, upgrades and retires other hosts, through the user's `ssh` and the hosts' `sudo`.
 //!
-//! Both commands inspect all hosts, then copy and try the binary on all of them, and only then change one. They keep no
+//! `setup` and `upgrade` inspect all hosts, then copy and try the binary on all of them, and only then change one. They keep no
 //! state: each step looks at the host to see whether it is done, so an interrupted command can be repeated.
 //!
 //! The steps are shell scripts, which are sent through the same `ssh` that reaches a remote engine.
@@ -10,8 +10,10 @@ mod connections;
 mod firewall;
 mod formation;
 mod host;
+mod members;
 mod nodes;
 mod progress;
+mod remove;
 mod setup;
 mod staging;
 mod sudoers;
@@ -46,6 +48,19 @@ Examples:
     ///
     /// Containers keep running. Repeat the command to continue after an interruption.
     Upgrade(UpgradeArgs),
+    /// Move everything off a server, and remove it from its cluster and context
+    ///
+    /// A worker of the context takes the place of a manager, so the cluster keeps its voters. If the
+    /// server is down, its data waits for a restore. orc shows the plan first. Repeat the command to
+    /// continue after an interruption.
+    #[command(
+        alias = "rm",
+        after_help = "\
+Examples:
+  orc server remove prod n2              Retire the host `n2`
+  orc server remove prod n2 --dry-run    Only show the plan"
+    )]
+    Remove(RemoveArgs),
 }
 
 /// Flags of `orc server setup`.
@@ -75,6 +90,20 @@ pub(crate) struct UpgradeArgs {
     binaries: BinaryFlags,
 }
 
+/// Flags of `orc server remove`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RemoveArgs {
+    /// Context that lists the cluster's hosts
+    #[arg(id = "name", value_name = "CONTEXT")]
+    context: String,
+    /// Host as the context names it, or the name of a node
+    #[arg(id = "server", value_name = "HOST")]
+    host: String,
+    /// Node of a host that does not answer, if it has another name
+    #[arg(long)]
+    node: Option<String>,
+}
+
 #[derive(Debug, clap::Args)]
 struct BinaryFlags {
     /// Static Linux binary to install; repeat for each architecture [default: this binary]
@@ -86,5 +115,6 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
     match command {
         Command::Setup(args) => setup::run(args, global, output).await,
         Command::Upgrade(args) => upgrade::run(args, global, output).await,
+        Command::Remove(args) => remove::run(args, global, output).await,
     }
 }

@@ -1,0 +1,338 @@
+//! `orc server remove`: moves everything off a server, and takes it out of its cluster and its context.
+//!
+//! Each step leaves a working cluster, and the plan follows from that cluster alone. So the command can be repeated.
+
+use client::Client;
+use client::cluster::view::ClusterView;
+use client::cluster::{
+    Availability, MembershipAction, Node, NodeId, NodeState, Place, Role, ServiceKey, voters_among,
+};
+use client::failure::{Failure, Outcome};
+use client::remote::Address;
+use client::remote::contexts::Contexts;
+
+use super::connections::Connections;
+use super::members::{self, Member};
+use super::{RemoveArgs, host, nodes, staging};
+use crate::command::join::show_done;
+use crate::command::moves;
+use crate::global::Global;
+use crate::output::Output;
+
+/// What happens to a node.
+struct Retirement<'a> {
+    node: Node,
+    /// Its host, if that answers.
+    host: Option<&'a Member>,
+    /// The worker that takes over its vote.
+    successor: Option<Node>,
+    /// The number of voters afterward.
+    voters: usize,
+}
+
+pub(super) async fn run(args: &RemoveArgs, global: &Global, output: &Output) -> Outcome {
+    let (context, connections) = (&args.context, Connections::new()?);
+    let saved = Contexts::read()?.address(context)?;
+    let saved = saved.ok_or_else(|| {
+        Failure::new("`orc server remove` works only on other hosts").hint("run `orc leave` here")
+    })?;
+    let address = connections.share(&saved);
+    let members = members::connect_all(&address, output).await;
+    let answers = |host: &Address| {
+        members
+            .iter()
+            .any(|member| member.address == *host && member.engine.is_some())
+    };
+    let answering = address.only(answers);
+    let answering =
+        answering.ok_or_else(|| Failure::new(format!("no host of `{context}` answers")))?;
+    let mut client = host::connect(&answering).await?;
+    let add_host = format!(
+        "add a server first with `orc server setup {context} {}`",
+        with_new_host(&saved)
+    );
+    if !client.site().is_node() {
+        return Err(Failure::new(format!(
+            "`{context}` is a single machine, whose stacks have nowhere to go"
+        ))
+        .hint(add_host));
+    }
+    client.check_quorum("cannot remove a server").await?;
+    let cluster = client.cluster().await?;
+    let (host, node) = members::identify(&args.host, args.node.as_deref(), &members, &cluster)?;
+    let is_other = |other: &Address| host.is_none_or(|host| host.address != *other);
+    let others = answering.only(is_other);
+    let others = others.ok_or_else(|| {
+        Failure::new(format!("no other host of `{context}` answers")).hint(&add_host)
+    })?;
+
+    let (mut retirement, mut steps) = (None, Vec::new());
+    if let Some(id) = node {
+        let planned = Retirement::plan(id, host, &members, &answering, &add_host).await?;
+        steps = retirement
+            .insert(planned)
+            .steps(&mut client, output)
+            .await?;
+    }
+    steps.extend(host.map(|host| format!("remove {} from context `{context}`", host.name())));
+    steps.iter().for_each(|step| output.line(step));
+    if global.dry_run {
+        return Ok(());
+    }
+    global.confirm(&format!("Remove {}?", args.host))?;
+    if let Some(retirement) = &retirement
+        && let Err(failure) = retirement.perform(client, &others, output).await
+    {
+        output.failure(&failure);
+        output.note("When that is solved, run the same command again to continue.");
+        return Err(Failure::Exit(1));
+    }
+    if let Some(remaining) = address.only(is_other).filter(|_| host.is_some()) {
+        let mut contexts = Contexts::read()?;
+        contexts
+            .addresses
+            .insert(context.clone(), remaining.to_string());
+        contexts.write()?;
+        show_done(context, "saved", &remaining.to_string(), output);
+    }
+    if let Some(retirement) = retirement.filter(|retirement| retirement.node.state.is_down()) {
+        retirement
+            .name_ways_to_data(&others, context, output)
+            .await?;
+    }
+    Ok(())
+}
+
+impl<'a> Retirement<'a> {
+    async fn plan(
+        id: NodeId,
+        host: Option<&'a Member>,
+        members: &[Member],
+        address: &Address,
+        add_host: &str,
+    ) -> Outcome<Self> {
+        let find = |cluster: &ClusterView| {
+            let view = cluster.nodes.iter().find(|view| view.node.id == id);
+            view.map(|view| view.node.clone())
+        };
+        let cluster = nodes::wait(address, |cluster| {
+            let node =
+                find(cluster).filter(|node| matches!(node.state, NodeState::Suspect { .. }))?;
+            Some(format!("node {} is neither ready nor down", node.name()))
+        });
+        let cluster = cluster.await?;
+        let node =
+            find(&cluster).ok_or_else(|| Failure::new("the node was removed in the meantime"))?;
+        let (name, managers) = (node.name(), nodes::managers(&cluster).count());
+        let is_listed =
+            |other: &&Node| other.id != id && members.iter().any(|member| member.is(other.id));
+        let is_needed = node.member.role == Role::Manager
+            && (voters_among(managers - 1) < voters_among(managers)
+                || !nodes::managers(&cluster).any(|other| is_listed(&other)));
+        // A manager gets all secrets, so only the servers that the user has listed are considered.
+        let workers = cluster
+            .nodes
+            .iter()
+            .map(|view| &view.node)
+            .filter(is_listed)
+            .filter(|other| {
+                other.member.role == Role::Worker
+                    && other.state == NodeState::Ready
+                    && other.member.availability == Availability::Active
+            });
+        let successor = workers
+            .max_by_key(|other| other.member.joined_at)
+            .filter(|_| is_needed);
+        if is_needed && successor.is_none() {
+            let shrink = format!(", or give up that vote with `orc node demote {name}`");
+            return Err(Failure::new(format!(
+                "no worker of the context can take the place of manager {name}"
+            ))
+            .hint(format!(
+                "{add_host}{}",
+                if managers > 2 { &shrink } else { "" }
+            )));
+        }
+        let remaining =
+            managers + usize::from(is_needed) - usize::from(node.member.role == Role::Manager);
+        Ok(Self {
+            host: host.filter(|host| host.engine.is_some()),
+            successor: successor.cloned(),
+            voters: voters_among(remaining),
+            node,
+        })
+    }
+
+    /// Describes the steps. Fails if data could not leave the node.
+    async fn steps(&self, client: &mut Client, output: &Output) -> Outcome<Vec<String>> {
+        let (id, name) = (self.node.id, self.node.name());
+        let mut steps = Vec::from_iter(
+            self.successor
+                .iter()
+                .map(|node| format!("make {} a manager", node.name())),
+        );
+        if self.node.state.is_down() {
+            let waiting = client.outlook().await.unwrap_or_default().ways.into_keys();
+            steps.push(format!("remove node {name}, which is down"));
+            steps.extend(
+                waiting.map(|key| format!("leave `{key}` waiting for a restore of its data")),
+            );
+            return Ok(steps);
+        }
+        let mut failures = self.bind_mounts(client).await?;
+        for planned in client::ops::volume::plan_all(client, id).await? {
+            match planned {
+                Ok(volume) => steps.push(format!(
+                    "move volume `{volume}`, whose services stop briefly"
+                )),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        staging::refuse(&failures, output)?;
+        let services = self.services(client).await?;
+        steps.extend((!services.is_empty()).then(|| format!("move the replicas of {services}")));
+        steps.push(format!("remove node {name}"));
+        Ok(steps)
+    }
+
+    /// Returns a failure for each directory of the host that a service needs, because orc moves only volumes.
+    async fn bind_mounts(&self, client: &mut Client) -> Outcome<Vec<Failure>> {
+        let tasks = client
+            .tasks(|task| task.node == self.node.id && !task.spec.is_global())
+            .await?;
+        let mut failures = Vec::new();
+        for (stack, homes) in client.resources().await?.homes {
+            for home in homes
+                .iter()
+                .filter(|home| home.node == self.node.id && home.is_written)
+            {
+                let key = ServiceKey::new(&stack, &home.service);
+                if let Place::Host(path) = &home.place
+                    && tasks.iter().any(|view| view.task.service == key)
+                {
+                    failures.push(Failure::new(format!("`{key}` has its data in `{path}` on {}", self.node.name())).hint(format!(
+                        "back it up and restore it with `orc -p {stack} backup restore {} --node NODE`, or give it up with `orc volume forget {path}`",
+                        home.service
+                    )));
+                }
+            }
+        }
+        Ok(failures)
+    }
+
+    /// Returns the services that run on the node and would be missing without it.
+    async fn services(&self, client: &mut Client) -> Outcome<String> {
+        let tasks = client.tasks(|task| {
+            task.node == self.node.id
+                && task.is_wanted()
+                && task.final_exit().is_none()
+                && !task.spec.is_global()
+        });
+        let mut names = Vec::from_iter(
+            tasks
+                .await?
+                .iter()
+                .map(|view| format!("`{}`", view.task.service)),
+        );
+        names.dedup();
+        Ok(names.join(", "))
+    }
+
+    /// `others` are the hosts that remain.
+    async fn perform(&self, mut client: Client, others: &Address, output: &Output) -> Outcome {
+        let (id, name) = (self.node.id, self.node.name());
+        if let Some(successor) = &self.successor {
+            let doing = format!("cannot promote {}", successor.name());
+            client.set_role(successor.id, Role::Manager, &doing).await?;
+        }
+        // The vote can pass only to a manager that has the state.
+        let cluster = nodes::wait(others, |cluster| {
+            let mut ready =
+                nodes::managers(cluster).filter(|node| node.id != id && !node.state.is_down());
+            let group = &cluster.group;
+            let behind = ready
+                .find(|node| !group.members.contains_key(&node.id) || !group.is_ready(node.id));
+            behind.map(|node| format!("manager {} is not ready", node.name()))
+        });
+        cluster.await?;
+        if let Some(successor) = &self.successor {
+            show_done(successor.name(), "promoted", "", output);
+        }
+        let mut client = host::connect(others).await?;
+        let is_down = self.node.state.is_down();
+        if !is_down {
+            moves::drain(&mut client, &self.node, false, true, output).await?;
+            let staying = self.services(&mut client).await?;
+            if !staying.is_empty() {
+                return Err(Failure::new(format!("{staying} cannot leave {name}"))
+                    .hint(format!("give them another node, or bring {name} back into service with `orc node activate {name}`")));
+            }
+        }
+        self.take_out(&mut client, output).await?;
+        let cluster = nodes::wait(others, |cluster| {
+            let voters = Vec::from_iter(cluster.group.voters());
+            (voters.len() != self.voters || voters.contains(&id)).then(|| {
+                format!(
+                    "the cluster has {} voters instead of {}",
+                    voters.len(),
+                    self.voters
+                )
+            })
+        });
+        let voters = cluster.await?.group;
+        show_done(
+            name,
+            "removed",
+            &format!("the voters are {}", voters.names(voters.voters())),
+            output,
+        );
+        Ok(())
+    }
+
+    async fn take_out(&self, client: &mut Client, output: &Output) -> Outcome {
+        let (id, is_down) = (self.node.id, self.node.state.is_down());
+        let doing = format!("cannot remove node {}", self.node.name());
+        if !is_down && self.node.member.role == Role::Manager {
+            client.hand_over_images(Some(id), output).await;
+        }
+        match self.host.and_then(|host| host.engine.clone()) {
+            // The machine learns that it has left, and can be used again.
+            Some((mut own, _)) if !is_down => return own.leave_cluster(false).await.map(drop),
+            _ if !is_down => _ = client.set_role(id, Role::Worker, &doing).await?,
+            _ => {}
+        }
+        let action = MembershipAction::RemoveNode {
+            node: id,
+            lose_volumes: false,
+            force: false,
+            leaving: !is_down,
+        };
+        client.set_membership(&action, &doing).await.map(drop)
+    }
+
+    async fn name_ways_to_data(&self, others: &Address, context: &str, output: &Output) -> Outcome {
+        let outlook = host::connect(others).await?.outlook().await;
+        for (key, ways) in outlook.unwrap_or_default().ways {
+            output.warning(&format!(
+                "`{key}` waits for its data on {}",
+                self.node.name()
+            ));
+            for way in ways {
+                output.note(&format!(
+                    "  {}",
+                    way.replace("`orc ", &format!("`orc --context {context} "))
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns an address with a placeholder for one more host.
+fn with_new_host(address: &Address) -> String {
+    let (text, data) = (address.to_string(), address.parts().1.unwrap_or_default());
+    format!(
+        "{},NEW{data}",
+        text.trim_end_matches(data).trim_end_matches('/')
+    )
+}
