@@ -6,10 +6,9 @@ use crate::support::{Cluster, GitServer, Machine, eventually};
 
 const PAGE: &str = include_str!("../../../docs/guides/disaster-recovery.md");
 
-/// The headings whose commands this scenario does not run, because they need a backup target, SSH or a lost quorum.
-const SKIPPED: [&str; 3] = [
+/// The headings whose commands this scenario does not run, because they need a backup target or a lost quorum.
+const SKIPPED: [&str; 2] = [
     "Restore a whole server or cluster",
-    "Replace a dead node",
     "Recover from a lost quorum",
 ];
 
@@ -131,7 +130,7 @@ fn each_recipe_brings_the_services_and_their_data_back() {
     });
     all_is_back(site.0.on(1));
     site.lose(3);
-    site.follow("Replace a manager by hand", |shell| {
+    site.follow("Replace a dead node", |shell| {
         _ = shell.through("cluster token").says("orc join")
     });
     all_is_back(site.0.on(1));
