@@ -170,6 +170,8 @@ fn ls_and_rm_can_be_spelled_out() {
             "ls" => "list",
             // Compose's `rm` removes stopped containers, but someone who types `orc remove` means `down`.
             "rm" if leaf.name != "rm" => "remove",
+            // It is the counterpart of `server setup`, and does more than delete a record.
+            "remove" if leaf.name == "server remove" => "rm",
             "list" | "remove" | "delete" => panic!("name `{}` `ls` or `rm`", leaf.name),
             _ => continue,
         };
@@ -191,6 +193,7 @@ fn each_command_that_destroys_something_shows_yes_in_its_short_help() {
         "image rm",
         "network rm",
         "notify rm",
+        "registry rm",
         "trust rm",
     ];
     let uses_trash = [

@@ -60,7 +60,7 @@ impl Bench {
         bench.apply(ChangeKind::ApplyStack(Box::new(ApplyStack::new(
             spec.unwrap(),
         ))));
-        let cluster = json!({"id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24", "tokens": {}, "created_at": 0});
+        let cluster = json!({"id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24", "tokens": {}, "created_at": 0, "allows_plain_text": true});
         bench.state.cluster = serde_json::from_value(cluster).unwrap();
         bench.state.files.insert(
             FileKind::Receiver.key("chat"),
