@@ -155,10 +155,13 @@ impl Dispatch for DispatchService {
         let stack = (!stack.is_empty()).then_some(cluster::StackName(stack));
         let found = read(&self.events, move |state| {
             let digests = state.logins_for(caller, stack.as_ref(), &image);
-            (
-                digests,
-                stack.filter(|stack| state.needs_stored_logins(stack)),
-            )
+            // Storing a login would not help a worker from which it is withheld.
+            let is_withheld = |stack| digests.is_empty() && !state.logins_of(stack).is_empty();
+            let hinted = stack
+                .as_ref()
+                .filter(|stack| state.needs_stored_logins(stack) && !is_withheld(stack))
+                .cloned();
+            (digests, hinted)
         });
         let (digests, stack) = found.await?;
         let mut reply = LoginsReply {

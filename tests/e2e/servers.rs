@@ -1,8 +1,10 @@
 //! `orc server setup`, `upgrade` and `remove`.
 
+mod removal;
+
 use std::path::Path;
 
-use crate::support::{Load, Servers, eventually};
+use crate::support::{Load, Servers, conda, eventually};
 
 const SETUP: &str = "setup prod ssh://deploy@n1,n2,n3 --yes";
 const WEB: &str = "name: shop
@@ -241,7 +243,6 @@ fn hardened_hosts_are_set_up_through_one_connection_each() {
         servers.cluster.on(1),
         servers.cluster.on(2),
     );
-    laptop.install_restic();
     n1.shell("umask 337; echo 'deploy ALL=(ALL) ALL' >/etc/sudoers.d/waagent; hostname app.fra.example.org").ok();
     n2.shell("echo 'deploy ALL=(ALL) ALL' >>/etc/sudoers; hostname app.ams.example.org")
         .ok();
@@ -255,11 +256,7 @@ fn hardened_hosts_are_set_up_through_one_connection_each() {
         host.shell("echo 127.0.0.1 localhost $(uname -n) >/etc/hosts")
             .ok();
     }
-    let restic = laptop
-        .shell("readlink -f $(command -v restic)")
-        .ok()
-        .trim()
-        .to_owned();
+    let restic = conda(&["restic"]).join("restic").display().to_string();
     let setup = format!("setup prod ssh://deploy@n1,n2 --yes --restic {restic}");
     servers
         .run(&format!("{setup} --dry-run"))
@@ -316,154 +313,4 @@ fn a_server_can_have_another_data_directory() {
         .laptop
         .run("--context prod volume rm --purge kept")
         .ok();
-}
-
-const WITH_DATA: &str = "
-  db:
-    image: orc/demo
-    command: demo sleep
-    volumes: ['data:/data']
-    deploy: {placement: {constraints: [node.labels.db==yes]}}
-volumes: {data: }";
-
-/// Sets up three servers, with a file in a volume on `n2`.
-fn with_data_on_n2(name: &str) -> Servers {
-    let servers = Servers::new(name, 4);
-    let laptop = &servers.laptop;
-    servers.run(SETUP).ok();
-    laptop.run("context use prod").ok();
-    laptop.run("node set n2 --label db=yes").ok();
-    laptop
-        .compose(&format!("{WEB}{WITH_DATA}"))
-        .run("up -d --wait")
-        .ok();
-    laptop
-        .file("rows", "herring")
-        .run("cp rows db:/data/rows")
-        .ok();
-    servers
-}
-
-fn has_voters(servers: &Servers, names: &str) {
-    let status = &servers.laptop.run("cluster status --format json").json()[0];
-    let nodes = status["Nodes"].as_array().expect("nodes").iter();
-    let managers = nodes.filter(|node| node["Role"] == "manager");
-    let found = Vec::from_iter(managers.filter_map(|node| node["Hostname"].as_str()));
-    assert_eq!(
-        (found.join(" ").as_str(), &status["Voters"]),
-        (names, &3.into())
-    );
-    servers
-        .laptop
-        .run("status --format json")
-        .never_says("voters_lost");
-}
-
-#[test]
-#[ignore = "downloads an SSH server"]
-fn a_server_is_replaced_with_its_data_and_its_vote_despite_an_interruption() {
-    let servers = with_data_on_n2("server-replace");
-    let laptop = &servers.laptop;
-    let remove = "remove prod n2 --yes";
-    servers
-        .run(remove)
-        .exits(1)
-        .says("`orc server setup prod ssh://deploy@n1,n2,n3,NEW`");
-    servers
-        .run("setup prod ssh://deploy@n1,n2,n3,n4 --yes")
-        .exits(0)
-        .says("worker at 10.0.0.14");
-    servers
-        .run(remove)
-        .exits(1)
-        .says("cannot move volume `shop_data`")
-        .says("No host was changed");
-    servers
-        .run("remove prod n9 --yes")
-        .exits(1)
-        .says("the hosts are n1, n2, n3, n4");
-    laptop.run("node set n4 --label db=yes").ok();
-    servers
-        .run("remove prod n2 --dry-run")
-        .exits(0)
-        .says("make n4 a manager")
-        .says("move volume `shop_data`");
-    servers.run("remove prod n2").exits(1).says("--yes");
-    has_voters(&servers, "n1 n2 n3");
-
-    let load = Load::start(laptop, "10.0.0.13:8080");
-    interrupt(
-        &servers,
-        remove,
-        "/var/lib/orc/volumes/shop_data -a $(uname -n) = n4",
-    );
-    eventually("the repetition succeeds", || servers.run(remove).code == 0);
-    let failures = load.failures();
-    assert!(failures.is_empty(), "{failures:?}");
-    has_voters(&servers, "n1 n3 n4");
-    laptop.run("context ls").says("ssh://deploy@n1,n3,n4");
-    laptop.run("up -d --wait").ok();
-    laptop.run("exec -T db demo cat /data/rows").says("herring");
-    laptop
-        .run("-H ssh://deploy@n2 status")
-        .says("single machine");
-    eventually("n2 runs nothing", || {
-        servers.cluster.on(2).pids_of("demo s").is_empty()
-    });
-
-    // A manager that has left by hand is replaced by a repeated setup.
-    servers
-        .run("setup prod ssh://deploy@n1,n2,n3,n4 --yes")
-        .exits(0)
-        .says("worker at 10.0.0.12");
-    laptop.run("-H ssh://deploy@n3 leave").ok();
-    laptop
-        .run("status")
-        .says("1 voter instead of 3")
-        .says("node promote n2");
-    servers
-        .run("remove prod n3 --yes")
-        .exits(0)
-        .says("ssh://deploy@n1,n2,n4");
-    servers
-        .run("setup prod ssh://deploy@n1,n2,n4 --yes")
-        .exits(0)
-        .says("manager at 10.0.0.12");
-    eventually("it votes", || {
-        laptop
-            .run("cluster status")
-            .stdout
-            .contains("3 of 3 voters")
-    });
-    has_voters(&servers, "n1 n2 n4");
-    laptop.run("down -v -t 1").ok();
-}
-
-#[test]
-#[ignore = "downloads an SSH server"]
-fn a_dead_server_is_replaced_and_its_data_waits_for_a_restore() {
-    let mut servers = with_data_on_n2("server-dead");
-    servers
-        .laptop
-        .run("volume export shop_data -o data.tar")
-        .ok();
-    servers.cluster.power_off(2);
-    servers.run("setup prod ssh://deploy@n1,n3,n4 --yes").ok();
-    let laptop = &servers.laptop;
-    laptop.run("context add prod ssh://deploy@n1,n2,n3,n4").ok();
-    servers
-        .run("remove prod n2 --yes")
-        .exits(0)
-        .says("remove node n2, which is down")
-        .says("`shop/db` waits for its data")
-        .says("orc --context prod volume import");
-    has_voters(&servers, "n1 n3 n4");
-    laptop.run("context ls").says("ssh://deploy@n1,n3,n4");
-    laptop.run("node set n4 --label db=yes").ok();
-    laptop
-        .run("volume import shop_data data.tar --node n4")
-        .ok();
-    laptop.run("up -d --wait").ok();
-    laptop.run("exec -T db demo cat /data/rows").says("herring");
-    laptop.run("down -v -t 1").ok();
 }

@@ -161,6 +161,9 @@ pub enum DataAction {
     Discard(VolumeName, NodeId),
     /// `orc volume forget`: lets services start without the data at this place or below it. The data stays.
     Forget(Place),
+    /// `orc volume forget --node`: the same for a bind mount of one node.
+    ForgetOn(Place, NodeId),
+
     /// `orc rm -v`: deletes the anonymous volumes of a service or of one slot, except those of containers that stay.
     RemoveAnonymous(ServiceKey, Option<u32>),
     /// `orc trash restore`: records that a node has the files of a deleted volume again.

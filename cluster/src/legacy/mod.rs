@@ -46,6 +46,11 @@ pub(crate) fn open<'a>(
     }
     // Nodes ignore a leader whose state seems older than the last one that they have seen.
     state.index = highest_index;
+    // Whether the log still holds an earlier demotion is chance.
+    if let Some(cluster) = &mut state.cluster {
+        cluster.managers.former_voters = 0;
+    }
+
     Ok(convert(state, now))
 }
 

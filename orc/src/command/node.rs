@@ -169,7 +169,9 @@ async fn remove(
     let node = &view.node;
     let is_retired = node.state == NodeState::Ready
         && node.member.availability == Availability::Drained
-        && view.volumes.is_empty()
+                && view.volumes.is_empty()
+        && client.bind_mounts_on(node.id).await?.is_empty()
+
         && client.tasks(|task| task.node == node.id && task.is_alive()).await?.is_empty()
         // Its engine could not answer once it is a worker.
         && client.node_id().await? != node.id;

@@ -18,7 +18,7 @@ use crate::output::table::Table;
 pub(crate) enum Command {
     /// Store a registry login for stacks, or replace it
     ///
-    /// The login is encrypted, and applies to pulls and builds on all nodes. Pushes use `orc login`.
+    /// The login is encrypted, and applies to the pulls and builds of all managers. Pushes use `orc login`.
     #[command(after_help = "\
 Examples:
   orc registry add registry.example --stack shop

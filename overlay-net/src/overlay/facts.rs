@@ -110,16 +110,16 @@ impl Fact {
                     .copied()
                     .map(Fact::Direct),
             );
-            facts.extend(
-                spec.nodes
-                    .values()
-                    .flat_map(|node| node.addresses.iter().chain([&node.underlay]))
-                    // A router may translate it, so that it is not a local address.
-                    .chain([&spec.underlay])
-                    .copied()
-                    .map(Fact::Host),
-            );
         }
+        facts.extend(
+            spec.nodes
+                .values()
+                .flat_map(|node| node.addresses.iter().chain([&node.underlay]))
+                // A router may translate it, so that it is not a local address.
+                .chain([&spec.underlay])
+                .copied()
+                .map(Fact::Host),
+        );
         facts
     }
 

@@ -153,8 +153,9 @@ secrets: {site: {external: true}}",
 
 #[test]
 fn only_workers_with_backups_to_make_get_the_credentials_of_a_target() {
-    skip::unless_installed(&["restic"]);
     let cluster = Cluster::machines("worker-targets", 3);
+    cluster.on(1).install_restic();
+
     for number in 2..=3 {
         // The engine inherits this `PATH`.
         let script = "#!/bin/sh\necho $AWS_SECRET_ACCESS_KEY >>$(dirname $0)/seen\nexit 1\n";

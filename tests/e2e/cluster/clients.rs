@@ -105,7 +105,7 @@ services:
         .on(1)
         .run("cluster status")
         .exits(0)
-        .never_says("warning")
+        .never_warns()
         .never_says("error");
     cluster.leaves_nothing();
 }

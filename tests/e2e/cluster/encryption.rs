@@ -308,7 +308,7 @@ fn the_status_finds_lost_packets_between_any_two_nodes() {
     skip::unless_installed(&["nft"]);
     let cluster = Cluster::new("paths", 2).without_encryption();
     let status = || cluster.on(1).run("cluster status");
-    status().exits(0).never_says("warning").never_says("error");
+    status().exits(0).never_warns().never_says("error");
     cluster.limit_packets(3, 1_400);
     status().says("n3 loses large packets to n2 on UDP port 4790; lower the MTU of its network interface by 96").never_says("n1 loses large packets to n2");
     cluster.limit_packets(3, 1_500);

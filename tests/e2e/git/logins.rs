@@ -31,9 +31,9 @@ fn a_stored_login_serves_only_its_stacks_and_stays_on_the_managers() {
     let on_worker = "command: demo sleep, deploy: {placement: {constraints: [node.role==worker]}}";
     let file = format!("services:\n  web: {{image: '{REGISTRY}/web:1', {on_worker}}}\n");
     n1.file("source/orc.yaml", "stacks: {shop: {path: ., timeout: 5s}}");
-    server.push(&file, "Start");
+    server.push(&file.replace("==worker", "==manager"), "Start");
     let add = format!("registry add {REGISTRY} --stack shop");
-    n1.run(&format!("git add {}", server.url))
+    n1.run(&format!("git add --insecure {}", server.url))
         .exits(1)
         .says(&format!("`orc {add}`"));
 

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::outcome::NO_START_AT_BOOT;
 use super::{Cluster, eventually, eventually_some};
 
 impl Cluster {
@@ -32,10 +33,14 @@ impl Cluster {
         self.becomes_healthy(1, (managers - 1) / 2 * 2 + 1);
     }
 
-    /// Returns `orc cluster status` of a manager; `null` if the command fails.
+    /// Returns `orc cluster status` of a manager, without [`NO_START_AT_BOOT`]; `null` if the command fails.
     pub(crate) fn status(&self, on: usize) -> Value {
         let status = self.on(on).orc(&["cluster", "status", "--format", "json"]);
-        status.json().pop().unwrap_or_default()
+        let mut status = status.json().pop().unwrap_or_default();
+        if let Some(problems) = status.get_mut("Problems").and_then(Value::as_array_mut) {
+            problems.retain(|problem| !problem.to_string().contains(NO_START_AT_BOOT));
+        }
+        status
     }
 
     /// Waits until a manager knows a leader, and returns the number of its machine.

@@ -2,6 +2,9 @@
 
 use std::process::Output;
 
+/// Each node of a test cluster has this problem, because no service manager starts its engine.
+pub(super) const NO_START_AT_BOOT: &str = "would not return after a reboot";
+
 /// A finished command.
 #[derive(Debug)]
 pub(crate) struct Outcome {
@@ -54,6 +57,17 @@ impl Outcome {
         assert!(
             !self.stdout.contains(text) && !self.stderr.contains(text),
             "`{text}` in {self}"
+        );
+        self
+    }
+
+    /// Checks that there is no warning, except that the nodes do not start at boot.
+    #[track_caller]
+    pub(crate) fn never_warns(&self) -> &Self {
+        let mut lines = self.stdout.lines().chain(self.stderr.lines());
+        assert!(
+            !lines.any(|line| line.contains("warning") && !line.contains(NO_START_AT_BOOT)),
+            "a warning in {self}"
         );
         self
     }

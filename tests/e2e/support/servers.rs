@@ -94,6 +94,11 @@ impl Servers {
         self.laptop.shell(&self.command(line))
     }
 
+    /// Runs `orc` on the laptop, with the context `prod`.
+    pub(crate) fn on_prod(&self, line: &str) -> Outcome {
+        self.laptop.run(&format!("--context prod {line}"))
+    }
+
     /// Returns the names of a server's programs, including hidden ones, and of the files that were uploaded to it.
     pub(crate) fn files(&self, number: usize) -> String {
         let list = "ls -A /usr/local/bin | grep -vx restic; ls -A /home/deploy | grep orc";

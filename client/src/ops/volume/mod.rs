@@ -9,7 +9,8 @@ use api::limits::CHUNK_BYTES;
 use api::node::{VolumePart, VolumePath, VolumeSendRequest};
 use cluster::view::{Resources, VolumeView};
 use cluster::{
-    ApplyStack, DataAction, Node, NodeId, Place, ResourceAction, VolumeName, hidden_homes,
+    ApplyStack, DataAction, Node, NodeId, Place, ResourceAction, ServiceKey, VolumeName,
+    hidden_homes,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -37,6 +38,22 @@ impl Client {
     pub async fn named_node(&mut self, name: Option<&str>) -> Outcome<Option<NodeId>> {
         let Some(name) = name else { return Ok(None) };
         Ok(Some(find_node(&self.cluster().await?, name)?.node.id))
+    }
+
+    /// Returns the paths of a node in which services have data, also those of stacks that are down.
+    pub async fn bind_mounts_on(&mut self, node: NodeId) -> Outcome<Vec<(ServiceKey, String)>> {
+        let mut paths = Vec::new();
+        for (stack, homes) in self.resources().await?.homes {
+            for home in homes
+                .into_iter()
+                .filter(|home| home.node == node && home.is_written)
+            {
+                if let Place::Host(path) = home.place {
+                    paths.push((ServiceKey::new(&stack, &home.service), path));
+                }
+            }
+        }
+        Ok(paths)
     }
 
     /// Changes where data is; returns the version at which that is visible.
@@ -108,7 +125,9 @@ fn node_of(
     match (chosen, volume.nodes().count()) {
         _ if !volume.spec.compose.driver_opts.is_empty() => refuse(
             "has `driver_opts`, so orc does not store its data",
-            "use the files of its `device`",
+            &format!(
+                "use the files of its `device`; `orc volume forget {name}` lets its services start on another node"
+            ),
         ),
         _ if volume.removing || volume.tracking.moving.is_some() => {
             refuse("is being removed or moved", "try again in a moment")

@@ -132,7 +132,12 @@ async fn volumes_to_move(client: &mut Client, node: NodeId) -> Outcome<Vec<Volum
         let owner = volume.tracking.owner.as_ref().map(|owner| &owner.service);
         let is_per_node = view.users.iter().chain(owner).map(is_global).min() == Some(true)
             || volume.spec.is_named_after_node();
-        volume.is_on(node) && !volume.removing && !volume.spec.is_remote() && !is_per_node
+        // orc cannot move a `device`, so that counts only while services need it.
+        let is_here = match volume.spec.compose.driver_opts.is_empty() {
+            true => volume.is_on(node),
+            false => volume.node == Some(node) && !volume.spec.is_remote(),
+        };
+        is_here && !volume.removing && !is_per_node
     });
     Ok(volumes)
 }

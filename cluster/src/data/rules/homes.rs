@@ -169,8 +169,18 @@ impl Step<'_> {
             .map(|home| home.node)
             .filter(|node| *node != NodeId::EACH);
         let lost: Vec<_> = nodes.filter(|node| !self.state.is_up(*node)).collect();
+        self.forget_homes_at(place, &lost, is_known)
+    }
+
+    /// Forgets the homes at a place on some nodes, or on all if `nodes` is empty. Fails if nothing is known about the place.
+    pub(crate) fn forget_homes_at(
+        &mut self,
+        place: &Place,
+        nodes: &[NodeId],
+        is_known: bool,
+    ) -> Result<(), Refusal> {
         let is_meant = |home: &Home| {
-            place.contains(&home.place) && (lost.is_empty() || lost.contains(&home.node))
+            place.contains(&home.place) && (nodes.is_empty() || nodes.contains(&home.node))
         };
         match self.forget_homes(|_, home| is_meant(home)) || is_known {
             true => {

@@ -23,10 +23,16 @@ impl Binaries {
         if files.is_empty() {
             let own = std::env::current_exe()
                 .ok()
-                .and_then(|path| read(&path).ok());
+                .and_then(|path| read_static(&path).ok());
             return Ok(Self(Vec::from_iter(own)));
         }
-        Self::read(files).map_err(|failure| failure.hint("use `bin/orc` from a release archive"))
+        let binaries = files
+            .iter()
+            .map(|path| read_static(path))
+            .collect::<Outcome<_>>();
+        binaries
+            .map(Self)
+            .map_err(|failure| failure.hint("use `bin/orc` from a release archive"))
     }
 
     pub(super) fn read(files: &[PathBuf]) -> Outcome<Self> {
@@ -63,12 +69,21 @@ fn read(path: &Path) -> Outcome<Binary> {
     Binary::new(bytes).map_err(|failure| failure.while_doing(&doing))
 }
 
+fn read_static(path: &Path) -> Outcome<Binary> {
+    let binary = read(path)?;
+    match host_ops::elf::loader(&binary.bytes) {
+        None => Ok(binary),
+        Some(_) => Err(Failure::new(format!(
+            "cannot use `{}`: it is not a static binary",
+            path.display()
+        ))),
+    }
+}
+
 impl Binary {
     pub(super) fn new(bytes: Vec<u8>) -> Outcome<Self> {
-        let architecture =
-            architecture_of(&bytes).filter(|_| host_ops::elf::loader(&bytes).is_none());
-        let architecture = architecture
-            .ok_or_else(|| Failure::new("it is not a static Linux binary for x86_64 or aarch64"))?;
+        let architecture = architecture_of(&bytes)
+            .ok_or_else(|| Failure::new("it is not a Linux binary for x86_64 or aarch64"))?;
         Ok(Self {
             checksum: client::api::hex::sha256(&bytes),
             bytes,

@@ -7,7 +7,7 @@ use client::Client;
 use client::api::membership::{CreateRequest, JoinRequest, NodeOptions};
 use client::cluster::problems::Kind;
 use client::cluster::view::ClusterView;
-use client::cluster::{MembershipAction, Node, NodeState, Role};
+use client::cluster::{Availability, MembershipAction, Node, NodeId, NodeState, Role};
 use client::failure::{Failure, Outcome};
 use client::remote::Address;
 use client::requests::membership::{find_node, short_address};
@@ -16,6 +16,7 @@ use super::host::{self, Host};
 use super::progress::Progress;
 use super::{SetupArgs, VERSION, firewall, nodes};
 use crate::command::node;
+use crate::global::Global;
 use crate::limits::SERVER_LINK_CHECKS;
 use crate::output::Output;
 
@@ -31,7 +32,7 @@ pub(super) struct Formation<'a> {
     /// The cluster as it was before, if it exists and answers.
     before: Option<ClusterView>,
     /// The workers that take the place of lost voters.
-    promoted: Vec<&'a Host>,
+    promoted: Vec<(&'a Host, NodeId)>,
 }
 
 impl<'a> Formation<'a> {
@@ -51,7 +52,7 @@ impl<'a> Formation<'a> {
                 continue;
             };
             if client.is_worker().await {
-                workers.push(host);
+                workers.extend(client.node_id().await.ok().map(|id| (host, id)));
             } else if before.is_none() {
                 before = client.cluster().await.ok();
             }
@@ -62,15 +63,34 @@ impl<'a> Formation<'a> {
                 .former_voters
                 .saturating_sub(nodes::managers(cluster).count() + new)
         };
-        workers.truncate(before.as_ref().map_or(0, missing));
+        let is_active = |id| {
+            let mut nodes = before.iter().flat_map(|cluster| &cluster.nodes);
+            nodes.any(|view| {
+                view.node.id == id && view.node.member.availability == Availability::Active
+            })
+        };
+        let active = workers.into_iter().filter(|(_, id)| is_active(*id));
+        let promoted = active.take(before.as_ref().map_or(0, missing)).collect();
+
         Self {
             address,
             hosts,
             founder,
             args,
             before,
-            promoted: workers,
+            promoted,
         }
+    }
+
+    /// Asks before workers become managers, because these get all secrets.
+    pub(super) fn confirm_promotions(&mut self, global: &Global) {
+        self.promoted.retain(|(host, _)| {
+            let question = format!(
+                "The cluster has lost a voter. Make {} a manager?",
+                host.name()
+            );
+            global.ask(&question).unwrap_or(false)
+        });
     }
 
     fn is_single_machine(&self) -> bool {
@@ -79,7 +99,11 @@ impl<'a> Formation<'a> {
 
     /// Returns the step of the plan for a host.
     pub(super) fn step_of(&self, host: &Host) -> Option<&'static str> {
-        match self.promoted.iter().any(|other| std::ptr::eq(*other, host)) {
+        match self
+            .promoted
+            .iter()
+            .any(|(other, _)| std::ptr::eq(*other, host))
+        {
             true => Some("become a manager"),
             false => (!self.is_single_machine() && !host.has("cluster")).then_some("become a node"),
         }
@@ -123,9 +147,9 @@ impl<'a> Formation<'a> {
             warnings.extend(progress.check(host, "cannot add", self.join(host).await)?);
             progress.working(host, "waiting");
         }
-        for host in &self.promoted {
+        for (host, id) in &self.promoted {
             progress.working(host, "becoming a manager");
-            progress.check(host, "cannot promote", self.promote(host).await)?;
+            progress.check(host, "cannot promote", self.promote(*id).await)?;
         }
         for host in self.hosts {
             let place = progress.check(host, "cannot finish", self.await_node(host).await)?;
@@ -247,8 +271,7 @@ impl<'a> Formation<'a> {
         Ok(warnings)
     }
 
-    async fn promote(&self, host: &Host) -> Outcome {
-        let id = host.connect().await?.node_id().await?;
+    async fn promote(&self, id: NodeId) -> Outcome {
         let mut manager = self.manager().await?;
         manager
             .set_role(id, Role::Manager, "cannot change its role")

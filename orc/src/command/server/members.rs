@@ -1,11 +1,10 @@
 //! Finds out which node each host of a context is.
 
 use client::Client;
-use client::cluster::NodeId;
 use client::cluster::view::ClusterView;
+use client::cluster::{Node, NodeId};
 use client::failure::{Failure, Outcome};
 use client::remote::Address;
-use client::requests::membership::find_node;
 
 use super::host;
 use crate::output::Output;
@@ -50,65 +49,52 @@ pub(super) async fn connect_all(address: &Address, output: &Output) -> Vec<Membe
     members
 }
 
-/// Returns the host and the node that a name means. A node need not be in the context, and a host may have left its cluster.
+/// Returns the host and the node that a name means. A node need not be in the context, and a host may have left its
+/// cluster or have been installed again.
 pub(super) fn identify<'a>(
     name: &str,
     node_name: Option<&str>,
     members: &'a [Member],
     cluster: &ClusterView,
 ) -> Outcome<(Option<&'a Member>, Option<NodeId>)> {
-    let nodes = || cluster.nodes.iter().map(|view| &view.node);
-    let member = match Vec::from_iter(members.iter().filter(|member| member.is_called(name)))[..] {
-        [member] => member,
-        [] => {
-            let Some(node) = nodes().find(|node| node.name() == name) else {
-                let hosts = Vec::from_iter(members.iter().map(Member::name)).join(", ");
-                return Err(Failure::new(format!(
-                    "`{name}` is neither a host of the context nor a node"
-                ))
-                .hint(format!("the hosts are {hosts}")));
-            };
-            return Ok((
-                members.iter().find(|member| member.is(node.id)),
-                Some(node.id),
-            ));
-        }
-        _ => {
-            return Err(
-                Failure::new(format!("several hosts are called `{name}`")).hint("add the port")
-            );
-        }
-    };
-    if let Some((_, id)) = &member.engine {
-        return Ok((
-            Some(member),
-            nodes().any(|node| node.id == *id).then_some(*id),
-        ));
+    let mut called = members.iter().filter(|member| member.is_called(name));
+    let (member, nodes) = (called.next(), cluster.nodes.iter().map(|view| &view.node));
+    if called.next().is_some() {
+        return Err(Failure::new(format!("several hosts are called `{name}`")).hint("add the port"));
     }
-    if let Some(node_name) = node_name {
-        return Ok((Some(member), Some(find_node(cluster, node_name)?.node.id)));
+    let is_meant = |node: &&Node| member.map_or(node.name() == name, |member| member.is(node.id));
+    let host_of = |node: &Node| members.iter().find(|member| member.is(node.id));
+    if let Some(node) = nodes.clone().find(is_meant) {
+        return Ok((host_of(node), Some(node.id)));
     }
-    // The host does not answer, so it is none of the nodes that do.
-    let unknown =
-        Vec::from_iter(nodes().filter(|node| members.iter().all(|other| !other.is(node.id))));
-    let hostname = member.address.hostname();
-    let same = unknown.iter().find(|node| {
-        let control = node
-            .description
-            .control
-            .map(|address| address.ip().to_string());
-        node.name() == hostname
-            || node.description.name == hostname
-            || control.as_deref() == Some(hostname)
+    let answers = member.is_some_and(|member| member.engine.is_some());
+    let unclaimed = Vec::from_iter(
+        nodes.filter(|node| host_of(node).is_none() && (!answers || node.state.is_down())),
+    );
+    let hostname = member.map_or(name, |member| member.address.hostname());
+    let found = unclaimed.iter().find(|node| match node_name {
+        Some(node_name) => node.name() == node_name,
+        None => {
+            let control = node
+                .description
+                .control
+                .map(|address| address.ip().to_string());
+            [node.name(), &node.description.name].contains(&hostname)
+                || control.as_deref() == Some(hostname)
+        }
     });
-    match (same, unknown.is_empty()) {
-        (Some(node), _) => Ok((Some(member), Some(node.id))),
-        (None, true) => Ok((Some(member), None)),
-        (None, false) => {
-            let names = Vec::from_iter(unknown.iter().map(|node| node.name())).join(", ");
-            Err(Failure::new(format!("{name} does not answer, and no node has its name or address")).hint(format!(
-                "if it is one of {names}, name that with `--node`; otherwise list the other hosts with `orc context add`"
-            )))
-        }
+    if found.is_some()
+        || node_name.is_none() && (answers || member.is_some() && unclaimed.is_empty())
+    {
+        return Ok((member, found.map(|node| node.id)));
     }
+    let mut hint = format!(
+        "the hosts are {}",
+        Vec::from_iter(members.iter().map(Member::name)).join(", ")
+    );
+    if !unclaimed.is_empty() {
+        let names = Vec::from_iter(unclaimed.iter().map(|node| node.name())).join(", ");
+        hint += &format!("; if {name} was one of the nodes {names}, name that with `--node`");
+    }
+    Err(Failure::new(format!("cannot tell which node `{name}` is")).hint(hint))
 }

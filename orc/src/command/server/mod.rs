@@ -75,7 +75,7 @@ pub(crate) struct SetupArgs {
     advertise_subnet: Option<ipnet::IpNet>,
     #[command(flatten)]
     binaries: BinaryFlags,
-    /// Static restic binary for hosts that lack one; repeat for each architecture [default: download]
+    /// Binary of restic for hosts that lack one; repeat for each architecture [default: download]
     #[arg(long = "restic", value_name = "FILE")]
     restics: Vec<PathBuf>,
 }

@@ -5,7 +5,7 @@
 use client::Client;
 use client::cluster::view::ClusterView;
 use client::cluster::{
-    Availability, MembershipAction, Node, NodeId, NodeState, Place, Role, ServiceKey, voters_among,
+    Availability, MembershipAction, Node, NodeId, NodeState, Role, ServiceKey, voters_among,
 };
 use client::failure::{Failure, Outcome};
 use client::remote::Address;
@@ -95,10 +95,8 @@ pub(super) async fn run(args: &RemoveArgs, global: &Global, output: &Output) -> 
         contexts.write()?;
         show_done(context, "saved", &remaining.to_string(), output);
     }
-    if let Some(retirement) = retirement.filter(|retirement| retirement.node.state.is_down()) {
-        retirement
-            .name_ways_to_data(&others, context, output)
-            .await?;
+    if retirement.is_some_and(|retirement| retirement.node.state.is_down()) {
+        name_ways_to_data(&others, context, output).await?;
     }
     Ok(())
 }
@@ -123,7 +121,9 @@ impl<'a> Retirement<'a> {
         let cluster = cluster.await?;
         let node =
             find(&cluster).ok_or_else(|| Failure::new("the node was removed in the meantime"))?;
+        check_other_managers(&node, &cluster)?;
         let (name, managers) = (node.name(), nodes::managers(&cluster).count());
+
         let is_listed =
             |other: &&Node| other.id != id && members.iter().any(|member| member.is(other.id));
         let is_needed = node.member.role == Role::Manager
@@ -144,7 +144,9 @@ impl<'a> Retirement<'a> {
             .max_by_key(|other| other.member.joined_at)
             .filter(|_| is_needed);
         if is_needed && successor.is_none() {
-            let shrink = format!(", or give up that vote with `orc node demote {name}`");
+            let shrink = format!(
+                ", or give up that vote with `orc node demote {name}` and `orc cluster set --accept-voters`"
+            );
             return Err(Failure::new(format!(
                 "no worker of the context can take the place of manager {name}"
             ))
@@ -156,7 +158,7 @@ impl<'a> Retirement<'a> {
         let remaining =
             managers + usize::from(is_needed) - usize::from(node.member.role == Role::Manager);
         Ok(Self {
-            host: host.filter(|host| host.engine.is_some()),
+            host: host.filter(|host| host.is(id)),
             successor: successor.cloned(),
             voters: voters_among(remaining),
             node,
@@ -171,53 +173,75 @@ impl<'a> Retirement<'a> {
                 .iter()
                 .map(|node| format!("make {} a manager", node.name())),
         );
+        let (mut staying, paths) = (
+            client.resources().await?.volumes,
+            client.bind_mounts_on(id).await?,
+        );
+        staying.retain(|view| {
+            view.volume.is_on(id) && !view.volume.removing && !view.volume.spec.is_remote()
+        });
+        let mut staying = Vec::from_iter(staying.into_iter().map(|view| view.volume.spec.name.0));
         if self.node.state.is_down() {
-            let waiting = client.outlook().await.unwrap_or_default().ways.into_keys();
+            staying.extend(paths.into_iter().map(|(_, path)| path));
+            steps.extend(staying.iter().map(|place| {
+                format!("leave `{place}` on {name}; services that need it wait for a restore")
+            }));
             steps.push(format!("remove node {name}, which is down"));
-            steps.extend(
-                waiting.map(|key| format!("leave `{key}` waiting for a restore of its data")),
-            );
             return Ok(steps);
         }
-        let mut failures = self.bind_mounts(client).await?;
+        let mut failures = Vec::from_iter(
+            paths
+                .iter()
+                .map(|(key, path)| self.refuse_bind_mount(key, path)),
+        );
+        // A new manager may be the node that they need.
+        if self.successor.is_none() {
+            failures.extend(self.check_global_services(client).await.err());
+        }
         for planned in client::ops::volume::plan_all(client, id).await? {
             match planned {
-                Ok(volume) => steps.push(format!(
-                    "move volume `{volume}`, whose services stop briefly"
-                )),
+                Ok(volume) => {
+                    staying.retain(|other| *other != volume.0);
+                    steps.push(format!(
+                        "move volume `{volume}`, whose services stop briefly"
+                    ));
+                }
                 Err(failure) => failures.push(failure),
             }
         }
         staging::refuse(&failures, output)?;
         let services = self.services(client).await?;
         steps.extend((!services.is_empty()).then(|| format!("move the replicas of {services}")));
+        steps.extend(
+            staying
+                .iter()
+                .map(|volume| format!("leave volume `{volume}` on {name}")),
+        );
         steps.push(format!("remove node {name}"));
         Ok(steps)
     }
 
-    /// Returns a failure for each directory of the host that a service needs, because orc moves only volumes.
-    async fn bind_mounts(&self, client: &mut Client) -> Outcome<Vec<Failure>> {
+    fn refuse_bind_mount(&self, key: &ServiceKey, path: &str) -> Failure {
+        let (ServiceKey { stack, service }, name) = (key, self.node.name());
+        Failure::new(format!("`{key}` has its data in `{path}` on {name}, and orc moves only volumes")).hint(format!(
+            "back it up and restore it with `orc -p {stack} backup restore {service} --node NODE`, or give it up with `orc volume forget --node {name} {path}`"
+        ))
+    }
+
+    /// Fails if a global service, such as the reverse proxy, would run nowhere without the node.
+    async fn check_global_services(&self, client: &mut Client) -> Outcome {
         let tasks = client
-            .tasks(|task| task.node == self.node.id && !task.spec.is_global())
-            .await?;
-        let mut failures = Vec::new();
-        for (stack, homes) in client.resources().await?.homes {
-            for home in homes
-                .iter()
-                .filter(|home| home.node == self.node.id && home.is_written)
-            {
-                let key = ServiceKey::new(&stack, &home.service);
-                if let Place::Host(path) = &home.place
-                    && tasks.iter().any(|view| view.task.service == key)
-                {
-                    failures.push(Failure::new(format!("`{key}` has its data in `{path}` on {}", self.node.name())).hint(format!(
-                        "back it up and restore it with `orc -p {stack} backup restore {} --node NODE`, or give it up with `orc volume forget {path}`",
-                        home.service
-                    )));
-                }
-            }
+            .tasks(|task| task.spec.is_global() && task.is_wanted() && task.final_exit().is_none());
+        let (here, others): (Vec<_>, Vec<_>) = tasks
+            .await?
+            .into_iter()
+            .partition(|view| view.task.node == self.node.id);
+        let is_alone = |key: &&ServiceKey| others.iter().all(|view| view.task.service != **key);
+        match here.iter().map(|view| &view.task.service).find(is_alone) {
+            Some(key) => Err(Failure::new(format!("the global service `{key}` runs only on {}", self.node.name()))
+                .hint("give another node the labels that it needs with `orc node set`, or remove the service")),
+            None => Ok(()),
         }
-        Ok(failures)
     }
 
     /// Returns the services that run on the node and would be missing without it.
@@ -261,6 +285,7 @@ impl<'a> Retirement<'a> {
         let mut client = host::connect(others).await?;
         let is_down = self.node.state.is_down();
         if !is_down {
+            self.check_global_services(&mut client).await?;
             moves::drain(&mut client, &self.node, false, true, output).await?;
             let staying = self.services(&mut client).await?;
             if !staying.is_empty() {
@@ -309,22 +334,34 @@ impl<'a> Retirement<'a> {
         };
         client.set_membership(&action, &doing).await.map(drop)
     }
+}
 
-    async fn name_ways_to_data(&self, others: &Address, context: &str, output: &Output) -> Outcome {
-        let outlook = host::connect(others).await?.outlook().await;
-        for (key, ways) in outlook.unwrap_or_default().ways {
-            output.warning(&format!(
-                "`{key}` waits for its data on {}",
-                self.node.name()
+async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> Outcome {
+    let outlook = host::connect(others).await?.outlook().await;
+    for (key, ways) in outlook.unwrap_or_default().ways {
+        output.warning(&format!("`{key}` waits for its data"));
+
+        for way in ways {
+            output.note(&format!(
+                "  {}",
+                way.replace("`orc ", &format!("`orc --context {context} "))
             ));
-            for way in ways {
-                output.note(&format!(
-                    "  {}",
-                    way.replace("`orc ", &format!("`orc --context {context} "))
-                ));
-            }
         }
-        Ok(())
+    }
+    Ok(())
+}
+
+/// Fails if a manager that works would go while one that is down still counts as a voter.
+fn check_other_managers(node: &Node, cluster: &ClusterView) -> Outcome {
+    let works = node.member.role == Role::Manager && !node.state.is_down();
+    match nodes::managers(cluster).find(|other| works && other.state.is_down()) {
+        Some(down) => Err(Failure::new(format!(
+            "cannot remove manager {} while manager {} is down",
+            node.name(),
+            down.name()
+        ))
+        .hint(format!("start or remove {} first", down.name()))),
+        None => Ok(()),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn run(args: &SetupArgs, global: &Global, output: &Output) -> O
     let address = connections.share(&args.address);
     let hosts = host::inspect_all(&address, output)?;
     let targets = check_all(&hosts, &binaries, args, output).await?;
-    let formation = Formation::plan(&address, &hosts, founder(&hosts), args).await;
+    let mut formation = Formation::plan(&address, &hosts, founder(&hosts), args).await;
     if global.dry_run {
         for target in &targets {
             output.line(&plan(*target, &formation));
@@ -39,13 +39,11 @@ pub(super) async fn run(args: &SetupArgs, global: &Global, output: &Output) -> O
         formation.mention_firewalls(output);
         return Ok(());
     }
-    let without_rule = names(&hosts, |host| host.needs_rule);
-    if !without_rule.is_empty() {
-        global.confirm(&format!(
-            "Let the SSH user run `sudo orc engine connect` without a password on {without_rule}? That equals root access."
-        ))?;
-    }
+    confirm_rules(&hosts, global)?;
+
+    formation.confirm_promotions(global);
     let mut warnings = missing_tools(&hosts);
+
     let installs_tools = !warnings.is_empty() && {
         let question = format!("Install the missing programs? {}.", warnings.join(", and "));
         // Without a terminal, only `--yes` agrees.
@@ -91,6 +89,16 @@ pub(super) async fn run(args: &SetupArgs, global: &Global, output: &Output) -> O
         "To deploy a stack, run `orc --context {name} up -d --wait`."
     ));
     Ok(())
+}
+
+fn confirm_rules(hosts: &[Host], global: &Global) -> Outcome {
+    let without_rule = names(hosts, |host| host.needs_rule);
+    if without_rule.is_empty() {
+        return Ok(());
+    }
+    global.confirm(&format!(
+        "Let the SSH user run `sudo orc engine connect` without a password on {without_rule}? That equals root access."
+    ))
 }
 
 fn names(hosts: &[Host], is_meant: impl Fn(&Host) -> bool) -> String {

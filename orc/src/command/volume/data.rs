@@ -96,6 +96,10 @@ Examples:
     /// somewhere else, such as on a lost node. This command makes orc forget where the data is, and
     /// ends the warning about data that a service has left behind. No files are deleted.
     Forget {
+        /// Only forget the bind mounts of this node
+        #[arg(long, value_name = "NODE")]
+        node: Option<String>,
+
         /// Volume names, or paths from `orc volume ls --paths`
         #[arg(required = true, value_name = "PLACE")]
         places: Vec<String>,
@@ -163,30 +167,46 @@ pub(super) async fn run(
             deletion.finish(client, &replaced, false, output).await
         }
         Command::Restore { volumes } => volume::restore(client, volumes, output).await,
-        Command::Forget { places } => {
+        Command::Forget { node, places } => {
+            let node = client.named_node(node.as_deref()).await?;
+
             let names = places.join("`, `");
             global.confirm_on_terminal(&format!(
                 "Let services start without the data in `{names}`?"
             ))?;
             let mut failures = Vec::new();
             for place in places {
-                failures.extend(forget(client, place, output).await.err());
+                failures.extend(forget(client, place, node, output).await.err());
             }
             output.missing(&failures)
         }
     }
 }
 
-async fn forget(client: &mut Client, place: &str, output: &Output) -> Outcome {
+async fn forget(
+    client: &mut Client,
+    place: &str,
+    node: Option<NodeId>,
+    output: &Output,
+) -> Outcome {
     // Lists show the path on the disk, and messages the short form.
     let stored = Path::new(place).strip_prefix(client.data_dir().join("volumes"));
     let short = stored.map_or(place.to_owned(), |path| {
         path.to_string_lossy()
             .replacen(&format!("/_data/{}", Bundle::ROOT), "", 1)
     });
-    client
-        .change_data(DataAction::Forget(Place::parse(&short)))
-        .await?;
+    let action = match (Place::parse(&short), node) {
+        (found, None) => DataAction::Forget(found),
+        (Place::Volume(_), Some(_)) => {
+            return Err(Failure::new(format!(
+                "`{place}` is a volume, and `--node` selects bind mounts"
+            ))
+            .hint("leave out `--node`"));
+        }
+        (found, Some(node)) => DataAction::ForgetOn(found, node),
+    };
+    client.change_data(action).await?;
+
     output.note(&format!(
         "services can start without `{place}` now; no file was deleted"
     ));

@@ -300,7 +300,7 @@ fn a_preview_reaches_production_on_no_node_until_it_is_permitted() {
     .run("up -d --wait")
     .ok();
     let server = GitServer::new(n1, "10.0.0.11:9418");
-    follow(n1, &server, "max: 1", "--interval 1s");
+    follow(n1, &server, "max: 1", "--insecure --interval 1s");
     let commit = push(n1, "preview/a", &file("branch", ""));
     let stack = serves(n1, "preview/a", &commit, "branch");
     let reaches = |stack: &str, address: &str| {

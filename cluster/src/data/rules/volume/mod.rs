@@ -114,6 +114,8 @@ impl Step<'_> {
             DataAction::Undelete(undeleted) => self.undelete(undeleted)?,
             DataAction::Discard(name, node) => self.discard(&name, node)?,
             DataAction::Forget(place) => self.give_up_data(&place)?,
+            DataAction::ForgetOn(place, node) => self.forget_homes_at(&place, &[node], false)?,
+
             DataAction::RemoveAnonymous(key, slot) => self.remove_anonymous(&key, slot),
         }
         Ok(())
