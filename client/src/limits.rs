@@ -182,4 +182,4 @@ pub(crate) const LOGIN_BYTES: usize = 64 << 10;
 /// How long a shared SSH connection waits for its server to answer.
 pub(crate) const SHARED_CONNECT_SECONDS: u32 = 30;
 /// How long it stays open while unused, and so after its command was killed.
-pub(crate) const SHARED_IDLE_SECONDS: u32 = 900;
+pub(crate) const SHARED_IDLE_SECONDS: u32 = 300;

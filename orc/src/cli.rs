@@ -20,7 +20,7 @@ use crate::help;
 use crate::lazy::Lazy;
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 18] = [
+const ASK_FIRST: [&str; 19] = [
     "backup restore",
     "backup rm",
     "backup target rm",
@@ -36,6 +36,7 @@ const ASK_FIRST: [&str; 18] = [
     "rm",
     "rollback",
     "secret rm",
+    "server remove",
     "server setup",
     "volume forget",
     "volume prune",

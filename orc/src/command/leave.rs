@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::join::{elapsed, show_done};
 use crate::global::Global;
 use crate::output::Output;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
 
 /// Flags of `orc leave`.
 #[derive(Debug, clap::Args)]
@@ -19,7 +19,17 @@ pub(crate) struct Args {
 
 /// Leaves the cluster, and lists the volumes that stay on this machine.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
+    if let Some((_, address)) = global.remote()?
+        && let [first, _, ..] = &address.split()[..]
+    {
+        return Err(
+            Failure::new("`orc leave` needs one host, but the address has several").hint(format!(
+                "run it on the host that should leave, or choose that as in `orc -H {first} leave`"
+            )),
+        );
+    }
     let mut client = global.connect().await?;
+
     if !args.force && client.site().is_node() {
         global.confirm_on_terminal("Remove this machine from its cluster?")?;
     }

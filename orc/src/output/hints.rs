@@ -36,7 +36,7 @@ impl Style {
         STYLE.get_or_init(|| self);
     }
 
-    fn adapt(&self, text: &str) -> String {
+    pub(crate) fn adapt(&self, text: &str) -> String {
         let mut text = text.to_owned();
         if self.is_detached {
             text = text

@@ -1,6 +1,6 @@
 //! `orc server remove`.
 
-use crate::support::{Load, Servers, eventually};
+use crate::support::{Load, Servers, conda, eventually};
 
 use super::{SETUP, WEB, interrupt};
 
@@ -98,7 +98,12 @@ fn a_server_is_replaced_with_its_data_and_its_vote_despite_an_interruption() {
         .run("setup prod ssh://deploy@n1,n2,n3,n4 --yes")
         .exits(0)
         .says("worker at 10.0.0.12");
+    servers
+        .on_prod("leave --force")
+        .exits(1)
+        .says("needs one host");
     laptop.run("-H ssh://deploy@n3 leave").ok();
+
     servers
         .on_prod("status")
         .says("1 voter instead of 3")
@@ -150,6 +155,7 @@ fn a_dead_server_is_replaced_and_its_data_waits_for_a_restore() {
         .exits(0)
         .says("remove node n2, which is down")
         .says("`shop/db` waits for its data")
+        .says("`orc leave --force` on n2")
         .says("orc --context prod volume import");
     has_voters(&servers, "n1 n3 n4");
     laptop.run("context ls").says("ssh://deploy@n1,n3,n4");
@@ -194,5 +200,39 @@ fn a_server_stays_while_it_has_something_that_cannot_move() {
     servers.on_prod("up -d --wait").ok();
     remove().exits(1).says("`edge/agent` runs only on n2");
     servers.on_prod("down -t 1").ok();
+
+    let n2 = servers.cluster.on(2);
+    n2.file(
+        "source/compose.yaml",
+        "services: {web: {image: orc/demo, scale: 0}}",
+    );
+    n2.run("git add -d ./source --name local").ok();
+    remove().exits(1).says("`orc git set local --url URL`");
+    n2.run("git rm local --yes").ok();
     remove().exits(0).says("remove node n2");
+}
+
+#[test]
+#[ignore = "downloads an SSH server and restic"]
+fn a_server_stays_while_it_has_the_only_copy_of_the_backups() {
+    let servers = Servers::new("server-backups", 2);
+    let (n1, n2) = (servers.cluster.on(1), servers.cluster.on(2));
+    let restic = conda(&["restic"]).join("restic");
+    for host in [n1, n2] {
+        host.shell(&format!("cp {} /usr/local/bin", restic.display()))
+            .ok();
+    }
+    servers.run("setup prod ssh://deploy@n1 --yes").ok();
+    n1.shell("mkdir /var/lib/vault").ok();
+    servers
+        .on_prod("backup target add vault /var/lib/vault")
+        .ok();
+    servers.run("setup prod ssh://deploy@n1,n2 --yes").ok();
+    let remove = || servers.run("remove prod n1 --yes");
+    remove()
+        .exits(1)
+        .says("only n1 has the backups of target `vault`");
+    n2.shell(&format!("cp -a {}/lib/vault /var/lib", n1.work().display()))
+        .ok();
+    remove().exits(0).says("remove node n1");
 }

@@ -12,6 +12,8 @@ mod formation;
 mod host;
 mod members;
 mod nodes;
+mod obstacles;
+
 mod progress;
 mod remove;
 mod setup;

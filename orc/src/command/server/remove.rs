@@ -5,7 +5,7 @@
 use client::Client;
 use client::cluster::view::ClusterView;
 use client::cluster::{
-    Availability, MembershipAction, Node, NodeId, NodeState, Role, ServiceKey, voters_among,
+    Availability, MembershipAction, Node, NodeId, NodeState, Role, voters_among,
 };
 use client::failure::{Failure, Outcome};
 use client::remote::Address;
@@ -13,11 +13,12 @@ use client::remote::contexts::Contexts;
 
 use super::connections::Connections;
 use super::members::{self, Member};
-use super::{RemoveArgs, host, nodes, staging};
+use super::{RemoveArgs, host, nodes, obstacles, staging};
 use crate::command::join::show_done;
 use crate::command::moves;
 use crate::global::Global;
 use crate::output::Output;
+use crate::output::hints::Style;
 
 /// What happens to a node.
 struct Retirement<'a> {
@@ -48,8 +49,8 @@ pub(super) async fn run(args: &RemoveArgs, global: &Global, output: &Output) -> 
         answering.ok_or_else(|| Failure::new(format!("no host of `{context}` answers")))?;
     let mut client = host::connect(&answering).await?;
     let add_host = format!(
-        "add a server first with `orc server setup {context} {}`",
-        with_new_host(&saved)
+        "add a server to the context first with `orc server setup {context} {}`",
+        with_new_host(&answering)
     );
     if !client.site().is_node() {
         return Err(Failure::new(format!(
@@ -173,15 +174,13 @@ impl<'a> Retirement<'a> {
                 .iter()
                 .map(|node| format!("make {} a manager", node.name())),
         );
-        let (mut staying, paths) = (
-            client.resources().await?.volumes,
-            client.bind_mounts_on(id).await?,
-        );
+        let mut staying = client.resources().await?.volumes;
         staying.retain(|view| {
             view.volume.is_on(id) && !view.volume.removing && !view.volume.spec.is_remote()
         });
         let mut staying = Vec::from_iter(staying.into_iter().map(|view| view.volume.spec.name.0));
         if self.node.state.is_down() {
+            let paths = client.bind_mounts_on(id).await?;
             staying.extend(paths.into_iter().map(|(_, path)| path));
             steps.extend(staying.iter().map(|place| {
                 format!("leave `{place}` on {name}; services that need it wait for a restore")
@@ -189,14 +188,14 @@ impl<'a> Retirement<'a> {
             steps.push(format!("remove node {name}, which is down"));
             return Ok(steps);
         }
-        let mut failures = Vec::from_iter(
-            paths
-                .iter()
-                .map(|(key, path)| self.refuse_bind_mount(key, path)),
-        );
+        let mut failures = obstacles::host_paths(client, &self.node).await?;
         // A new manager may be the node that they need.
         if self.successor.is_none() {
-            failures.extend(self.check_global_services(client).await.err());
+            failures.extend(
+                obstacles::check_global_services(client, &self.node)
+                    .await
+                    .err(),
+            );
         }
         for planned in client::ops::volume::plan_all(client, id).await? {
             match planned {
@@ -219,29 +218,6 @@ impl<'a> Retirement<'a> {
         );
         steps.push(format!("remove node {name}"));
         Ok(steps)
-    }
-
-    fn refuse_bind_mount(&self, key: &ServiceKey, path: &str) -> Failure {
-        let (ServiceKey { stack, service }, name) = (key, self.node.name());
-        Failure::new(format!("`{key}` has its data in `{path}` on {name}, and orc moves only volumes")).hint(format!(
-            "back it up and restore it with `orc -p {stack} backup restore {service} --node NODE`, or give it up with `orc volume forget --node {name} {path}`"
-        ))
-    }
-
-    /// Fails if a global service, such as the reverse proxy, would run nowhere without the node.
-    async fn check_global_services(&self, client: &mut Client) -> Outcome {
-        let tasks = client
-            .tasks(|task| task.spec.is_global() && task.is_wanted() && task.final_exit().is_none());
-        let (here, others): (Vec<_>, Vec<_>) = tasks
-            .await?
-            .into_iter()
-            .partition(|view| view.task.node == self.node.id);
-        let is_alone = |key: &&ServiceKey| others.iter().all(|view| view.task.service != **key);
-        match here.iter().map(|view| &view.task.service).find(is_alone) {
-            Some(key) => Err(Failure::new(format!("the global service `{key}` runs only on {}", self.node.name()))
-                .hint("give another node the labels that it needs with `orc node set`, or remove the service")),
-            None => Ok(()),
-        }
     }
 
     /// Returns the services that run on the node and would be missing without it.
@@ -285,7 +261,7 @@ impl<'a> Retirement<'a> {
         let mut client = host::connect(others).await?;
         let is_down = self.node.state.is_down();
         if !is_down {
-            self.check_global_services(&mut client).await?;
+            obstacles::check_global_services(&mut client, &self.node).await?;
             moves::drain(&mut client, &self.node, false, true, output).await?;
             let staying = self.services(&mut client).await?;
             if !staying.is_empty() {
@@ -338,14 +314,15 @@ impl<'a> Retirement<'a> {
 
 async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> Outcome {
     let outlook = host::connect(others).await?.outlook().await;
+    let style = Style {
+        server: Some(format!("--context {context}")),
+        ..Style::default()
+    };
     for (key, ways) in outlook.unwrap_or_default().ways {
         output.warning(&format!("`{key}` waits for its data"));
 
         for way in ways {
-            output.note(&format!(
-                "  {}",
-                way.replace("`orc ", &format!("`orc --context {context} "))
-            ));
+            output.note(&format!("  {}", style.adapt(&way)));
         }
     }
     Ok(())
