@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::balance::port_owner;
+use crate::balance::port_owner::Listeners;
 use crate::dns::Dns;
 use crate::host::Host;
 use crate::lan::MemberAddresses;
@@ -243,24 +243,24 @@ impl Net {
         self.dns.serve(netns_id, sockets, inside)
     }
 
-    /// Returns the process that uses a port of this host, or `None` if the port is free or this engine publishes it.
-    pub async fn port_owner(
+    /// Returns the process that uses each of these ports of the host, or `None` if it is free or this engine publishes it.
+    pub async fn port_owners(
         &self,
-        protocol: Protocol,
-        ip: Option<IpAddr>,
-        port: u16,
-    ) -> Result<Option<PortOwner>> {
-        self.worker
-            .run(move |host| {
-                Ok(match host.relay_pid() {
-                    Some(relay) => port_owner::find_on_host(protocol, ip, port)
-                        .filter(|owner| owner.pid != relay),
-                    // The kernel takes milliseconds to list its sockets.
-                    None if host.balancer.holds(protocol, ip, port) => None,
-                    None => port_owner::find(protocol, ip, port),
-                })
-            })
-            .await
+        ports: Vec<(Protocol, Option<IpAddr>, u16)>,
+    ) -> Result<Vec<Option<PortOwner>>> {
+        let find = move |host: &mut Host| {
+            let relay = host.relay_pid();
+            let listeners = relay.map_or_else(Listeners::of_thread, |_| Listeners::of_host());
+            let owner = |(protocol, ip, port)| match relay {
+                Some(relay) => listeners
+                    .owner_or_unknown(protocol, ip, port)
+                    .filter(|owner| owner.pid != relay),
+                None if host.balancer.holds(protocol, ip, port) => None,
+                None => listeners.owner(protocol, ip, port),
+            };
+            Ok(ports.into_iter().map(owner).collect())
+        };
+        self.worker.run(find).await
     }
 
     /// Connects to the address of a container.

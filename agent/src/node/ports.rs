@@ -99,7 +99,7 @@ impl NodeService {
                 "more than {PORTS} ports at once"
             )));
         }
-        let mut taken = Vec::new();
+        let (mut checked, mut addresses) = (Vec::new(), Vec::new());
         for port in ports {
             let number = u16::try_from(port.port)
                 .map_err(|_| Status::invalid_argument(format!("{} is not a port", port.port)))?;
@@ -128,20 +128,22 @@ impl NodeService {
                     Some(hint),
                 ));
             }
-            if number == 0 {
-                continue;
-            }
-            let owner = self.net.port_owner(protocol, ip, number).await;
-            let owner = owner.map_err(|error| Status::internal(chain(&error)))?;
-            // The engine's own ports are not conflicts.
-            if let Some(owner) = owner.filter(|owner| owner.pid != std::process::id()) {
-                taken.push(PortOwner {
-                    port: Some(port),
-                    pid: owner.pid,
-                    command: owner.command,
-                });
+            if number != 0 {
+                addresses.push((protocol, ip, number));
+                checked.push(port);
             }
         }
+        let owners = self.net.port_owners(addresses).await;
+        let owners = owners.map_err(|error| Status::internal(chain(&error)))?;
+        let taken = Vec::from_iter(checked.into_iter().zip(owners).filter_map(|(port, owner)| {
+            // The engine's own ports are not conflicts.
+            let owner = owner.filter(|owner| owner.pid != std::process::id())?;
+            Some(PortOwner {
+                port: Some(port),
+                pid: owner.pid,
+                command: owner.command,
+            })
+        }));
         let firewall = self.blocking_firewall().await;
         let firewall_warning = firewall.map(|overlay_net::Firewall { name, command }| {
             format!("{name} on this host blocks container traffic; to allow it, run `{command}`")

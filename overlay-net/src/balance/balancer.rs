@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tokio::runtime::Handle;
 
-use crate::balance::port_owner;
+use crate::balance::port_owner::Listeners;
 use crate::balance::ports::HeldPort;
 use crate::balance::{self, BackendList};
 use crate::spec::{BalancerSpec, Conflict, NetworkId, PortForward, Vip};
@@ -138,6 +138,7 @@ impl Balancer {
             }
             stays
         });
+        let listeners = Listeners::of_thread();
         for (index, (owner, published)) in owners.into_iter().zip(wanted).enumerate() {
             if double.contains(&index) {
                 outcome.conflicts.push(conflict(
@@ -159,11 +160,8 @@ impl Balancer {
             match held {
                 Ok((port, slots)) => self.change_port(owner, published, (port, slots), outcome),
                 Err(error) => {
-                    let process = port_owner::find(
-                        published.protocol,
-                        published.host_ip,
-                        published.host_port,
-                    );
+                    let process =
+                        listeners.owner(published.protocol, published.host_ip, published.host_port);
                     outcome
                         .conflicts
                         .push(conflict(published, process, error.to_string()));

@@ -1,26 +1,77 @@
 //! Finds the process that uses a port, from the kernel's lists of sockets.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use crate::spec::{PortOwner, Protocol};
 
-/// Returns the process that uses the port at this address (`None` means any), in the calling thread's network
-/// namespace.
-pub(crate) fn find(protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<PortOwner> {
-    sockets("/proc/thread-self/net", protocol, ip, port)
-        .into_iter()
-        .find_map(process_with_socket)
+/// The sockets of a network namespace that wait for clients. The kernel takes milliseconds to list them, so each list is
+/// read once, when it is first needed.
+pub(crate) struct Listeners {
+    tables: &'static str,
+    tcp: OnceCell<Vec<(SocketAddr, u64)>>,
+    udp: OnceCell<Vec<(SocketAddr, u64)>>,
 }
 
-/// Does the same in the namespace of the main thread. From a user namespace, the owner may be unknown, and has pid 0.
-pub(crate) fn find_on_host(protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Option<PortOwner> {
-    let inode = *sockets("/proc/self/net", protocol, ip, port).first()?;
-    Some(process_with_socket(inode).unwrap_or(PortOwner {
-        pid: 0,
-        command: String::new(),
-    }))
+impl Listeners {
+    pub(crate) fn of_thread() -> Self {
+        Self::at("/proc/thread-self/net")
+    }
+
+    /// The main thread is in the namespace of the host.
+    pub(crate) fn of_host() -> Self {
+        Self::at("/proc/self/net")
+    }
+
+    fn at(tables: &'static str) -> Self {
+        Self {
+            tables,
+            tcp: OnceCell::new(),
+            udp: OnceCell::new(),
+        }
+    }
+
+    /// Returns the process that uses the port at this address; `None` means any address.
+    pub(crate) fn owner(
+        &self,
+        protocol: Protocol,
+        ip: Option<IpAddr>,
+        port: u16,
+    ) -> Option<PortOwner> {
+        self.sockets(protocol, ip, port)
+            .find_map(process_with_socket)
+    }
+
+    /// Does the same, but returns pid 0 for an owner that cannot be seen, as from a user namespace.
+    pub(crate) fn owner_or_unknown(
+        &self,
+        protocol: Protocol,
+        ip: Option<IpAddr>,
+        port: u16,
+    ) -> Option<PortOwner> {
+        let inode = self.sockets(protocol, ip, port).next()?;
+        Some(process_with_socket(inode).unwrap_or(PortOwner {
+            pid: 0,
+            command: String::new(),
+        }))
+    }
+
+    fn sockets(
+        &self,
+        protocol: Protocol,
+        ip: Option<IpAddr>,
+        port: u16,
+    ) -> impl Iterator<Item = u64> {
+        let list = match protocol {
+            Protocol::Tcp => &self.tcp,
+            Protocol::Udp => &self.udp,
+        };
+        let all = list.get_or_init(|| listeners(self.tables, protocol)).iter();
+        all.filter(move |(bound, _)| collides(*bound, ip, port))
+            .map(|(_, inode)| *inode)
+    }
 }
 
 /// Returns the TCP ports on which the network namespace of a process listens for others, and those that only have
@@ -50,12 +101,6 @@ pub fn is_connected(pid: u32, peers: &BTreeSet<IpAddr>) -> bool {
         let text = std::fs::read_to_string(format!("/proc/{pid}/net/{file}")).unwrap_or_default();
         text.lines().any(|line| is_open(line) == Some(true))
     })
-}
-
-fn sockets(tables: &str, protocol: Protocol, ip: Option<IpAddr>, port: u16) -> Vec<u64> {
-    let all = listeners(tables, protocol).into_iter();
-    let found = all.filter(|(bound, _)| collides(*bound, ip, port));
-    found.map(|(_, inode)| inode).collect()
 }
 
 fn collides(bound: SocketAddr, ip: Option<IpAddr>, port: u16) -> bool {
@@ -190,7 +235,9 @@ mod tests {
     fn a_listener_of_this_process_is_found() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let owner = find(Protocol::Tcp, Some(address.ip()), address.port()).unwrap();
+        let owner = Listeners::of_thread()
+            .owner(Protocol::Tcp, Some(address.ip()), address.port())
+            .unwrap();
         assert_eq!(owner.pid, std::process::id());
         assert!(!owner.command.is_empty());
     }

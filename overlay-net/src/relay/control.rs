@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use tokio::io::AsyncReadExt;
 
-use crate::balance::{self, balancer::conflict, port_owner};
+use crate::balance::{self, balancer::conflict, port_owner::Listeners};
 use crate::host::Host;
 use crate::limits::{RELAY_ANSWER, RELAY_RETRY};
 use crate::spec::{BalancerSpec, Conflict, PortForward};
@@ -141,6 +141,7 @@ impl Uplink {
         };
         let (mut inner, mut conflicts, double) =
             (Vec::new(), Vec::new(), balance::duplicates(wanted));
+        let listeners = Listeners::of_host();
         for (index, (port, answer)) in wanted.iter().zip(&answers).enumerate() {
             match u16::try_from(*answer) {
                 _ if double.contains(&index) => {
@@ -152,15 +153,14 @@ impl Uplink {
                     ..port.clone()
                 }),
                 Err(_) => {
-                    let owner =
-                        port_owner::find_on_host(port.protocol, port.host_ip, port.host_port);
+                    let owner = listeners.owner(port.protocol, port.host_ip, port.host_port);
                     let reason = match (-answer, port.host_port) {
                         (libc::EACCES, number @ ..1024) => format!(
                             "only root may publish it; to allow it, run `sudo sh -c 'sysctl net.ipv4.ip_unprivileged_port_start={number} >>/etc/sysctl.d/90-orc.conf'`"
                         ),
                         (code, _) => io::Error::from_raw_os_error(code).to_string(),
                     };
-                    conflicts.push(conflict(port, owner.filter(|owner| owner.pid != 0), reason));
+                    conflicts.push(conflict(port, owner, reason));
                 }
             }
         }
