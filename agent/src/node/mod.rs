@@ -127,7 +127,7 @@ impl Node for NodeService {
             .map(Response::new)
     }
 
-    async fn inspect(&self, request: Request<TaskRequest>) -> Answer<InspectReply> {
+    async fn inspect(&self, request: Request<InspectRequest>) -> Answer<InspectReply> {
         self.inspect_task(request.get_ref()).await
     }
 

@@ -6,8 +6,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use api::node::{
-    CheckPortsReply, CheckPortsRequest, InspectReply, PortOwner, ProxyReply, ProxyRequest,
-    TaskRequest,
+    CheckPortsReply, CheckPortsRequest, InspectReply, InspectRequest, PortOwner, ProxyReply,
+    ProxyRequest,
 };
 use overlay_net::Protocol;
 use runtime::{Mount, MountSource};
@@ -46,7 +46,7 @@ async fn replaced_targets(pid: Option<u32>, mounts: Vec<Mount>) -> Option<Vec<St
 }
 
 impl NodeService {
-    pub(super) async fn inspect_task(&self, request: &TaskRequest) -> Answer<InspectReply> {
+    pub(super) async fn inspect_task(&self, request: &InspectRequest) -> Answer<InspectReply> {
         let task = request.task.parse().ok();
         let found = self
             .look(move |core, _| core.status(task?).zip(core.spec(task?)))
@@ -58,15 +58,19 @@ impl NodeService {
             .as_ref()
             .and_then(|container| container.pid);
         let ports = pid
+            .filter(|_| request.with_ports)
             .into_iter()
             .flat_map(|pid| overlay_net::listening_ports(pid).1);
-        let config = self.runtime.config(&request.task).await.ok().flatten();
-        let mut mounts = config.map(|config| config.mounts).unwrap_or_default();
-        mounts.retain(|mount| {
-            matches!(mount.source, MountSource::Volume { .. })
-                || spec.host_mounts().any(|(target, _)| target == mount.target)
-        });
-        let replaced_mounts = replaced_targets(pid, mounts).await.unwrap_or_default();
+        let mut replaced_mounts = Vec::new();
+        if request.with_mounts {
+            let config = self.runtime.config(&request.task).await.ok().flatten();
+            let mut mounts = config.map(|config| config.mounts).unwrap_or_default();
+            mounts.retain(|mount| {
+                matches!(mount.source, MountSource::Volume { .. })
+                    || spec.host_mounts().any(|(target, _)| target == mount.target)
+            });
+            replaced_mounts = replaced_targets(pid, mounts).await.unwrap_or_default();
+        }
         Ok(Response::new(InspectReply {
             replaced_mounts,
             status_json: api::convert::to_json(&status),

@@ -182,7 +182,7 @@ fn of_containers(method: &str) -> Option<Rule> {
             .checked(Check::SearchLogs),
         "KeptLogs" => query(Read, "logs").about(field!(node::StackRequest, stack)),
         "RunOutput" => query(Read, "job logs").about(demands::run_output),
-        "Inspect" => query(Read, "inspect").about(field!(node::TaskRequest, task)),
+        "Inspect" => query(Read, "inspect").about(field!(node::InspectRequest, task)),
         "Top" => query(Read, "top").about(field!(node::TaskRequest, task)),
         "Stats" | "WatchStats" => query(Read, "stats").narrowed(filters::stats),
         "Recorded" => query(Read, "stats").filtered(filters::recorded),

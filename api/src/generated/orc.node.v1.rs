@@ -229,6 +229,16 @@ pub struct TaskRequest {
     #[prost(string, tag = "1")]
     pub task: ::prost::alloc::string::String,
 }
+/// The flags ask for the parts of the reply that take milliseconds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectRequest {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub with_ports: bool,
+    #[prost(bool, tag = "3")]
+    pub with_mounts: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectReply {
     /// cluster::TaskStatus
@@ -1553,7 +1563,7 @@ pub mod node_client {
         /// Returns the status of a task with its PID and its last health checks, which the cluster's state does not hold.
         pub async fn inspect(
             &mut self,
-            request: impl tonic::IntoRequest<super::TaskRequest>,
+            request: impl tonic::IntoRequest<super::InspectRequest>,
         ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status> {
             self.inner
                 .ready()
@@ -2734,7 +2744,7 @@ pub mod node_server {
         /// Returns the status of a task with its PID and its last health checks, which the cluster's state does not hold.
         async fn inspect(
             &self,
-            request: tonic::Request<super::TaskRequest>,
+            request: tonic::Request<super::InspectRequest>,
         ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>;
         async fn top(
             &self,
@@ -3652,7 +3662,7 @@ pub mod node_server {
                 "/orc.node.v1.Node/Inspect" => {
                     #[allow(non_camel_case_types)]
                     struct InspectSvc<T: Node>(pub Arc<T>);
-                    impl<T: Node> tonic::server::UnaryService<super::TaskRequest>
+                    impl<T: Node> tonic::server::UnaryService<super::InspectRequest>
                     for InspectSvc<T> {
                         type Response = super::InspectReply;
                         type Future = BoxFuture<
@@ -3661,7 +3671,7 @@ pub mod node_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::TaskRequest>,
+                            request: tonic::Request<super::InspectRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {

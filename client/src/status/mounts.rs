@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use api::node::{HostFileRequest, TaskRequest};
+use api::node::{HostFileRequest, InspectRequest};
 use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::{StackView, TaskView};
 use cluster::{ServiceKey, ServiceSpec, Task};
@@ -51,8 +51,10 @@ impl Client {
     }
 
     async fn replaced_mount(mut self, task: Task) -> Option<(Task, Problem)> {
-        let request = self.request(TaskRequest {
+        let request = self.request(InspectRequest {
             task: task.id.to_string(),
+            with_mounts: true,
+            ..InspectRequest::default()
         });
         let reply = self.node.inspect(request).await.ok()?.into_inner();
         let is_replaced = |(target, _): &(&str, Option<&str>)| {

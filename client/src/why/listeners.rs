@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::node::TaskRequest;
+use api::node::InspectRequest;
 use cluster::view::StackView;
 use cluster::{Task, TaskId};
 use tokio::task::JoinSet;
@@ -26,8 +26,10 @@ impl Unreachable {
                 continue;
             }
             asked.spawn(tokio::time::timeout(NODE_ANSWER, async move {
-                let request = client.request(TaskRequest {
+                let request = client.request(InspectRequest {
                     task: id.to_string(),
+                    with_ports: true,
+                    ..InspectRequest::default()
                 });
                 let reply = client.node.inspect(request).await.ok()?.into_inner();
                 ports.retain(|port| reply.loopback_ports.contains(port));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use api::node::TaskRequest;
+use api::node::InspectRequest;
 use cluster::view::{PublishedPort, TaskView};
 use cluster::{Access, Endpoint, Health, TaskStatus, VolumeName};
 use compose_spec::{Mount, MountKind};
@@ -91,8 +91,9 @@ async fn own_status(call: &Call, view: &TaskView) -> Option<TaskStatus> {
         let mut client = call.client_at(view).await.ok()?;
         let reply = client
             .node
-            .inspect(client.request(TaskRequest {
+            .inspect(client.request(InspectRequest {
                 task: view.task.id.to_string(),
+                ..InspectRequest::default()
             }))
             .await
             .ok()?;
