@@ -85,6 +85,7 @@ impl Call {
             .image_remove(ImageRemoveRequest {
                 references: vec![name.to_owned()],
                 force,
+                skips_refused: false,
             })
             .await;
         let reply = reply.map_err(|status| match Error::from(status) {
@@ -94,21 +95,28 @@ impl Call {
             )),
             error => error,
         })?;
+        let removed = reply.into_inner().images;
+        Ok(removed
+            .iter()
+            .flat_map(|removed| self.record_removal(&id, removed))
+            .collect())
+    }
+
+    /// Records the events for the names that an image has lost, and returns them as Docker lists them.
+    fn record_removal(&self, id: &str, removed: &Image) -> Vec<Value> {
         let mut changes = Vec::new();
-        for removed in reply.into_inner().images {
-            for name in &removed.references {
-                let name = name
-                    .trim_start_matches("docker.io/")
-                    .trim_start_matches("library/");
-                self.record_image("untag", &id, name);
-                changes.push(json!({"Untagged": name}));
-            }
-            if !removed.id.is_empty() {
-                self.record_image("delete", &id, &id);
-                changes.push(json!({"Deleted": id}));
-            }
+        for name in &removed.references {
+            let name = name
+                .trim_start_matches("docker.io/")
+                .trim_start_matches("library/");
+            self.record_image("untag", id, name);
+            changes.push(json!({"Untagged": name}));
         }
-        Ok(changes)
+        if !removed.id.is_empty() {
+            self.record_image("delete", id, id);
+            changes.push(json!({"Deleted": id}));
+        }
+        changes
     }
 }
 
@@ -227,32 +235,41 @@ pub(crate) async fn prune(call: Call) -> Answer {
         filters.flag("dangling")?.unwrap_or(true),
         filters.time("until")?,
     );
-    let (mut changes, mut bytes) = (Vec::new(), 0);
     let listed = call
         .client()
         .node
         .image_list(api::node::ImageListRequest::default())
         .await;
     let kept = listed?.into_inner().kept;
-    for image in call.images(None).await? {
+    let (images, mut unused) = (call.images(None).await?, Vec::new());
+    for image in &images {
         let is_unused = (image.references.is_empty() || !only_dangling)
             && !kept.contains(&image.id)
             && call.users_of_image(&image.id) == 0
             && until.is_none_or(|until| image.created_at_ms < until.0)
-            && filters.labels(&texts(config(&image).get("Labels")));
+            && filters.labels(&texts(config(image).get("Labels")));
         let names = if image.references.is_empty() {
             std::slice::from_ref(&image.id)
         } else {
             &image.references
         };
-        for name in names.iter().filter(|_| is_unused) {
-            // The store refuses images that it still needs.
-            changes.extend(call.remove_image(name, false).await.unwrap_or_default());
-        }
-        bytes += changes
-            .last()
-            .filter(|last| last["Deleted"] == image.id)
-            .map_or(0, |_| image.size_bytes);
+        unused.extend(names.iter().filter(|_| is_unused).map(|name| (name, image)));
+    }
+    let request = ImageRemoveRequest {
+        references: unused.iter().map(|(name, _)| (*name).clone()).collect(),
+        force: false,
+        // The store refuses images that it still needs.
+        skips_refused: true,
+    };
+    let reply = call.client().node.image_remove(request).await?;
+    let (mut changes, mut bytes) = (Vec::new(), 0);
+    for ((_, image), removed) in unused.iter().zip(&reply.get_ref().images) {
+        changes.extend(call.record_removal(&image.id, removed));
+        bytes += if removed.id.is_empty() {
+            0
+        } else {
+            image.size_bytes
+        };
     }
     ok(json!({"ImagesDeleted": changes, "SpaceReclaimed": bytes}))
 }

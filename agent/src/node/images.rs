@@ -296,8 +296,11 @@ pub(super) async fn remove(
 ) -> Result<ImageListReply, Status> {
     blocking(move || {
         let mut gone = Vec::new();
-        for reference in &request.references {
-            let removed = images.remove(reference, request.force)?;
+        for result in images.remove_all(&request.references, request.force)? {
+            let removed = match request.skips_refused {
+                true => result.unwrap_or_default(),
+                false => result?,
+            };
             let id = removed.deleted.unwrap_or_default();
             let names = removed.untagged.into_iter();
             gone.push(Image {

@@ -964,6 +964,8 @@ pub struct ImageRemoveRequest {
     pub references: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "2")]
     pub force: bool,
+    #[prost(bool, tag = "3")]
+    pub skips_refused: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {

@@ -317,7 +317,11 @@ impl Client {
         references: Vec<String>,
         force: bool,
     ) -> Outcome<Vec<Image>> {
-        let request = self.request(ImageRemoveRequest { references, force });
+        let request = self.request(ImageRemoveRequest {
+            references,
+            force,
+            skips_refused: false,
+        });
         let reply = self.node.image_remove(request).await;
         Ok(reply.or_refused("cannot remove the images")?.images)
     }

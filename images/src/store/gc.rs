@@ -9,7 +9,7 @@ use super::{ImageStore, find};
 use crate::snapshot;
 use crate::{Digest, Error, Result, Variant};
 
-/// The result of [`ImageStore::remove`].
+/// A result of [`ImageStore::remove_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
     /// The removed names, normalized.
@@ -46,63 +46,91 @@ impl Drop for IngestGuard {
 }
 
 impl ImageStore {
-    /// Removes a name, also from its unused variants. Removes the image and its layers as well if this was its last name, or if it was selected by
-    /// id.
+    /// Removes names, also from their unused variants. Removes an image and its layers as well if this was its last name, or
+    /// if it was selected by id. The index is written once.
+    ///
+    /// Returns a result for each name: [`Error::NotFound`], or [`Error::InUse`] if a container uses the image and `force`
+    /// is not set. With `force`, the layers are removed by the first sweep after the container was removed.
     ///
     /// # Errors
-    /// [`Error::NotFound`]. [`Error::InUse`] if a container uses the image and `force` is not set. With `force`,
-    /// the layers are removed by the first sweep after the container was removed.
-    pub fn remove(&self, reference_or_id: &str, force: bool) -> Result<Removed> {
-        let text = self.stored_as(reference_or_id);
-        let used = snapshot::layers_in_use(&self.inner.data_dir)?;
-        let (removed, count) = self.change_index(|index| {
-            let (id, name) = find(index, text)?.ok_or_else(|| Error::NotFound {
-                reference: reference_or_id.to_owned(),
-            })?;
-            let names = index.names_of(&id);
-            let mut untagged = match name {
-                Some(name) if names.len() > 1 => vec![name],
-                _ => names.clone(),
-            };
-            let is_last = untagged.len() == names.len();
-            let user = |index: &Index, id: &Digest| {
-                let top = index.images.get(id)?.layers.last().filter(|_| !force)?;
-                let (_, container) = used.iter().find(|(chain, _)| chain == top.chain.hex())?;
-                Some(container.clone())
-            };
-            if is_last && let Some(container) = user(index, &id) {
-                let reference = familiar_name(reference_or_id);
-                return Err(Error::InUse {
-                    reference,
-                    container,
-                });
-            }
-            let (kept, variants) = (
-                self.kept_in(index),
-                untagged.iter().flat_map(|name| index.variants(name)),
-            );
-            let is_unused = |other: &Digest| {
-                *other == id || !kept.contains(other) && user(index, other).is_none()
-            };
-            let variants = variants.filter(|(_, name)| is_unused(&name.id));
-            let (texts, mut ids): (Vec<_>, Vec<_>) = variants
-                .map(|(text, name)| (text.clone(), name.id.clone()))
-                .unzip();
-            untagged.extend(texts);
-            untagged.dedup();
-            for name in &untagged {
-                index.names.remove(name);
-            }
-            ids.push(id.clone());
-            ids.retain(|id| index.names_of(id).is_empty());
-            index.images.retain(|id, _| !ids.contains(id));
-            let deleted = ids.contains(&id).then(|| id.to_string());
-            Ok((Removed { untagged, deleted }, ids.len()))
+    /// An I/O error.
+    pub fn remove_all(
+        &self,
+        references_or_ids: &[impl AsRef<str>],
+        force: bool,
+    ) -> Result<Vec<Result<Removed>>> {
+        let used = match force {
+            true => Vec::new(),
+            false => snapshot::layers_in_use(&self.inner.data_dir)?,
+        };
+        let given = references_or_ids.iter().map(AsRef::as_ref);
+        let names = Vec::from_iter(given.map(|text| (text, self.stored_as(text))));
+        let (results, has_deleted) = self.change_index(|index| {
+            let before = index.images.len();
+            let remove = |name| self.remove_from(index, name, &used);
+            let results = Vec::from_iter(names.into_iter().map(remove));
+            Ok((results, index.images.len() < before))
         })?;
-        if count > 0 {
+        if has_deleted {
             self.sweep()?;
         }
-        Ok(removed)
+        Ok(results)
+    }
+
+    /// Does the same for one name.
+    #[cfg(test)]
+    pub(crate) fn remove(&self, reference_or_id: &str, force: bool) -> Result<Removed> {
+        self.remove_all(&[reference_or_id], force)?.remove(0)
+    }
+
+    /// `used` are the top layers of containers, each with its container. A failure changes nothing.
+    fn remove_from(
+        &self,
+        index: &mut Index,
+        (reference_or_id, stored): (&str, &str),
+        used: &[(String, String)],
+    ) -> Result<Removed> {
+        let (id, name) = find(index, stored)?.ok_or_else(|| Error::NotFound {
+            reference: reference_or_id.to_owned(),
+        })?;
+        let names = index.names_of(&id);
+        let mut untagged = match name {
+            Some(name) if names.len() > 1 => vec![name],
+            _ => names.clone(),
+        };
+        let is_last = untagged.len() == names.len();
+        let user = |index: &Index, id: &Digest| {
+            let top = index.images.get(id)?.layers.last()?;
+            let (_, container) = used.iter().find(|(chain, _)| chain == top.chain.hex())?;
+            Some(container.clone())
+        };
+        if is_last && let Some(container) = user(index, &id) {
+            let reference = familiar_name(reference_or_id);
+            return Err(Error::InUse {
+                reference,
+                container,
+            });
+        }
+        let (kept, variants) = (
+            self.kept_in(index),
+            untagged.iter().flat_map(|name| index.variants(name)),
+        );
+        let is_unused =
+            |other: &Digest| *other == id || !kept.contains(other) && user(index, other).is_none();
+        let variants = variants.filter(|(_, name)| is_unused(&name.id));
+        let (texts, mut ids): (Vec<_>, Vec<_>) = variants
+            .map(|(text, name)| (text.clone(), name.id.clone()))
+            .unzip();
+        untagged.extend(texts);
+        untagged.dedup();
+        for name in &untagged {
+            index.names.remove(name);
+        }
+        ids.push(id.clone());
+        ids.retain(|id| index.names_of(id).is_empty());
+        index.images.retain(|id, _| !ids.contains(id));
+        let deleted = ids.contains(&id).then(|| id.to_string());
+        Ok(Removed { untagged, deleted })
     }
 
     /// Prevents sweeps until the returned guard is dropped. Must be called before parts of a new image are added.

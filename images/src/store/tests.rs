@@ -244,3 +244,14 @@ fn policy_never_fails_for_missing_images() {
         image.id
     );
 }
+
+#[test]
+fn a_refused_name_does_not_keep_the_others_from_being_removed() {
+    let test = TestDir::new();
+    let store = test.store();
+    let image = demo(&store);
+    let results = store.remove_all(&["missing", "orc/demo"], false).unwrap();
+    assert!(matches!(results[0], Err(Error::NotFound { .. })));
+    assert_eq!(results[1].as_ref().unwrap().deleted, Some(image.id));
+    assert!(!image.layers[0].exists());
+}
