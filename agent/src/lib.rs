@@ -314,6 +314,12 @@ impl Agent {
 
     /// Stops the agent. Containers, networks and published ports stay as they are.
     pub async fn shutdown(self) {
+        let net = self.node.net.clone();
+        self.end_tasks().await;
+        net.close().await;
+    }
+
+    async fn end_tasks(self) {
         // The receivers live until the tasks below have ended.
         let _ = self.stop.send(true);
         for task in self.tasks {
@@ -329,7 +335,7 @@ impl Agent {
     /// about to do that.
     pub async fn shutdown_unused(self) {
         let node = self.node.clone();
-        self.shutdown().await;
+        self.end_tasks().await;
         let is_unused = node
             .runtime
             .list()
@@ -338,6 +344,7 @@ impl Agent {
         if is_unused && let Err(error) = node.net.teardown_all().await {
             tracing::warn!("cannot remove the networks: {}", chain(&error));
         }
+        node.net.close().await;
     }
 }
 

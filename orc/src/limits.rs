@@ -50,5 +50,6 @@ pub(crate) const SERVER_BINARY_BYTES: usize = 1 << 30;
 /// How long `orc server` waits for the nodes to be ready, and how often it looks.
 pub(crate) const SERVER_READY_WAIT: Duration = Duration::from_secs(120);
 pub(crate) const SERVER_READY_PAUSE: Duration = Duration::from_millis(500);
-/// How often `orc server setup` finds a link between nodes blocked before it fails.
-pub(crate) const SERVER_LINK_CHECKS: usize = 3;
+/// How often `orc server setup` finds a link between nodes blocked before it fails. Together, the checks outlast
+/// the 5 seconds after which WireGuard repeats a lost handshake.
+pub(crate) const SERVER_LINK_CHECKS: usize = 5;

@@ -324,6 +324,12 @@ impl Net {
         self.dns.stop_all();
     }
 
+    /// Waits for the changes that were requested, and refuses all later ones. This must precede the next [`Net::open`],
+    /// which would miss what appears after it has read the kernel's state.
+    pub async fn close(&self) {
+        self.worker.close().await;
+    }
+
     /// Removes everything with this engine's id: namespaces, interfaces, tables, and rules in chains of other programs.
     /// Restores the sysctls.
     pub async fn teardown_all(&self) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Other programs change the kernel; engines die.
 
 use std::process::Command;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use super::machine::{ENGINE, HOST, LAN, Machine, endpoint, network, on_a_machine};
@@ -386,5 +387,24 @@ fn an_address_leads_to_its_new_owner_while_the_old_namespace_lingers() {
             assert_eq!(answer, format!("{name} 10.1.0.1"));
             machine.net.remove_netns(name).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn closing_waits_for_abandoned_changes_and_refuses_later_ones() {
+    on_a_machine(async |machine| {
+        let first = machine.reopen().await;
+        for number in 1..=20 {
+            // The change is queued, and its caller stops waiting.
+            let spec = network(number);
+            let change = std::pin::pin!(first.ensure_network(&spec));
+            let _ = change.poll(&mut Context::from_waker(Waker::noop()));
+        }
+        first.close().await;
+        let next = machine.reopen().await;
+        assert_eq!(next.inventory().await.unwrap().networks.len(), 20);
+        let late = first.ensure_network(&network(21)).await;
+        assert!(matches!(late, Err(crate::Error::Closed)), "{late:?}");
+        next.teardown_all().await.unwrap();
     });
 }
