@@ -42,9 +42,9 @@ fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
     n1.compose(SHOP).run("up -d --wait").ok();
     let nft = |rules: &str| _ = n2.shell(&format!("nft '{rules}'")).ok();
     nft("add table inet own; add chain inet own in { type filter hook input priority 0; }");
-    nft("add rule inet own in udp dport 4790 drop");
+    nft("add rule inet own in udp dport 4791 drop");
     let receiver = receiver(&cluster);
-    let text = "n1 cannot reach n2 on UDP port 4790";
+    let text = "n1 cannot reach n2 on UDP port 4791";
     n1.run("why").says(text).never_says("everything is running");
     assert!(receiver.gets(&["node_unreachable n1,n2"]).contains(text));
     eventually("all requests go to the other replica", || {

@@ -147,11 +147,11 @@ fn a_blocked_udp_port_is_reported() {
     cluster.cut_second(1);
     cluster.create(&["--advertise", "10.0.0.11", "--data-addr", "10.0.1.11"]);
     let join = cluster.join(2, &["--data-addr", "10.0.1.12"]);
-    join.exits(0).says("n2 cannot reach n1 on UDP port 4790");
+    join.exits(0).says("n2 cannot reach n1 on UDP port 4791");
     cluster
         .on(1)
         .orc(&["cluster", "status"])
         .exits(0)
-        .says("n1 cannot reach n2 on UDP port 4790");
+        .says("n1 cannot reach n2 on UDP port 4791");
     cluster.dissolves();
 }

@@ -63,7 +63,7 @@ fn a_machine_is_refused_with_a_reason() {
             "10.0.0.11:4791",
             &token,
             "port 4791 refuses connections",
-            "check the address, and open TCP port 4791 and UDP port 4790 between the hosts",
+            "check the address, and open TCP port 4791 between the hosts",
         ),
         (
             "10.0.0.12",

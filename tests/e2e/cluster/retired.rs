@@ -45,7 +45,13 @@ fn a_host_that_has_left_does_not_answer_for_the_cluster() {
     let cluster = Cluster::with_managers("retired-left", 3, 0);
     cluster.on(2).run("network create production").ok();
     let laptop = Laptop::new(&cluster);
-    laptop.run("regular", "leave").exits(0).says("on n1");
+    laptop.run("regular", "network ls").exits(0);
+    laptop
+        .run("regular", "leave")
+        .exits(1)
+        .says("-H ssh://n1 leave");
+    cluster.on(1).run("leave").ok();
+
     for user in ["regular", "second"] {
         eventually("the cluster answers", || {
             laptop.run(user, "network ls").stdout.contains("production")

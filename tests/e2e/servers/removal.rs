@@ -92,6 +92,8 @@ fn a_server_is_replaced_with_its_data_and_its_vote_despite_an_interruption() {
     eventually("n2 runs nothing", || {
         servers.cluster.on(2).pids_of("demo s").is_empty()
     });
+    let left = "cd /var/lib/orc; ls -d containers/* volumes/* manager/blobs/*";
+    assert_eq!(servers.cluster.on(2).shell(left).stdout, "");
 
     // A manager that has left by hand is replaced by a repeated setup.
     servers
@@ -200,21 +202,12 @@ fn a_server_stays_while_it_has_something_that_cannot_move() {
     servers.on_prod("up -d --wait").ok();
     remove().exits(1).says("`edge/agent` runs only on n2");
     servers.on_prod("down -t 1").ok();
-
-    let n2 = servers.cluster.on(2);
-    n2.file(
-        "source/compose.yaml",
-        "services: {web: {image: orc/demo, scale: 0}}",
-    );
-    n2.run("git add -d ./source --name local").ok();
-    remove().exits(1).says("`orc git set local --url URL`");
-    n2.run("git rm local --yes").ok();
     remove().exits(0).says("remove node n2");
 }
 
 #[test]
 #[ignore = "downloads an SSH server and restic"]
-fn a_server_stays_while_it_has_the_only_copy_of_the_backups() {
+fn a_server_stays_while_it_has_the_only_backups_or_the_repository() {
     let servers = Servers::new("server-backups", 2);
     let (n1, n2) = (servers.cluster.on(1), servers.cluster.on(2));
     let restic = conda(&["restic"]).join("restic");
@@ -227,6 +220,12 @@ fn a_server_stays_while_it_has_the_only_copy_of_the_backups() {
     servers
         .on_prod("backup target add vault /var/lib/vault")
         .ok();
+    n1.file(
+        "source/compose.yaml",
+        "services: {web: {image: orc/demo, scale: 0}}",
+    );
+    n1.shell("env -u ORC_DATA_DIR orc git add ./source --name local")
+        .ok();
     servers.run("setup prod ssh://deploy@n1,n2 --yes").ok();
     let remove = || servers.run("remove prod n1 --yes");
     remove()
@@ -234,5 +233,10 @@ fn a_server_stays_while_it_has_the_only_copy_of_the_backups() {
         .says("only n1 has the backups of target `vault`");
     n2.shell(&format!("cp -a {}/lib/vault /var/lib", n1.work().display()))
         .ok();
+    remove()
+        .exits(1)
+        .says("`orc git set local --url URL`")
+        .never_says("vault");
+    servers.on_prod("git rm local --yes").ok();
     remove().exits(0).says("remove node n1");
 }

@@ -2,6 +2,8 @@
 //!
 //! Each step leaves a working cluster, and the plan follows from that cluster alone. So the command can be repeated.
 
+use std::time::Instant;
+
 use client::Client;
 use client::cluster::view::ClusterView;
 use client::cluster::{
@@ -17,6 +19,7 @@ use super::{RemoveArgs, host, nodes, obstacles, staging};
 use crate::command::join::show_done;
 use crate::command::moves;
 use crate::global::Global;
+use crate::limits::{SERVER_READY_PAUSE, SERVER_READY_WAIT};
 use crate::output::Output;
 use crate::output::hints::Style;
 
@@ -268,8 +271,11 @@ impl<'a> Retirement<'a> {
                 return Err(Failure::new(format!("{staying} cannot leave {name}"))
                     .hint(format!("give them another node, or bring {name} back into service with `orc node activate {name}`")));
             }
+            await_discards(&mut client, id).await?;
         }
+
         self.take_out(&mut client, output).await?;
+
         let cluster = nodes::wait(others, |cluster| {
             let voters = Vec::from_iter(cluster.group.voters());
             (voters.len() != self.voters || voters.contains(&id)).then(|| {
@@ -324,6 +330,22 @@ async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> 
         for way in ways {
             output.note(&format!("  {}", style.adapt(&way)));
         }
+    }
+    Ok(())
+}
+
+/// Waits a while for a node to move its old copies of volumes to the trash. After leaving, it would keep them as its own.
+async fn await_discards(client: &mut Client, node: NodeId) -> Outcome {
+    let start = Instant::now();
+    while start.elapsed() < SERVER_READY_WAIT {
+        let volumes = client.resources().await?.volumes;
+        if volumes
+            .iter()
+            .all(|view| !view.volume.tracking.discarded.contains(&node))
+        {
+            break;
+        }
+        tokio::time::sleep(SERVER_READY_PAUSE).await;
     }
     Ok(())
 }
