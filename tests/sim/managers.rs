@@ -74,6 +74,7 @@ pub(crate) fn create(setup: Setup) -> Vec<ManagerHost> {
 fn first_state(setup: Setup) -> State {
     let cluster = json!({
         "id": "7c1f", "authority": {"certificate": "", "key": ""}, "node_subnet": "10.255.0.0/24", "tokens": {}, "created_at": 0,
+        "allows_plain_text": true,
     });
     let mut cluster: cluster::Cluster = serde_json::from_value(cluster).expect("a cluster");
     let mut state = State::new();

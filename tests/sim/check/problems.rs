@@ -81,13 +81,14 @@ impl World {
         Ok(())
     }
 
-    /// Only the nodes that stay broken may be listed. `check_stacks` verifies that exactly those are down.
+    /// Only the nodes that stay broken may be listed, and the votes of managers that were demoted. `check_stacks` verifies
+    /// that exactly those nodes are down.
     pub(crate) fn check_no_problems(&mut self) -> Result<(), String> {
         self.check_stacks()?;
         match self
             .problems()
             .iter()
-            .find(|problem| problem.kind != Kind::NodeDown)
+            .find(|problem| !matches!(problem.kind, Kind::NodeDown | Kind::VotersLost))
         {
             Some(problem) => Err(format!("a healed cluster has a problem: {problem}")),
             None => Ok(()),
