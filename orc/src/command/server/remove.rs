@@ -345,6 +345,7 @@ async fn await_discards(client: &mut Client, node: NodeId) -> Outcome {
         {
             break;
         }
+        // A pause between two polls, like those for the nodes.
         tokio::time::sleep(SERVER_READY_PAUSE).await;
     }
     Ok(())
