@@ -40,7 +40,7 @@ impl Client {
         Ok(Some(find_node(&self.cluster().await?, name)?.node.id))
     }
 
-    /// Returns the paths of a node in which services have data, also those of stacks that are down.
+    /// Returns the paths of a node in which services have data, even if their stacks are down.
     pub async fn bind_mounts_on(&mut self, node: NodeId) -> Outcome<Vec<(ServiceKey, String)>> {
         let mut paths = Vec::new();
         for (stack, homes) in self.resources().await?.homes {
