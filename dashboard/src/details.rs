@@ -182,7 +182,9 @@ async fn read_last_lines(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
     while lines.is_open() {
         if let Some(own) = lines.next().await.ok()? {
             let list = found.entry(own.task.parse().ok()?).or_default();
-            list.extend((list.len() < LAST_LINES as usize).then(|| line::plain(&own.line)));
+            list.extend(
+                (list.len() < LAST_LINES as usize).then(|| line::plain(&own.line).into_owned()),
+            );
         }
     }
     details.send_modify(|own| own.last_lines = found);

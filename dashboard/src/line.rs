@@ -1,5 +1,7 @@
 //! Reads a line of a log as a person would: its colours, its level, and its fields if it is JSON. Pure.
 
+use std::borrow::Cow;
+
 use anstream::adapter::WinconBytes;
 use anstyle::{Ansi256Color, Color, Effects, Style};
 use serde_json::{Map, Value};
@@ -44,8 +46,20 @@ pub(crate) fn styled(line: &[u8]) -> Vec<(String, String)> {
 }
 
 /// Returns the text of those parts.
-pub(crate) fn plain(line: &[u8]) -> String {
-    styled(line).into_iter().map(|(text, _)| text).collect()
+pub(crate) fn plain(line: &[u8]) -> Cow<'_, str> {
+    match without_codes(line) {
+        Some(text) if text.len() < LINE_CHARS => Cow::Borrowed(text),
+        _ => styled(line).into_iter().map(|(text, _)| text).collect(),
+    }
+}
+
+/// Returns a line without its trailing whitespace, if it is printable ASCII. Most lines are, and need no parser.
+fn without_codes(line: &[u8]) -> Option<&str> {
+    let line = line.trim_ascii_end();
+    match line.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+        true => str::from_utf8(line).ok(),
+        false => None,
+    }
 }
 
 /// Each colour becomes one of eight, so that it is readable on a light and on a dark page.
@@ -145,6 +159,23 @@ mod tests {
             plain(&[b'a'; 3 * LINE_CHARS]).chars().count(),
             LINE_CHARS + 1
         );
+    }
+
+    #[test]
+    fn plain_text_is_that_of_the_styled_parts() {
+        let longest = "a".repeat(LINE_CHARS);
+        let odd = [
+            "a\tb\n",
+            "1%\r2%\r\n",
+            "a\x7fb",
+            "é \x1b[1mb",
+            " a ~ \n",
+            "",
+        ];
+        for line in odd.into_iter().chain([&longest[1..], &longest]) {
+            let parts = styled(line.as_bytes()).into_iter().map(|(text, _)| text);
+            assert_eq!(plain(line.as_bytes()), String::from_iter(parts), "{line:?}");
+        }
     }
 
     #[test]

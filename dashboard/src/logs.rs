@@ -221,9 +221,12 @@ struct Text(Vec<u8>);
 
 impl Printer for Text {
     fn line(&mut self, name: &str, time: &str, line: &[u8]) {
-        self.0.extend(format!("{time} {name} | ").bytes());
-        self.0
-            .extend(anstream::adapter::strip_bytes(line.trim_ascii_end()).flatten());
+        for part in [time, " ", name, " | "] {
+            self.0.extend_from_slice(part.as_bytes());
+        }
+        for part in anstream::adapter::strip_bytes(line.trim_ascii_end()) {
+            self.0.extend_from_slice(part);
+        }
         self.0.push(b'\n');
     }
 }
@@ -238,8 +241,9 @@ pub(crate) async fn download(ui: &Ui, place: &Place) -> Response {
         let mut text = Text(Vec::new());
         while lines.is_open() && text.0.len() < api::limits::CHUNK_BYTES {
             let line = lines.next().await.map_err(Failure::in_one_line)?;
+            // A file shows no entries, so only a level filter needs them.
             if let Some(line) = line
-                && selection.admit(&line).is_some()
+                && (selection.least_level.is_empty() || selection.admit(&line).is_some())
             {
                 lines.print(&line, &mut text);
             }
