@@ -89,6 +89,16 @@ impl Drop for Snapshot {
 }
 
 impl ImageStore {
+    /// Returns a function that says whether an image has a file at a relative path. Mounts nothing. Blocking.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`].
+    pub fn file_finder(&self, image: &str) -> Result<impl Fn(&Path) -> bool + use<>> {
+        let mut layers = self.find_image(image)?.layers;
+        layers.reverse();
+        Ok(move |path: &Path| lower::find(&layers, path).is_some())
+    }
+
     /// Opens the files of an image. `id` names the snapshot; no container may have the same id. Blocking.
     ///
     /// # Errors

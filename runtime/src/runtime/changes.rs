@@ -4,8 +4,6 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::PathBuf;
 
-use rustix::fs::OFlags;
-
 use super::{Runtime, blocking, create};
 use crate::error::{Error, Result};
 use crate::limits::CHANGED_FILES;
@@ -21,10 +19,8 @@ impl Runtime {
         blocking(move || {
             let stored = create::stored(&inner.directories(&id))?
                 .ok_or_else(|| Error::NotFound { id: id.clone() })?;
-            let image = inner
-                .images
-                .open_files(&stored.config.image, &format!("{id}-changes"));
-            let image = image.map_err(|source| Error::Image {
+            let finder = inner.images.file_finder(&stored.config.image);
+            let is_in_image = finder.map_err(|source| Error::Image {
                 id: id.clone(),
                 source: Box::new(source),
             })?;
@@ -37,8 +33,9 @@ impl Runtime {
                 .chain(files)
                 .chain(["/proc", "/sys", "/dev"]);
             let targets = Vec::from_iter(targets.map(PathBuf::from));
-            let (mut changes, mut directories) = (Vec::new(), vec![PathBuf::new()]);
-            while let Some(directory) = directories.pop().filter(|_| changes.len() < CHANGED_FILES)
+            let (mut changes, mut directories) = (Vec::new(), vec![(PathBuf::new(), false)]);
+            while changes.len() < CHANGED_FILES
+                && let Some((directory, is_added)) = directories.pop()
             {
                 // The container may remove files meanwhile.
                 let entries = fs::read_dir(stored.root.upper.join(&directory))
@@ -49,20 +46,20 @@ impl Runtime {
                     .filter_map(|entry| Some((entry.file_name(), entry.metadata().ok()?)))
                     .take(CHANGED_FILES - changes.len())
                 {
-                    let path = PathBuf::from("/").join(&directory).join(&name);
-                    let kind = match images::inside::open(
-                        image.tree.root(),
-                        &path,
-                        OFlags::PATH | OFlags::NOFOLLOW,
-                    ) {
-                        _ if targets.contains(&path) => continue,
-                        _ if file.file_type().is_char_device() && file.rdev() == 0 => {
-                            ChangeKind::Deleted
-                        }
-                        Ok(_) => ChangeKind::Changed,
-                        Err(_) => ChangeKind::Added,
+                    let relative = directory.join(name);
+                    let path = PathBuf::from("/").join(&relative);
+                    let kind = if targets.contains(&path) {
+                        continue;
+                    } else if file.file_type().is_char_device() && file.rdev() == 0 {
+                        ChangeKind::Deleted
+                    } else if !is_added && is_in_image(&relative) {
+                        ChangeKind::Changed
+                    } else {
+                        ChangeKind::Added
                     };
-                    directories.extend(file.is_dir().then(|| directory.join(name)));
+                    if file.is_dir() {
+                        directories.push((relative, kind == ChangeKind::Added));
+                    }
                     changes.push(Change {
                         path,
                         kind,
