@@ -1,5 +1,6 @@
 //! Copies files into and out of containers as tar archives, and lists those that have changed.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::node::copy_part::Kind;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use tar::EntryType;
 use tonic::Streaming;
 
-use crate::call::{Call, archive, ok, status};
+use crate::call::{Call, archive, ok, status, together};
 use crate::error::{Answer, Error, Result};
 use crate::json::time;
 
@@ -184,20 +185,30 @@ impl Call {
             .sum()
     }
 
-    /// Adds `SizeRw` and `SizeRootFs` to the description of a container.
-    pub(crate) async fn add_sizes(&self, container: &mut Value) {
-        let id = container["Id"].as_str().unwrap_or_default();
-        let Ok((view, image)) = self
-            .find(&self.view(), id)
-            .map(|found| (found.view.clone(), found.status.image.clone()))
-        else {
-            return;
-        };
-        let (written, image) = (
-            self.written_bytes(&view).await,
-            self.image(&image).await.map_or(0, |image| image.size_bytes),
-        );
-        (container["SizeRw"], container["SizeRootFs"]) = (json!(written), json!(written + image));
+    /// Adds `SizeRw` and `SizeRootFs` to the descriptions of containers.
+    pub(crate) async fn add_sizes(&self, containers: &mut [Value]) {
+        let mut image_sizes = BTreeMap::new();
+        let mut measurements = Vec::new();
+        for container in containers {
+            let id = container["Id"].as_str().unwrap_or_default();
+            let Ok((view, image)) = self
+                .find(&self.view(), id)
+                .map(|found| (found.view.clone(), found.status.image.clone()))
+            else {
+                continue;
+            };
+            if !image_sizes.contains_key(&image) {
+                let size = self.image(&image).await.map_or(0, |image| image.size_bytes);
+                image_sizes.insert(image.clone(), size);
+            }
+            let image_size = image_sizes[&image];
+            measurements.push(async move {
+                let written = self.written_bytes(&view).await;
+                container["SizeRw"] = json!(written);
+                container["SizeRootFs"] = json!(written + image_size);
+            });
+        }
+        together(measurements).await;
     }
 }
 

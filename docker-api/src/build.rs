@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 
-use crate::call::{Call, Sink, created, error_line, json_stream, ok, produce, stream};
+use crate::call::{Call, Sink, chunks_of, created, error_line, json_stream, ok, produce, stream};
 use crate::error::{Answer, Error, Result};
 use crate::image::join;
 use crate::json::{json_line, object};
@@ -131,7 +131,7 @@ async fn run(call: &Call, options: &BuildOptions, sink: Option<Sink>) -> Result<
 async fn upload(call: &Call) -> Result<TempDir> {
     let directory = call.api.temporary_directory()?;
     let mut file = tokio::fs::File::create(directory.path().join(UPLOAD)).await?;
-    let (mut parts, mut bytes) = (call.take_body().into_data_stream(), 0);
+    let (mut parts, mut bytes) = (chunks_of(call.take_body()), 0);
     while let Some(part) = parts.next().await {
         let part =
             part.map_err(|error| Error::invalid(format!("cannot read the archive: {error}")))?;

@@ -5,12 +5,14 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use api::limits::CHUNK_BYTES;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use client::{Client, Site};
 use cluster::{Access, NodeId, ResourceAction, TaskId, Timestamp};
+use futures_util::stream::{BoxStream, try_unfold};
 use futures_util::{Stream, StreamExt};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
@@ -23,7 +25,7 @@ use crate::error::{Answer, Error, Result};
 use crate::fields::Fields;
 use crate::filters::Filters;
 use crate::json::{json_line, json_response};
-use crate::limits::{CHANGE_WAIT, JSON_BYTES, STREAM_PARTS};
+use crate::limits::{CALLS_AT_ONCE, CHANGE_WAIT, JSON_BYTES, STREAM_PARTS};
 use crate::model::View;
 use crate::state::{Api, locked};
 
@@ -191,9 +193,9 @@ impl Call {
         message: fn(Vec<u8>) -> T,
     ) -> impl Stream<Item = T> + Send + 'static + use<T> {
         let is_broken = self.is_broken.clone();
-        self.take_body().into_data_stream().map(move |part| {
-            is_broken.fetch_or(part.is_err(), Ordering::Relaxed);
-            message(part.unwrap_or_default().into())
+        chunks_of(self.take_body()).map(move |chunk| {
+            is_broken.fetch_or(chunk.is_err(), Ordering::Relaxed);
+            message(chunk.unwrap_or_default())
         })
     }
 
@@ -253,6 +255,30 @@ impl Call {
             ))
         })?
     }
+}
+
+/// Runs the calls for many objects concurrently, so that the manager commits and announces their changes in batches.
+/// The results keep their order.
+pub(crate) async fn together<F: Future>(calls: Vec<F>) -> Vec<F::Output> {
+    let running = futures_util::stream::iter(calls).buffered(CALLS_AT_ONCE);
+    running.collect().await
+}
+
+/// Joins the parts of a body into large chunks. Docker's client sends each header and file of an archive as its own
+/// part, and passing on a part costs more than unpacking a small file.
+pub(crate) fn chunks_of(
+    body: Body,
+) -> BoxStream<'static, std::result::Result<Vec<u8>, axum::Error>> {
+    let chunks = try_unfold(body.into_data_stream().fuse(), async |mut parts| {
+        let mut chunk = Vec::new();
+        while chunk.len() < CHUNK_BYTES
+            && let Some(part) = parts.next().await
+        {
+            chunk.extend_from_slice(&part?);
+        }
+        Ok((!chunk.is_empty()).then_some((chunk, parts)))
+    });
+    chunks.boxed()
 }
 
 pub(crate) fn ok(value: impl Into<Value>) -> Answer {
@@ -345,4 +371,31 @@ pub(crate) fn error_line(error: &Error) -> Bytes {
     json_line(
         &serde_json::json!({"errorDetail": {"message": error.message}, "error": error.message}),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt, stream};
+
+    use super::*;
+
+    fn chunks(parts: Vec<std::io::Result<Vec<u8>>>) -> Vec<Option<Vec<u8>>> {
+        let chunks = chunks_of(Body::from_stream(stream::iter(parts))).map(|chunk| chunk.ok());
+        chunks.collect().now_or_never().unwrap()
+    }
+
+    #[test]
+    fn the_small_parts_of_a_body_are_joined() {
+        let body = Vec::from_iter((0..2 * CHUNK_BYTES + 100).map(|index| (index % 251) as u8));
+        let parts = body.chunks(512).map(|part| Ok(part.to_vec())).collect();
+        let expected = body.chunks(CHUNK_BYTES).map(|chunk| Some(chunk.to_vec()));
+        assert!(chunks(parts) == Vec::from_iter(expected));
+        assert_eq!(chunks(Vec::new()), []);
+    }
+
+    #[test]
+    fn a_body_that_breaks_off_ends_with_an_error() {
+        let broken = Err(std::io::ErrorKind::UnexpectedEof.into());
+        assert_eq!(chunks(vec![Ok(vec![1]), broken, Ok(vec![2])]), [None]);
+    }
 }

@@ -32,19 +32,15 @@ pub(crate) async fn load(call: Call) -> Answer {
 
 pub(crate) async fn save(call: Call) -> Answer {
     let mut references = Vec::new();
+    let known_tags = Vec::from_iter(call.images(None).await?.iter().flat_map(tags));
     for name in call
         .all("names")
         .chain([call.name.as_str()])
         .filter(|name| !name.is_empty())
     {
         // A repository stands for all its tags.
-        let all = call
-            .images(None)
-            .await?
-            .iter()
-            .flat_map(tags)
-            .filter(|tag| split(tag).0 == name)
-            .collect::<Vec<_>>();
+        let in_repository = known_tags.iter().filter(|tag| split(tag).0 == name);
+        let all = Vec::from_iter(in_repository.cloned());
         if all.is_empty() {
             call.image(name).await?;
             references.push(name.to_owned());

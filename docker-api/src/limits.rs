@@ -33,6 +33,10 @@ pub(crate) const EXECS: usize = 4_096;
 pub(crate) const IMAGE_CONFIGS: usize = 512;
 /// Parts of a stream that wait for its reader.
 pub(crate) const STREAM_PARTS: usize = 16;
+/// Bytes of log lines after which a part of a stream is sent, even if more lines are ready.
+pub(crate) const LOG_PART_BYTES: usize = 32 << 10;
+/// Calls that one request has in progress for the objects that it covers. The others wait.
+pub(crate) const CALLS_AT_ONCE: usize = 128;
 /// Lines of a build's output that wait for their reader. Further ones are dropped.
 pub(crate) const BUILD_LINES: usize = 4_096;
 /// The time for which a request waits for the first copy of the state.

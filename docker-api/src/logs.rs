@@ -1,5 +1,7 @@
 //! The logs of containers, tasks and services.
 
+use std::mem::take;
+
 use api::node::{LogLine, LogsRequest};
 use bytes::Bytes;
 use client::Client;
@@ -8,7 +10,7 @@ use cluster::view::TaskView;
 
 use crate::call::{Call, Sink, produce, stream};
 use crate::error::{Answer, Error, Result};
-use crate::limits::STREAM_PARTS;
+use crate::limits::{LOG_PART_BYTES, STREAM_PARTS};
 use crate::model::execs::Streams;
 use crate::model::{View, ids};
 use crate::state::Api;
@@ -92,25 +94,27 @@ impl Selection {
                 .into_inner();
             let mut end =
                 std::pin::pin!(self.end(api.until(|view| has_exited(view).then_some(()))));
+            // Lines that arrive together are sent together, because each part costs a system call.
+            let mut frames = Vec::new();
             loop {
-                let line = tokio::select! {
+                if frames.len() >= LOG_PART_BYTES {
+                    sink.send(take(&mut frames).into()).await?;
+                }
+                let received = tokio::select! {
                     biased;
-                    line = lines.message() => line?,
+                    received = lines.message() => received,
+                    () = std::future::ready(()), if !frames.is_empty() => {
+                        sink.send(take(&mut frames).into()).await?;
+                        continue;
+                    }
                     () = &mut end, if request.follow => break,
                 };
-                let Some(line) = line else { return Ok(()) };
+                let Ok(Some(line)) = received else {
+                    sink.send(frames.into()).await?;
+                    return Ok(received.map(drop)?);
+                };
                 if line.seq > last.seq {
-                    let stamp = if self.timestamps {
-                        timestamp(&line) + " "
-                    } else {
-                        String::new()
-                    };
-                    if let Some(frame) = self.streams.frame(
-                        line.stderr,
-                        &[stamp.as_bytes(), details.as_bytes(), &line.line].concat(),
-                    ) {
-                        sink.send(frame).await?;
-                    }
+                    frames.extend_from_slice(&self.frame(&line, details));
                     last = line;
                 }
             }
@@ -120,6 +124,16 @@ impl Selection {
                 (request.tail, request.since_ms) = (None, Some(last.at_ms));
             }
         }
+    }
+
+    /// Returns no bytes for a stream that the client does not want.
+    fn frame(&self, line: &LogLine, details: &str) -> Bytes {
+        let stamp = match self.timestamps {
+            true => timestamp(line) + " ",
+            false => String::new(),
+        };
+        let text = [stamp.as_bytes(), details.as_bytes(), &line.line].concat();
+        self.streams.frame(line.stderr, &text).unwrap_or_default()
     }
 
     async fn end(&self, exit: impl Future<Output = ()>) {

@@ -114,7 +114,8 @@ fn registry_config(insecure_registries: Vec<String>) -> Value {
 
 pub(crate) async fn disk_usage(call: Call) -> Answer {
     let images = image::rows(&call, &Filters::default()).await?;
-    let containers = list::rows(&call, &Filters::default(), true).await?;
+    let mut containers = list::rows(&call, &Filters::default(), true).await?;
+    call.add_sizes(&mut containers).await;
     let bytes: u64 = images
         .iter()
         .filter_map(|image| image["Size"].as_u64())

@@ -1,33 +1,44 @@
 //! Volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use cluster::{Access, ResourceAction, Volume, VolumeName};
+use cluster::{Access, ResourceAction, TaskId, Volume, VolumeName};
+use host_ops::file::disk_usage;
 use serde_json::{Value, json};
 
-use crate::call::{Call, created, no_content, ok};
+use crate::call::{Call, created, no_content, ok, together};
 use crate::compose_file::{ComposeFile, check_name};
 use crate::error::{Answer, Error, Result};
 use crate::json::time;
-use crate::model::{Container, View, ids};
+use crate::model::{View, ids};
 
 /// Docker's label for the volumes that `prune` removes by default.
 pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// Returns the ids of the containers that use a volume.
-fn users(view: &View, name: &VolumeName) -> Vec<String> {
-    let uses = |task: &cluster::Task| {
-        task.spec
-            .volumes
-            .values()
-            .chain(&task.status.volumes)
-            .any(|own| own == name)
-    };
-    view.containers(None)
-        .filter(|found| uses(&found.view.task) && !found.service.removing)
-        .map(Container::id)
-        .collect()
+/// The containers that use each volume.
+struct Users<'v>(BTreeMap<&'v VolumeName, BTreeSet<TaskId>>);
+
+impl<'v> Users<'v> {
+    fn of(view: &'v View) -> Self {
+        let mut users = BTreeMap::<_, BTreeSet<_>>::new();
+        for found in view
+            .containers(None)
+            .filter(|found| !found.service.removing)
+        {
+            let task = &found.view.task;
+            for name in task.spec.volumes.values().chain(&task.status.volumes) {
+                users.entry(name).or_default().insert(task.id);
+            }
+        }
+        Self(users)
+    }
+
+    /// Returns the ids of the containers.
+    fn of_volume(&self, name: &VolumeName) -> Vec<String> {
+        let tasks = self.0.get(name).into_iter().flatten();
+        tasks.map(|task| ids::container(*task)).collect()
+    }
 }
 
 fn labels(volume: &Volume) -> BTreeMap<String, String> {
@@ -40,13 +51,7 @@ fn labels(volume: &Volume) -> BTreeMap<String, String> {
 
 impl Call {
     pub(crate) fn mount_point(&self, name: &VolumeName) -> PathBuf {
-        self.api
-            .config
-            .dirs
-            .data
-            .join("volumes")
-            .join(&name.0)
-            .join("_data")
+        client::docker::mount_point(&self.api.config.dirs.data, name)
     }
 
     /// Returns the volumes of the caller's node, and those that have no node yet.
@@ -83,7 +88,7 @@ impl Call {
 
     pub(crate) async fn remove_volume(&self, name: &VolumeName) -> Result {
         self.volume(&name.0)?;
-        let users = users(&self.view(), name);
+        let users = Users::of(&self.view()).of_volume(name);
         if !users.is_empty() {
             return Err(Error::conflict(format!(
                 "remove {name}: volume is in use - [{}]",
@@ -104,29 +109,27 @@ impl Call {
     }
 }
 
-/// Returns the space that a volume takes on this node.
-async fn size(call: &Call, volume: &cluster::VolumeSpec) -> u64 {
-    if volume.is_remote() {
-        return 0;
-    }
-    let directory = call.mount_point(&volume.name);
-    host_ops::task::spawn_blocking(move || host_ops::file::disk_usage(&directory))
-        .await
-        .unwrap_or(0)
-}
-
-/// Returns the volumes with their size and the number of their users.
+/// Returns the volumes with the space that they take on this node, and the number of their users.
 pub(crate) async fn usage(call: &Call) -> Vec<Value> {
-    let volumes = Vec::from_iter(call.volumes(&call.view()).cloned());
-    let mut all = Vec::new();
-    for volume in volumes {
-        let (mut described, size) = (
-            call.describe_volume(&volume),
-            size(call, &volume.spec).await,
-        );
-        described["UsageData"] =
-            json!({"Size": size, "RefCount": users(&call.view(), &volume.spec.name).len()});
-        all.push(described);
+    let (mut all, mut directories) = (Vec::new(), Vec::new());
+    {
+        let view = call.view();
+        let users = Users::of(&view);
+        for volume in call.volumes(&view) {
+            let spec = &volume.spec;
+            let mut described = call.describe_volume(volume);
+            described["UsageData"] =
+                json!({"Size": 0, "RefCount": users.of_volume(&spec.name).len()});
+            all.push(described);
+            directories.push((!spec.is_remote()).then(|| call.mount_point(&spec.name)));
+        }
+    }
+    let sizes = host_ops::task::spawn_blocking(move || {
+        let size = |directory: Option<PathBuf>| directory.as_deref().map_or(0, disk_usage);
+        Vec::from_iter(directories.into_iter().map(size))
+    });
+    for (described, size) in all.iter_mut().zip(sizes.await.unwrap_or_default()) {
+        described["UsageData"]["Size"] = json!(size);
     }
     all
 }
@@ -138,12 +141,13 @@ pub(crate) async fn list(call: Call) -> Answer {
         filters.flag("dangling")?,
         call.view(),
     );
+    let users = Users::of(&view);
     let matching = call.volumes(&view).filter(|volume| {
         has_name(&volume.spec.name.0)
             && filters.is("driver", "local")
             && filters.labels(&labels(volume))
             // `docker volume rm $(docker volume ls -qf dangling=true)` must not delete the data of a stack that is down.
-            && dangling.is_none_or(|dangling| dangling == is_dangling(&view, volume))
+            && dangling.is_none_or(|dangling| dangling == is_dangling(&users, volume))
     });
     ok(
         json!({"Volumes": Vec::from_iter(matching.map(|volume| call.describe_volume(volume))), "Warnings": null}),
@@ -151,12 +155,12 @@ pub(crate) async fn list(call: Call) -> Answer {
 }
 
 /// Returns whether a volume is unused, and has never been part of a stack or a source.
-fn is_dangling(view: &View, volume: &Volume) -> bool {
+fn is_dangling(users: &Users<'_>, volume: &Volume) -> bool {
     let is_own = volume.stack.is_standalone()
         && !volume.tracking.is_undeclared
         && !volume.tracking.serves_stacks
         && !volume.spec.is_working_directory();
-    is_own && users(view, &volume.spec.name).is_empty()
+    is_own && users.of_volume(&volume.spec.name).is_empty()
 }
 
 pub(crate) async fn inspect(call: Call) -> Answer {
@@ -205,8 +209,9 @@ pub(crate) async fn remove(call: Call) -> Answer {
 pub(crate) async fn prune(call: Call) -> Answer {
     let filters = call.filters(&["all", "label", "label!"])?;
     let takes_named = filters.flag("all")?.unwrap_or(call.minor < 42);
-    let unused = {
+    let (of_idle_services, others): (Vec<_>, Vec<_>) = {
         let view = call.view();
+        let users = Users::of(&view);
         let is_selected = |volume: &&Volume| {
             let is_of_replica = volume.tracking.owner.is_some();
             let is_anonymous =
@@ -214,20 +219,31 @@ pub(crate) async fn prune(call: Call) -> Answer {
             let is_requested = is_of_replica
                 || filters.names_project(&volume.stack) && !volume.spec.is_working_directory();
             let is_unused = match is_requested {
-                true => users(&view, &volume.spec.name).is_empty(),
-                false => is_dangling(&view, volume),
+                true => users.of_volume(&volume.spec.name).is_empty(),
+                false => is_dangling(&users, volume),
             };
             (takes_named || is_anonymous) && is_unused && filters.labels(&labels(volume))
         };
+        let specs = view.services.values().map(|service| &service.spec);
+        let declared = BTreeSet::from_iter(specs.flat_map(|spec| spec.volumes.values()));
         let selected = call.volumes(&view).filter(is_selected);
-        Vec::from_iter(selected.map(|volume| volume.spec.clone()))
+        let names = selected.map(|volume| volume.spec.name.clone());
+        names.partition(|name| declared.contains(name))
     };
     let mut deleted = Vec::new();
-    for volume in unused {
-        if call.remove_volume(&volume.name).await.is_ok() {
-            deleted.push(volume.name);
+    // Each of these changes its stack, based on what the previous one has left.
+    for name in of_idle_services {
+        if call.remove_volume(&name).await.is_ok() {
+            deleted.push(name);
         }
     }
+    let removals = Vec::from_iter(others.iter().map(|name| call.remove_volume(name)));
+    let results = together(removals).await;
+    let removed = others
+        .into_iter()
+        .zip(results)
+        .filter(|(_, result)| result.is_ok());
+    deleted.extend(removed.map(|(name, _)| name));
     // The files are in the trash, which frees their space only when something needs it.
     ok(json!({"VolumesDeleted": deleted, "SpaceReclaimed": 0}))
 }

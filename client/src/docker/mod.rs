@@ -9,8 +9,9 @@ pub mod network;
 mod times;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use cluster::StackName;
+use cluster::{StackName, VolumeName};
 
 pub use times::{ago, rfc3339, time};
 
@@ -31,6 +32,11 @@ pub fn labels(own: &BTreeMap<String, String>, stack: &StackName) -> BTreeMap<Str
         );
     }
     labels
+}
+
+/// Returns the directory that holds a volume's data, once a container has used the volume.
+pub fn mount_point(data_dir: &Path, volume: &VolumeName) -> PathBuf {
+    data_dir.join("volumes").join(&volume.0).join("_data")
 }
 
 /// Formats labels: `a=1,b=2`.

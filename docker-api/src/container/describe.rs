@@ -21,7 +21,7 @@ use crate::state::locked;
 pub(crate) async fn inspect(call: Call) -> Answer {
     let mut described = describe(&call).await?;
     if call.flag("size") {
-        call.add_sizes(&mut described).await;
+        call.add_sizes(std::slice::from_mut(&mut described)).await;
     }
     ok(described)
 }

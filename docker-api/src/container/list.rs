@@ -49,8 +49,8 @@ pub(crate) async fn list(call: Call) -> Answer {
     let all = call.flag("all") || limit.is_some() || !filters.values("status").is_empty();
     let mut rows = rows(&call, &filters, all).await?;
     rows.truncate(limit.unwrap_or(usize::MAX));
-    for row in rows.iter_mut().filter(|_| call.flag("size")) {
-        call.add_sizes(row).await;
+    if call.flag("size") {
+        call.add_sizes(&mut rows).await;
     }
     ok(rows)
 }

@@ -203,3 +203,54 @@ fn answers_have_the_shapes_and_codes_of_docker() {
         .docker("docker run --rm --security-opt seccomp=profile.json orc/demo demo rm /.dockerenv")
         .says("not permitted");
 }
+
+#[test]
+#[ignore = "downloads Docker"]
+fn changes_and_sizes_are_those_of_each_container() {
+    let machine = Machine::new("docker-changes");
+    machine.file("Dockerfile", "FROM orc/demo\nCOPY Dockerfile /app/kept\n");
+    machine.file(
+        "second",
+        "FROM first\nCOPY second /app/edited\nCOPY second /app/deleted\n",
+    );
+    machine.file("new/inner/kept", "12345");
+    machine
+        .docker(
+            "orc image build -t first . && orc image build -t app -f second . &&
+            docker run -d --name idle app demo sleep && docker run -d --name busy app demo sleep &&
+            docker cp new busy:/app/ && docker cp new/inner/kept busy:/app/edited &&
+            docker cp new/inner/kept busy:/app/kept && docker exec busy demo rm /app/deleted",
+        )
+        .ok();
+    assert_eq!(
+        machine.docker("docker diff busy | grep /app | xargs").ok(),
+        "C /app D /app/deleted C /app/edited C /app/kept A /app/new A /app/new/inner A /app/new/inner/kept"
+    );
+    let format = "{{.Names}} {{.Size}}";
+    let template = format!("{{{{range .Containers}}}}{format} {{{{end}}}}");
+    for command in [
+        format!("docker ps -s --format '{format}'"),
+        format!("docker system df -v --format '{template}'"),
+    ] {
+        let sizes = machine.docker(&command);
+        sizes.says("busy 15B").says("idle 0B").ok();
+    }
+    machine.docker("docker rm -f idle busy").ok();
+}
+
+#[test]
+#[ignore = "downloads Docker"]
+fn a_prune_removes_all_unused_volumes_and_no_other() {
+    let machine = Machine::new("docker-prune-volumes");
+    let create = format!(
+        r#"for n in $(seq 150); do {CURL} -d '{{"Name": "v'$n'"}}' docker/volumes/create; done"#
+    );
+    machine.docker(&create).ok();
+    machine
+        .docker("docker create --name box -v v7:/data orc/demo")
+        .ok();
+    let pruned = machine.docker("docker volume prune -af | grep -c '^v'");
+    assert_eq!(pruned.ok(), "149");
+    assert_eq!(machine.docker("docker volume ls -q").ok(), "v7");
+    machine.docker("docker rm box && docker volume rm v7").ok();
+}
