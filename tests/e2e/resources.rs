@@ -218,6 +218,10 @@ volumes: {data: {external: true, name: kept}}
             .ok(),
         "kept"
     );
+    let mountpoint = machine
+        .orc(&["volume", "inspect", "-f", "{{.Mountpoint}}", "kept"])
+        .ok()
+        .to_owned();
     machine.orc(&["up", "-d"]).ok();
     machine
         .orc(&["exec", "-T", "box", "demo", "write", "/data/x", "words"])
@@ -232,10 +236,6 @@ volumes: {data: {external: true, name: kept}}
         .orc(&["exec", "-T", "box", "demo", "cat", "/data/x"])
         .exits(0)
         .says("words");
-    let mountpoint = machine
-        .orc(&["volume", "inspect", "-f", "{{.Mountpoint}}", "kept"])
-        .ok()
-        .to_owned();
     assert_eq!(machine.shell(&format!("cat {mountpoint}/x")).ok(), "words");
     machine.orc(&["down", "-t", "1"]).ok();
 

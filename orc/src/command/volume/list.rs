@@ -76,7 +76,7 @@ fn row(view: &VolumeView, resources: &Resources, data_dir: &Path) -> Value {
     let labels = labels(view);
     json!({
         "Availability": "N/A", "Driver": driver(view), "Group": "N/A", "Labels": docker::joined(&labels),
-        "Links": "N/A", "Mountpoint": mountpoint(view, data_dir), "Name": volume.spec.name.0, "Scope": "local",
+        "Links": "N/A", "Mountpoint": docker::mount_point(data_dir, &volume.spec.name), "Name": volume.spec.name.0, "Scope": "local",
         "Size": "N/A", "Status": "N/A", "Node": nodes(view, resources),
     })
 }
@@ -87,23 +87,9 @@ pub(super) fn details(view: &VolumeView, resources: &Resources, data_dir: &Path)
     json!({
         "CreatedAt": docker::rfc3339(volume.created_at), "Driver": driver(view),
         "Labels": labels(view),
-        "Mountpoint": mountpoint(view, data_dir), "Name": volume.spec.name.0,
+        "Mountpoint": docker::mount_point(data_dir, &volume.spec.name), "Name": volume.spec.name.0,
         "Options": volume.spec.compose.driver_opts, "Scope": "local", "Node": nodes(view, resources),
     })
-}
-
-/// Returns the directory of a volume's data; empty before a container has used it.
-fn mountpoint(view: &VolumeView, data_dir: &Path) -> String {
-    let name = &view.volume.spec.name.0;
-    match view.volume.node {
-        Some(_) => data_dir
-            .join("volumes")
-            .join(name)
-            .join("_data")
-            .display()
-            .to_string(),
-        None => String::new(),
-    }
 }
 
 /// Returns the labels of a volume as Docker shows them.
