@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const ENGINE_IDLE_SECONDS: u64 = 600;
 /// Maximum wait for the subnet of a new network. The scheduler does not report that none is free.
 pub(crate) const NETWORK_WAIT: Duration = Duration::from_secs(10);
+/// Requests to remove a network or volume that are in progress at once. The others wait.
+pub(crate) const REMOVALS_AT_ONCE: usize = 128;
 /// Lines of a log that `orc why` shows.
 pub(crate) const WHY_LINES: u64 = 10;
 /// Lines at the end of a log that `orc why` searches for the output before a crash.

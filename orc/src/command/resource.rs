@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use client::cluster::{ResourceAction, ServiceKey, StackName, Timestamp};
 use client::ops::down::{STALL, check_nodes};
 
+use futures_util::{StreamExt, stream};
+
+use crate::limits::REMOVALS_AT_ONCE;
 use crate::output::Output;
 use client::Client;
 use client::failure::{Failure, Outcome};
@@ -139,7 +142,7 @@ pub(super) async fn watch(client: &mut Client) -> Outcome<StackWatch> {
     StackWatch::open(client, &StackName::standalone().0).await
 }
 
-/// Removes objects one by one, and prints the name of each once `exists` is false for it. If one cannot be removed, the
+/// Removes objects, and prints the name of each once `exists` is false for it. If one cannot be removed, the
 /// others still are.
 pub(super) async fn remove(
     client: &mut Client,
@@ -150,13 +153,24 @@ pub(super) async fn remove(
     ),
     output: &Output,
 ) -> Outcome {
+    // The manager commits concurrent requests in batches.
+    let requests = Vec::from_iter(names.iter().map(|name| {
+        let (mut client, action) = (client.clone(), action(name));
+        async move {
+            client
+                .set_resource(&action, &format!("cannot remove `{name}`"))
+                .await
+        }
+    }));
+    let replies: Vec<_> = stream::iter(requests)
+        .buffered(REMOVALS_AT_ONCE)
+        .collect()
+        .await;
+    // An earlier watch would receive all remaining objects after each removal.
     let mut watch = watch(client).await?;
     let mut failed = false;
-    for name in names {
-        match client
-            .set_resource(&action(name), &format!("cannot remove `{name}`"))
-            .await
-        {
+    for (name, reply) in names.iter().zip(replies) {
+        match reply {
             Ok(version) => {
                 watch.wait_for_version(version).await?;
                 while exists(&watch, name) {
