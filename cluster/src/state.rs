@@ -89,8 +89,8 @@ pub struct State {
     pub touched: Touched,
     /// Set only while the log of a release before 0.5 is replayed.
     pub(crate) earlier_judge: Option<&'static crate::rollout::progress::EarlierJudge>,
-    /// Set only while the log of an earlier release is replayed. It takes the place of [`State::check_data`].
-    pub(crate) earlier_data_check: Option<DataRule>,
+    /// Set only while the log of an earlier release is replayed.
+    pub(crate) earlier_data_rules: Option<&'static EarlierDataRules>,
     /// Lookup tables for frequent queries.
     pub(crate) lookup: Index,
 }
@@ -115,7 +115,13 @@ pub struct Touched {
     pub nodes_changed: bool,
 }
 
-type DataRule = fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>;
+/// How releases up to 0.5 have protected data.
+#[derive(Debug)]
+pub(crate) struct EarlierDataRules {
+    /// Takes the place of [`State::check_data`].
+    pub(crate) check: fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>,
+    pub(crate) guesses: crate::data::comparison::Guesses,
+}
 
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {

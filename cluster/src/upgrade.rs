@@ -128,7 +128,7 @@ impl State {
 
     /// Returns whether the log of an earlier release is being replayed.
     pub(crate) fn is_replaying(&self) -> bool {
-        self.earlier_data_check.is_some()
+        self.earlier_data_rules.is_some()
     }
 
     /// Returns whether a node may run a release before this one, or the log of such a release is being replayed. Each use

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cluster::compose_spec::manifest::StackEntry;
 use cluster::{
@@ -27,19 +28,33 @@ pub(crate) struct Names {
     adoptable: BTreeMap<StackName, BTreeSet<String>>,
 }
 
-/// Something that a service can write to.
+/// Something that a service can write to, that a node has, and that no user has given up.
 struct Data {
     key: ServiceKey,
-    image: String,
+    spec: Arc<ServiceSpec>,
+    /// The path in the container, which is unknown for an anonymous volume.
+    target: Option<String>,
     place: Place,
-    /// Whether a node has it, and no user has given it up.
-    is_kept: bool,
     is_database: bool,
 }
 
 impl Data {
-    fn is_mounted_by(&self, key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) -> bool {
-        places(&first_spec(key, spec)).any(|place| place == self.place)
+    fn is_mounted_by(&self, key: &ServiceKey, spec: &Arc<ServiceSpec>) -> bool {
+        places(&first_spec(key, spec)).any(|(_, place)| place == self.place)
+    }
+
+    /// Returns whether a new service of another stack would look for this data.
+    fn is_expected_by(&self, name: &str, new: &ServiceSpec) -> bool {
+        let (old, has_same_name) = (&self.spec.compose, name == self.key.service);
+        // The name of a built image begins with the name of its stack.
+        let has_same_image = old.image == new.compose.image
+            || has_same_name && old.build.is_some() && new.compose.build.is_some();
+        let has_same_path = match &self.target {
+            Some(old) => places(new)
+                .any(|(new, _)| Path::new(new).starts_with(old) || Path::new(old).starts_with(new)),
+            None => has_same_name && self.is_database,
+        };
+        (has_same_name || self.is_database) && (has_same_image || has_same_path)
     }
 }
 
@@ -88,11 +103,13 @@ impl Names {
         names
     }
 
-    fn add_data(&mut self, state: &State, key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) {
+    fn add_data(&mut self, state: &State, key: &ServiceKey, spec: &Arc<ServiceSpec>) {
+        let spec = first_spec(key, spec);
+        let declared = places(&spec).map(|(target, place)| (Some(target.clone()), place));
         let anonymous = state.attached_volumes(key, None);
-        let anonymous = anonymous.map(|(_, volume)| Place::Volume(volume.spec.name.clone()));
-        let is_database = state.hands_over_database(key, spec);
-        for place in places(&first_spec(key, spec)).chain(anonymous) {
+        let anonymous =
+            anonymous.map(|(_, volume)| (None, Place::Volume(volume.spec.name.clone())));
+        for (target, place) in declared.chain(anonymous) {
             let is_kept = match &place {
                 Place::Volume(name) => state
                     .volumes
@@ -101,13 +118,15 @@ impl Names {
                 _ => (state.homes.get(&key.stack).into_iter().flatten())
                     .any(|home| home.place == place),
             };
-            self.data.push(Data {
-                key: key.clone(),
-                image: repository(spec, &key.stack),
-                place,
-                is_kept,
-                is_database,
-            });
+            if is_kept {
+                self.data.push(Data {
+                    key: key.clone(),
+                    spec: spec.clone(),
+                    target,
+                    place,
+                    is_database: state.hands_over_database(key, &spec),
+                });
+            }
         }
     }
 
@@ -152,92 +171,80 @@ impl Names {
         spec: Option<&StackSpec>,
         defined: &KnownStacks,
     ) -> Result<(), String> {
-        self.check_renamed_stack(name, spec, defined)?;
-        spec.map_or(Ok(()), |spec| self.check_moved_services(spec, defined))
-    }
-
-    fn check_moved_services(&self, spec: &StackSpec, defined: &KnownStacks) -> Result<(), String> {
-        let specs =
-            |stack: &StackName| Some(&defined.get(stack)?.prepared.as_ref()?.request.put.spec);
-        // A stack without a request is unchanged or has a mistake, and keeps its services.
-        let dropped = self.data.iter().filter(|data| {
+        let is_new_stack = !self.known.contains(name);
+        for data in self.data.iter().filter(|data| data.key.stack != *name) {
             let ServiceKey { stack, service } = &data.key;
-            let is_dropped = match specs(stack) {
-                Some(old) => !old.services.contains_key(service),
-                None => !defined.contains_key(stack) && self.known.contains(&spec.name),
+            let is_renamed = is_new_stack && !defined.contains_key(stack);
+            let is_dropped = match (self.adoptable.get(stack), spec_of(defined, stack)) {
+                (Some(services), _) => {
+                    is_renamed && spec.is_some_and(|new| services.iter().eq(new.services.keys()))
+                }
+                (None, Some(old)) => !old.services.contains_key(service),
+                // A stack without a request is unchanged or has a mistake, and keeps its services.
+                (None, None) => !defined.contains_key(stack),
             };
-            data.is_kept && *stack != spec.name && is_dropped && !self.adoptable.contains_key(stack)
-        });
-        let is_used = |data: &Data| {
-            defined.keys().filter_map(specs).any(|stack| {
-                let mut services = stack.services.iter();
-                services
-                    .any(|(name, new)| data.is_mounted_by(&ServiceKey::new(&stack.name, name), new))
-            })
-        };
-        for data in dropped.filter(|data| !is_used(data)) {
-            let mut successors = spec.services.iter().filter(|(name, new)| {
-                !self.services.contains(&ServiceKey::new(&spec.name, name))
-                    && repository(new, &spec.name) == data.image
-                    && (**name == data.key.service || data.is_database)
-            });
-            if let Some((name, _)) = successors.next() {
-                let Data { key, place, .. } = data;
-                let advice = match place {
-                    Place::Volume(volume) => {
-                        format!("mount an external volume with `name: {volume}`")
-                    }
-                    _ => "mount that path".to_owned(),
-                };
-                return Err(format!(
-                    "{} has its data in `{place}`, but would start without it as `{name}` in stack `{}`; {advice}, \
-                     or run `{}` if you have copied the data or do not need it",
-                    key.describe(),
-                    spec.name,
-                    place.forget_command()
-                ));
+            if !is_dropped {
+                continue;
+            }
+            if is_renamed && spec.is_none() {
+                return Err(self.refuse_renamed(data, name));
+            }
+            let mut added = spec.into_iter().flat_map(|spec| self.added_services(spec));
+            let successor = added.find(|(key, new)| data.is_expected_by(&key.service, new));
+            let stacks = defined.keys().filter_map(|stack| spec_of(defined, stack));
+            let mut added = stacks.flat_map(|spec| self.added_services(spec));
+            match successor {
+                None => {}
+                Some(_) if added.any(|(key, new)| data.is_mounted_by(&key, new)) => {}
+                Some((key, _)) if is_renamed && key.service == *service => {
+                    return Err(self.refuse_renamed(data, name));
+                }
+                Some((key, _)) => return Err(refuse_moved(data, &key)),
             }
         }
         Ok(())
     }
 
-    fn check_renamed_stack(
-        &self,
-        name: &StackName,
-        spec: Option<&StackSpec>,
-        defined: &KnownStacks,
-    ) -> Result<(), String> {
-        let is_left = |data: &&Data| {
-            let key = &data.key;
-            let adoptable = self.adoptable.get(&key.stack);
-            let Some(new) = spec else {
-                return adoptable.is_none();
-            };
-            adoptable.is_none_or(|services| services.iter().eq(new.services.keys()))
-                && new.services.get(&key.service).is_some_and(|service| {
-                    repository(service, name) == data.image
-                        && !data.is_mounted_by(&ServiceKey::new(name, &key.service), service)
-                })
-        };
-        let mut dropped = self
-            .data
-            .iter()
-            .filter(|data| !defined.contains_key(&data.key.stack));
-        let Some(Data { key, place, .. }) =
-            dropped.find(is_left).filter(|_| !self.known.contains(name))
-        else {
-            return Ok(());
-        };
+    fn added_services<'a>(
+        &'a self,
+        stack: &'a StackSpec,
+    ) -> impl Iterator<Item = (ServiceKey, &'a Arc<ServiceSpec>)> {
+        let services = stack.services.iter();
+        services
+            .map(|(name, spec)| (ServiceKey::new(&stack.name, name), spec))
+            .filter(|(key, _)| !self.services.contains(key))
+    }
+
+    fn refuse_renamed(&self, Data { key, place, .. }: &Data, name: &StackName) -> String {
         let old = &key.stack;
         let advice = match self.adoptable.contains_key(old) {
             true => "set `--adopt=false`".to_owned(),
             false => format!("run `orc -p {old} down --override` and `orc git sync`"),
         };
-        Err(format!(
+        format!(
             "stack `{name}` looks like `{old}` under another name, and would start without its data in `{place}`; keep the name \
              `{old}` as its key in `orc.yaml`, or with `name: {old}` if it has no key there, or {advice}"
-        ))
+        )
     }
+}
+
+fn refuse_moved(Data { key, place, .. }: &Data, new: &ServiceKey) -> String {
+    let advice = match place {
+        Place::Volume(volume) => format!("mount an external volume with `name: {volume}`"),
+        _ => "mount that path".to_owned(),
+    };
+    format!(
+        "{} has its data in `{place}`, but would start without it as `{}` in stack `{}`; {advice}, \
+         or run `{}` if you have copied the data or do not need it",
+        key.describe(),
+        new.service,
+        new.stack,
+        place.forget_command()
+    )
+}
+
+fn spec_of<'a>(defined: &'a KnownStacks, stack: &StackName) -> Option<&'a StackSpec> {
+    Some(&defined.get(stack)?.prepared.as_ref()?.request.put.spec)
 }
 
 /// Returns the directory of a Compose file, which is named `SOURCE:PATH` or has an absolute path.
@@ -249,12 +256,12 @@ pub(crate) fn directory_of(file: &str) -> &Path {
 }
 
 /// Returns the spec of the first replica, because templates can put the name of the stack into that of a volume.
-fn first_spec(key: &ServiceKey, spec: &std::sync::Arc<ServiceSpec>) -> std::sync::Arc<ServiceSpec> {
+fn first_spec(key: &ServiceKey, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
     cluster::Templates::of_slot(key, spec, 1).spec()
 }
 
-/// Returns the named volumes and the writable paths of a service.
-fn places(spec: &ServiceSpec) -> impl Iterator<Item = Place> {
+/// Returns the writable volumes and paths of a service, each with its path in the container.
+fn places(spec: &ServiceSpec) -> impl Iterator<Item = (&String, Place)> {
     let writable = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
     writable.filter_map(|mount| {
         let named = || {
@@ -262,16 +269,6 @@ fn places(spec: &ServiceSpec) -> impl Iterator<Item = Place> {
                 spec.volumes.get(mount.source.as_ref()?)?.clone(),
             ))
         };
-        spec.place_of(mount).or_else(named)
+        Some((&mount.target, spec.place_of(mount).or_else(named)?))
     })
-}
-
-/// Returns the image of a service without its tag, and without the stack's name if it is built.
-fn repository(spec: &ServiceSpec, stack: &StackName) -> String {
-    let image = spec.compose.image.as_deref().unwrap_or_default();
-    let last = image.rsplit('/').next().unwrap_or(image);
-    let name = last.split([':', '@']).next().unwrap_or(last);
-    name.strip_prefix(&format!("{stack}-"))
-        .unwrap_or(name)
-        .to_owned()
 }

@@ -97,7 +97,10 @@ impl<'a> Step<'a> {
 
 impl Step<'_> {
     pub(crate) fn apply_kind(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
-        self.state.earlier_data_check.unwrap_or(State::check_data)(self.state, &kind)?;
+        match self.state.earlier_data_rules {
+            Some(earlier) => (earlier.check)(self.state, &kind)?,
+            None => self.state.check_data(&kind)?,
+        }
         self.state.check_rollbacks(&kind)?;
         match kind {
             ChangeKind::ApplyStack(request) => self.apply_request(*request),

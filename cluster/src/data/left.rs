@@ -3,15 +3,10 @@
 //! Only nodes know which places have files, so the client judges a move. It holds back a commit or warns a user, and
 //! tells the state whether the data was copied. `cluster/src/data/rules/left_places.rs` uses that for rollbacks.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 
-use super::storage::{Storage, replacements};
-use crate::{
-    ApplyStack, DataMove, History, ImagePaths, Place, Revision, ServiceKey, ServiceSpec, Volume,
-    limits,
-};
+use super::storage::replacements;
+use crate::{ApplyStack, DataMove, History, Place, limits};
 
 /// A place that had the data of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,124 +36,6 @@ pub struct LeftData {
 }
 
 impl History {
-    fn spec_in(&self, revision: &Revision, service: &str) -> Option<&Arc<ServiceSpec>> {
-        self.specs.get(&revision.services.get(service)?.spec)
-    }
-
-    /// Returns the name and the last spec of a service, or of those that it may be the new name of.
-    pub(crate) fn predecessors<'a>(
-        &'a self,
-        request: &ApplyStack,
-        name: &'a String,
-        spec: &ServiceSpec,
-    ) -> Vec<(&'a String, &'a Arc<ServiceSpec>)> {
-        let is_new = |newest: &&Revision| {
-            request.knows_all_services() && !newest.services.contains_key(name)
-        };
-        let mut found = Vec::new();
-        for (old_name, old, _) in self
-            .newest()
-            .filter(is_new)
-            .into_iter()
-            .flat_map(|newest| self.services(newest))
-        {
-            let is_declared = request.spec.services.contains_key(old_name)
-                || request.declared_services.contains(old_name);
-            // Among several new services, the one with its data is the renamed one.
-            let is_heir = |(other, new): (&String, &Arc<ServiceSpec>)| {
-                let is_added = |newest: &Revision| !newest.services.contains_key(other);
-                self.newest().is_some_and(is_added) && new.is_rename_of(old)
-            };
-            let has_other_heir =
-                !spec.is_rename_of(old) && request.spec.services.iter().any(is_heir);
-            if !is_declared && spec.has_image_name_of(old) && !has_other_heir {
-                found.push((old_name, old));
-            }
-        }
-        if found.is_empty() {
-            let mut revisions = self.revisions.iter().rev();
-            let own = revisions.find_map(|revision| self.spec_in(revision, name));
-            found.extend(own.map(|spec| (name, spec)));
-        }
-        found
-    }
-
-    /// Returns the last specs of the services that a request may change or rename.
-    pub fn last_specs<'a>(
-        &'a self,
-        request: &'a ApplyStack,
-    ) -> impl Iterator<Item = (&'a String, &'a Arc<ServiceSpec>, &'a Arc<ServiceSpec>)> {
-        let running = self.newest().filter(|_| self.removed_at.is_none());
-        let selected = request.spec.services.iter().filter(move |(name, _)| {
-            let exists = running.is_some_and(|running| running.services.contains_key(*name));
-            request.selects(name) && !(request.no_recreate && exists)
-        });
-        selected.flat_map(|(name, spec)| {
-            let earlier = self.predecessors(request, name, spec).into_iter();
-            earlier.map(move |(_, old)| (name, old, spec))
-        })
-    }
-
-    /// Returns the writable data directories that a request moves. `anonymous` lists the anonymous volumes of a service,
-    /// and `images` says where the images of an old and a new spec keep their data.
-    #[must_use]
-    pub fn data_moves<'a>(
-        &self,
-        request: &ApplyStack,
-        anonymous: &dyn Fn(&ServiceKey) -> Vec<&'a Volume>,
-        images: &dyn Fn(&ServiceSpec, &ServiceSpec) -> [Option<ImagePaths>; 2],
-    ) -> Vec<DataMove> {
-        let storage = |name: &str, spec: &Arc<ServiceSpec>, image| {
-            let key = ServiceKey::new(&request.spec.name, name);
-            let mut volumes = anonymous(&key);
-            // The user has asked for empty ones.
-            volumes.retain(|_| !request.renew_volumes);
-            Storage::new(&key, spec, volumes, image)
-        };
-        let running = self.newest().filter(|_| self.removed_at.is_none());
-        let mut moves = Vec::new();
-        for (name, spec) in &request.spec.services {
-            let exists = running.is_some_and(|running| running.services.contains_key(name));
-            if !request.selects(name) || request.no_recreate && exists {
-                continue;
-            }
-            for (old_name, old) in self.predecessors(request, name, spec) {
-                let [old_image, image] = images(old, spec);
-                if old_name == name && old.has_same_storage(spec) && old_image == image {
-                    continue;
-                }
-                let new = storage(name, spec, image);
-                let mut found = storage(old_name, old, old_image).moves_to(&new);
-                // A mount that returns from a wrong path to its data leaves nothing behind.
-                found.retain(|moved| {
-                    let mut left = self.left_data.iter();
-                    moved.is_database
-                        || !(new.reaches(&moved.from.place)
-                            && left.any(|left| moved.from.place.contains(&left.place)))
-                });
-                // Another service may take over a mount that this one drops, or may be the renamed one.
-                let is_taken_over = |moved: &DataMove| {
-                    let mut others = request
-                        .spec
-                        .services
-                        .iter()
-                        .filter(|(other, _)| *other != name);
-                    others.any(|(other, new)| {
-                        let is_heir = old_name != name && new.has_image_name_of(old);
-                        (is_heir || moved.to.is_none() && !moved.is_database)
-                            && storage(other, new, None).reaches(&moved.from.place)
-                    })
-                };
-                moves.extend(
-                    found
-                        .into_iter()
-                        .filter(|moved| moved.is_written && !is_taken_over(moved)),
-                );
-            }
-        }
-        moves
-    }
-
     /// Returns the record of a place that a service has left, and that no command has filled since.
     #[must_use]
     pub fn left_place(&self, place: &Place) -> Option<&LeftPlace> {
@@ -213,10 +90,11 @@ impl History {
     pub(crate) fn record_moves(&mut self, moves: Vec<DataMove>, request: &ApplyStack) {
         let revision = self.newest().map_or(1, |newest| newest.number + 1);
         for moved in replacements(moves) {
+            let is_remembered = moved.is_remembered();
             let (place, successor) = (moved.from.place, moved.to.map(|to| to.place));
             self.left_places
                 .retain(|left| left.place != place && Some(&left.place) != successor.as_ref());
-            if moved.is_remembered {
+            if is_remembered {
                 self.left_places.push(LeftPlace {
                     is_outdated: (request.without_data.iter()).any(|copied| place.contains(copied)),
                     place,
@@ -227,6 +105,20 @@ impl History {
         }
         let surplus = self.left_places.len().saturating_sub(limits::LEFT_PLACES);
         self.left_places.drain(..surplus);
+    }
+}
+
+impl DataMove {
+    /// Returns the record of its old place, for a service that starts without that data.
+    #[must_use]
+    pub fn left_data(&self, successor: Option<Place>) -> LeftData {
+        LeftData {
+            service: self.new_service.clone(),
+            place: self.from.place.clone(),
+            spec: self.spec.clone(),
+            successor,
+            node: None,
+        }
     }
 }
 

@@ -7,10 +7,12 @@
 
 mod anonymous;
 mod check;
+pub(crate) mod comparison;
 pub(crate) mod database;
 mod holder;
 mod home;
 pub(crate) mod identity;
+mod image;
 mod left;
 mod paths;
 mod programs;
@@ -24,14 +26,16 @@ pub(crate) mod writers;
 
 pub use anonymous::{Detachment, SlotOwner, anonymous_name};
 pub use check::{Consent, Contents, DataCheck, Directory};
+pub use comparison::Comparison;
 pub use database::{DataFacts, Database};
 pub use holder::Holder;
 pub use home::{Home, Place, hidden_homes};
 pub use identity::{AssignedVolume, ExpectedVolume};
+pub use image::{ImagePaths, KnownImages, ServiceVersion};
 pub use left::{LeftData, LeftPlace};
 pub use paths::PathKind;
 pub use programs::{FoundServer, Process, runs_default_command};
-pub use storage::{DataDirectory, DataMove, ImagePaths, replacements};
+pub use storage::{DataDirectory, DataMove, replacements};
 pub use trash::{TrashOwner, Undeleted};
 pub(crate) use volume::VolumeMarks;
 pub use volume::{DataAction, FoundVolume, MoveStep, Tracking, Volume, VolumeMove};

@@ -85,7 +85,7 @@ const SERVERS: [Server; 18] = [
 ];
 
 /// Servers that an image starts with a script, by a variable that the image sets.
-const WRAPPED: [(&str, Server); 2] = [
+static WRAPPED: [(&str, Server); 2] = [
     ("PGDATA", POSTGRES),
     ("REDIS_ARGS", server(&[], "/data", false)),
 ];
@@ -124,6 +124,8 @@ pub struct Process {
     /// Of two values, the first counts.
     env: Vec<(String, String)>,
     working_dir: Option<String>,
+    /// The server that its image is made for, if the image says so with a variable.
+    wrapped: Option<&'static Server>,
 }
 
 /// The server that a process starts.
@@ -140,6 +142,19 @@ pub struct FoundServer {
 pub fn runs_default_command(service: &compose_spec::Service) -> bool {
     let first = service.command.iter().flatten().next();
     service.entrypoint.is_none() && first.is_none_or(|word| word.starts_with('-'))
+}
+
+impl ImagePaths {
+    /// Drops the values that say nothing about a server's directory, because an image's variables can hold secrets.
+    pub fn drop_other_variables(&mut self) {
+        self.env.retain_mut(|(name, value)| {
+            if SERVERS.iter().any(|server| server.variable == name) {
+                return true;
+            }
+            value.clear();
+            WRAPPED.iter().any(|(variable, _)| variable == name)
+        });
+    }
 }
 
 impl Process {
@@ -161,7 +176,10 @@ impl Process {
             .environment
             .iter()
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        let is_set = |variable: &str| image.env.iter().any(|(name, _)| name == variable);
+        let wrapped = WRAPPED.iter().find(|(variable, _)| is_set(variable));
         Self {
+            wrapped: wrapped.map(|(_, server)| server),
             lines: [[&entrypoint[..], &command].concat()]
                 .into_iter()
                 .chain(is_script.then_some(command))
@@ -174,12 +192,32 @@ impl Process {
         }
     }
 
-    /// Returns the server that an image is made for, if it says so with a variable. The process may be a script that starts
-    /// it, or a tool for its files. So it excludes only the same command.
+    /// Returns the name of its program. The forks of a database server have the same one.
+    pub(crate) fn program(&self) -> Option<String> {
+        if let Some(server) = self.known_server() {
+            return Some(server.program);
+        }
+        let line = self.lines.first()?.join(" ");
+        let words = Vec::from_iter(line.split_whitespace());
+        let program = without_launchers(&words).first()?;
+        program.rsplit('/').next().map(str::to_owned)
+    }
+
+    /// Returns the directories in which it may keep a database, the most likely one first.
     #[must_use]
-    pub fn assumed_server(&self, image: &ImagePaths) -> Option<FoundServer> {
-        let is_set = |variable: &str| image.env.iter().any(|(name, _)| name == variable);
-        let (_, server) = WRAPPED.iter().find(|(variable, _)| is_set(variable))?;
+    pub fn database_directories(&self) -> Vec<String> {
+        let server = self.known_server().or_else(|| self.assumed_server());
+        let directories = server.into_iter().flat_map(|server| server.directories);
+        directories
+            .filter_map(|path| path.into_os_string().into_string().ok())
+            .collect()
+    }
+
+    /// Returns the server that its image is made for. The process may be a script that starts it, or a tool for its files.
+    /// So it excludes only the same command.
+    #[must_use]
+    pub fn assumed_server(&self) -> Option<FoundServer> {
+        let server = self.wrapped?;
         let line = self.lines.first()?;
         let asks = line
             .iter()

@@ -9,37 +9,12 @@ use compose_spec::{Mount, MountKind};
 
 use crate::jobs::Location;
 use crate::{
-    FIRST_SLOT, Place, Process, ServiceKey, ServiceSpec, Templates, Volume, anonymous_name,
+    FIRST_SLOT, ImagePaths, Place, Process, ServiceKey, ServiceSpec, Templates, Volume,
+    anonymous_name,
 };
 
 /// The variable that chooses PostgreSQL's data directory.
 pub(crate) const PGDATA: &str = "PGDATA";
-
-/// The settings of an image that say where it keeps its data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ImagePaths {
-    /// The paths of its `VOLUME` instructions.
-    pub volumes: Vec<String>,
-    pub entrypoint: Vec<String>,
-    pub command: Vec<String>,
-    pub env: Vec<(String, String)>,
-    pub working_dir: Option<String>,
-}
-
-impl ImagePaths {
-    /// Returns the directories in which the container of a service may keep a database, the most likely one first.
-    #[must_use]
-    pub fn database_directories(&self, spec: &ServiceSpec) -> Vec<String> {
-        let process = Process::of(&spec.compose, self);
-        let server = process
-            .known_server()
-            .or_else(|| process.assumed_server(self));
-        let directories = server.into_iter().flat_map(|server| server.directories);
-        directories
-            .filter_map(|path| path.into_os_string().into_string().ok())
-            .collect()
-    }
-}
 
 /// Where the files of a directory in a container are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,20 +43,32 @@ pub struct DataMove {
     pub is_database: bool,
     pub changes_image: bool,
     pub(crate) is_written: bool,
-    /// Whether the history records the old place. Other paths often hold code, which a rollback must restore.
-    pub(crate) is_remembered: bool,
+    /// The hash of the service's old spec.
+    pub(crate) spec: String,
+    /// Whether this is a host path to which no container is known to have written. A rollback must restore such code.
+    pub may_be_code: bool,
+    /// Whether a source has chosen one of the two mounts. Homes protect those.
+    is_of_source: bool,
 }
 
 /// One version of a service, with the anonymous volumes that exist for it.
 pub(crate) struct Storage<'a> {
     service: String,
-    spec: Arc<ServiceSpec>,
+    pub(crate) spec: Arc<ServiceSpec>,
     anonymous: Vec<&'a Volume>,
-    /// `None` if no node was asked, as in a rollback.
-    image: Option<ImagePaths>,
+    /// `None` if no node has described the image.
+    image: Option<&'a ImagePaths>,
+    /// The directory in which its database looks for its files.
+    pub(crate) database: Option<String>,
 }
 
 impl DataMove {
+    /// Returns whether the history records the old place, so that a rollback can avoid it.
+    #[must_use]
+    pub fn is_remembered(&self) -> bool {
+        !self.may_be_code && !self.is_of_source
+    }
+
     /// Returns whether other lasting files take the place of a whole mount.
     #[must_use]
     pub fn replaces_mount(&self) -> bool {
@@ -94,7 +81,7 @@ impl DataMove {
 }
 
 impl ServiceSpec {
-    fn postgres_directory(&self) -> Option<&str> {
+    pub(crate) fn postgres_directory(&self) -> Option<&str> {
         self.compose.environment.get(PGDATA)?.as_deref()
     }
 
@@ -153,17 +140,51 @@ impl<'a> Storage<'a> {
         key: &ServiceKey,
         spec: &Arc<ServiceSpec>,
         anonymous: Vec<&'a Volume>,
-        image: Option<ImagePaths>,
+        image: Option<&'a ImagePaths>,
     ) -> Self {
-        Self {
+        let mut storage = Self {
             service: key.service.clone(),
             spec: Templates::of_slot(key, spec, FIRST_SLOT).spec(),
             anonymous,
             image,
-        }
+            database: None,
+        };
+        let found = storage.process().database_directories();
+        let mounted = found.iter().find(|path| storage.resolve(path).is_some());
+        let chosen = storage.spec.postgres_directory().map(str::to_owned);
+        storage.database = mounted.or(found.first()).cloned().or(chosen);
+        storage
     }
 
-    fn anonymous_at(&self, target: &str) -> Option<Place> {
+    fn process(&self) -> Process {
+        Process::of(
+            &self.spec.compose,
+            self.image.unwrap_or(&ImagePaths::default()),
+        )
+    }
+
+    /// Returns the paths in the container at which it may have data.
+    fn data_paths(&self) -> impl Iterator<Item = &String> {
+        let of_image = self.image.into_iter().flat_map(|image| &image.volumes);
+        let mounts = self.spec.compose.volumes.iter();
+        mounts.map(|mount| &mount.target).chain(of_image)
+    }
+
+    /// Returns whether this service may be another one under a new name: it has the same image, or it runs the same
+    /// program and expects the same data.
+    pub(crate) fn may_succeed(&self, old: &Self) -> bool {
+        if self.spec.compose.image == old.spec.compose.image {
+            return true;
+        }
+        let is_written =
+            |path: &&String| old.spec.mount_at(path).is_none_or(|mount| !mount.read_only);
+        let mut old_paths = old.data_paths().filter(is_written);
+        let expects_same_data = self.database.is_some() && old.database.is_some()
+            || old_paths.any(|path| self.data_paths().any(|own| own == path));
+        expects_same_data && self.process().program() == old.process().program()
+    }
+
+    pub(crate) fn anonymous_at(&self, target: &str) -> Option<Place> {
         let volumes = self.anonymous.iter().filter(|volume| !volume.removing);
         let found = volumes.filter_map(|volume| {
             let owner = volume.tracking.owner.as_ref()?;
@@ -234,45 +255,19 @@ impl<'a> Storage<'a> {
         })
     }
 
-    /// Returns the directory in which a database looks for its files.
-    fn database_directory(&self) -> Option<String> {
-        let chosen = self.spec.postgres_directory().map(str::to_owned);
-        let Some(image) = &self.image else {
-            let mut usual = self.spec.database_paths().into_iter().rev();
-            let is_mounted = |path: &String| {
-                self.spec.mount_at(path).is_some() || self.anonymous_at(path).is_some()
-            };
-            return chosen
-                .filter(|path| self.resolve(path).is_some())
-                .or_else(|| usual.find(is_mounted));
-        };
-        let found = image.database_directories(&self.spec);
-        let mounted = found.iter().find(|path| self.resolve(path).is_some());
-        mounted.or(found.first()).cloned().or(chosen)
+    pub(crate) fn database_files(&self) -> Option<DataDirectory> {
+        self.resolve(self.database.as_ref()?)
     }
 
     /// Returns the data directories that a new version of the service no longer finds, the database's first.
     pub(crate) fn moves_to(&self, new: &Self) -> Vec<DataMove> {
         let mut moves = Vec::new();
-        let database = self.database_directory();
-        if let Some(path) = &database {
-            let new_path = new.database_directory().unwrap_or_else(|| path.clone());
-            moves.extend(self.move_of(new, path, new.resolve(&new_path), true));
+        if let Some(path) = &self.database {
+            let new_path = new.database.as_ref().unwrap_or(path);
+            moves.extend(self.move_of(new, path, new.resolve(new_path), true));
         }
-        let database = database.and_then(|path| self.resolve(&path));
-        let mounts = self
-            .spec
-            .compose
-            .volumes
-            .iter()
-            .chain(&new.spec.compose.volumes);
-        let of_images = self
-            .image
-            .iter()
-            .chain(&new.image)
-            .flat_map(|image| &image.volumes);
-        let paths = BTreeSet::from_iter(mounts.map(|mount| &mount.target).chain(of_images));
-        for path in paths {
+        let database = self.database_files();
+        for path in BTreeSet::from_iter(self.data_paths().chain(new.data_paths())) {
             let Some(moved) = self.move_of(new, path, new.resolve(path), false) else {
                 continue;
             };
@@ -328,9 +323,11 @@ impl<'a> Storage<'a> {
             service: self.service.clone(),
             new_service: new.service.clone(),
             path: path.to_owned(),
-            changes_image: self.spec.compose.image != new.spec.compose.image,
-            is_remembered: (is_database || !from.mount.is_on_host())
-                && (keeps_mount || !is_of_source),
+            changes_image: self.spec.compose.image != new.spec.compose.image
+                || self.image != new.image,
+            spec: self.spec.hash.clone(),
+            may_be_code: !is_database && from.mount.is_on_host(),
+            is_of_source: is_of_source && !keeps_mount,
             is_written: old_mount.is_none_or(|mount| !mount.read_only),
             from,
             to,

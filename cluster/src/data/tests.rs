@@ -2,14 +2,18 @@
 
 use crate::apply::fixtures::*;
 use crate::{
-    DataAction, ImagePaths, Place, RevisionNote, RevisionOrigin, Rollout, RolloutPolicy,
-    RolloutStep, ServiceSpec,
+    Comparison, DataAction, ImagePaths, Place, RevisionNote, RevisionOrigin, Rollout,
+    RolloutPolicy, RolloutStep,
 };
 
 const PG: &str = "/var/lib/postgresql/data";
 
 /// Requests `shop/web` with mounts such as `old:/data`, and with variables such as `PGDATA=/pg`.
 fn web(image: &str, settings: &str) -> ApplyStack {
+    service("web", image, settings)
+}
+
+fn service(name: &str, image: &str, settings: &str) -> ApplyStack {
     let settings = settings
         .replace("PG/", &format!("{PG}/"))
         .replace(":PG", &format!(":{PG}"));
@@ -29,26 +33,35 @@ fn web(image: &str, settings: &str) -> ApplyStack {
             }
         }
     }
-    let web = json!({"image": image, "network_mode": "host", "volumes": mounts, "environment": variables});
-    request(json!({"name": "shop", "services": {"web": web}, "volumes": volumes}))
+    let service = json!({"image": image, "network_mode": "host", "volumes": mounts, "environment": variables});
+    let mut request =
+        request(json!({"name": "shop", "services": {name: service}, "volumes": volumes}));
+    request.images.insert(image.to_owned(), paths_of(image));
+    request
 }
 
-/// Describes the images of two releases of PostgreSQL, of MySQL, and of an application.
-fn paths_of(spec: &ServiceSpec) -> Option<ImagePaths> {
-    let (volume, postgres) = match spec.compose.image.as_deref()? {
-        "17" => (Some(PG), Some(PG)),
+/// Describes the images of PostgreSQL, of other servers and of applications. Their names mean nothing to orc.
+fn paths_of(image: &str) -> ImagePaths {
+    let (program, volume, postgres) = match image {
+        "17" | "17-fork" => ("postgres", Some(PG), Some(PG)),
         "18" => (
+            "postgres",
             Some("/var/lib/postgresql"),
             Some("/var/lib/postgresql/18/docker"),
         ),
-        "sql" => (Some("/var/lib/mysql"), None),
-        _ => (None, None),
+        "sql" => ("start-sql", Some("/var/lib/mysql"), None),
+        "cache" => ("redis-server", Some("/data"), None),
+        "cache-fork" => ("valkey-server", Some("/data"), None),
+        "objects" => ("object-store", Some("/data"), None),
+        _ => ("/usr/bin/node", None, None),
     };
-    Some(ImagePaths {
+    ImagePaths {
         volumes: Vec::from_iter(volume.map(str::to_owned)),
+        entrypoint: vec!["docker-entrypoint.sh".to_owned()],
+        command: vec![program.to_owned()],
         env: Vec::from_iter(postgres.map(|path| ("PGDATA".to_owned(), path.to_owned()))),
-        ..ImagePaths::default()
-    })
+        working_dir: Some("/data".to_owned()),
+    }
 }
 
 fn volume(name: &str) -> VolumeName {
@@ -170,36 +183,59 @@ const MOVES: [(&str, &str, &str); 27] = [
     ("app old:/uploads", "app new:/uploads old:/before", ""),
 ];
 
+/// Returns the moves that a change causes. The service is called `web` before, and `new_name` afterwards.
+fn moves(old: &str, new_name: &str, new: &str) -> String {
+    let [(old_image, old), (image, new)] =
+        [old, new].map(|text| text.split_once(' ').unwrap_or((text, "")));
+    let mut state = deployed(old_image, old);
+    // The stack need not run.
+    let remove = ChangeKind::RemoveStack {
+        stack: key("web").stack,
+        volumes: false,
+        only: None,
+        stop_options: StopOptions::default(),
+    };
+    apply(&mut state, remove).unwrap();
+    let (history, request) = (
+        &state.histories[&key("web").stack],
+        service(new_name, image, new),
+    );
+    let moves = Comparison::new(history, &request, &request.images, &|_| Vec::new()).moves();
+    let texts = moves.into_iter().map(|moved| {
+        let to = moved
+            .to
+            .map_or("nothing".to_owned(), |to| to.place.to_string());
+        format!("{} > {to}", moved.from.place)
+    });
+    texts.collect()
+}
+
 #[test]
 fn a_directory_moves_if_its_volume_or_its_path_in_the_volume_changes() {
     for (old, new, expect) in MOVES {
-        let [(old_image, old), (image, new)] =
-            [old, new].map(|text| text.split_once(' ').unwrap_or((text, "")));
-        let mut state = deployed(old_image, old);
-        // The stack need not run.
-        let remove = ChangeKind::RemoveStack {
-            stack: key("web").stack,
-            volumes: false,
-            only: None,
-            stop_options: StopOptions::default(),
-        };
-        apply(&mut state, remove).unwrap();
-        let moves = state.histories[&key("web").stack].data_moves(
-            &web(image, new),
-            &|_| Vec::new(),
-            &|old, new| [old, new].map(paths_of),
-        );
-        let texts = moves.into_iter().map(|moved| {
-            let to = moved
-                .to
-                .map_or("nothing".to_owned(), |to| to.place.to_string());
-            format!("{} > {to}", moved.from.place)
-        });
-        assert_eq!(
-            texts.collect::<String>(),
-            expect,
-            "`{old_image} {old}` becomes `{image} {new}`"
-        );
+        assert_eq!(moves(old, "web", new), expect, "`{old}` becomes `{new}`");
+    }
+}
+
+#[test]
+fn a_new_service_is_a_renamed_one_if_its_image_runs_the_same_program_on_the_same_path() {
+    for (old, new, expect) in [
+        ("17 old:PG", "17-fork new:PG", "old > new"),
+        ("17 old:PG", "17-fork", "old > nothing"),
+        ("17 old:PG", "17-fork old:PG", ""),
+        (
+            "17 old:PG",
+            "18 new:/var/lib/postgresql",
+            "old > new/18/docker",
+        ),
+        ("cache old:/data", "cache-fork new:/data", "old > new"),
+        ("cache old:/data", "objects new:/data", ""),
+        ("app:1 old:/uploads", "other-app new:/uploads", "old > new"),
+        ("app:1 old:/uploads", "app:1", "old > nothing"),
+        ("app:1 old:/uploads", "worker", ""),
+        ("app:1 old:/uploads", "worker new:/queue", ""),
+    ] {
+        assert_eq!(moves(old, "store", new), expect, "`{old}` becomes `{new}`");
     }
 }
 
@@ -251,25 +287,88 @@ fn a_forgotten_volume_gets_its_node_back_when_the_service_leaves_it() {
 }
 
 #[test]
-fn a_rollback_restores_code_in_a_path_but_keeps_a_moved_database_with_its_image() {
-    let moved = "new:/var/lib/postgresql PGDATA=/var/lib/postgresql/18";
-    for (old, new, from, image, expect) in [
+fn a_rollback_restores_code_in_a_path_but_keeps_moved_data_and_the_image_of_its_database() {
+    const HOME: &str = "new:/var/lib/postgresql";
+    // The last column has the paths to which the client has found that a container has written.
+    for (old, new, from, expect, written) in [
         (
-            "/srv/v1:/app",
-            "/srv/v2:/app",
+            "app:1 /srv/v1:/app",
+            "app:2 /srv/v2:/app",
             "/srv/v1",
-            "x:1",
-            "/srv/v1:/app",
+            "app:1 /srv/v1:/app",
+            "",
         ),
-        ("/srv/a:PG", "/srv/b:PG", "/srv/a", "x:2", "/srv/b:PG"),
-        ("old:PG", moved, "old", "x:2", moved),
-        ("old:PG", moved, "none", "x:1", "old:PG"),
+        (
+            "app:1 /srv/a:/up",
+            "app:2 /srv/b:/up",
+            "/srv/a",
+            "app:1 /srv/b:/up",
+            "/srv/a",
+        ),
+        (
+            "app:1 /srv/a:/up",
+            "app:2 /srv/b:/up",
+            "none",
+            "app:1 /srv/a:/up",
+            "/srv/a",
+        ),
+        (
+            "cache /srv/a:/data",
+            "cache /srv/b:/data",
+            "/srv/a",
+            "cache /srv/b:/data",
+            "",
+        ),
+        (
+            "17 /srv/a:PG",
+            "17-fork /srv/b:PG",
+            "/srv/a",
+            "17-fork /srv/b:PG",
+            "",
+        ),
+        (
+            "17 old:PG",
+            &format!("18 {HOME}"),
+            "old",
+            &format!("18 {HOME}"),
+            "",
+        ),
+        ("17 old:PG", &format!("18 {HOME}"), "none", "17 old:PG", ""),
     ] {
-        let mut state = deployed("x:1", &format!("{old} V=1"));
-        up(&mut state, copied(web("x:2", &format!("{new} V=2")), from)).unwrap();
+        let [old, new, expect] = [old, new, expect].map(|text| text.split_once(' ').unwrap());
+        let mut state = deployed(old.0, &format!("{} V=1", old.1));
+        let mut request = copied(web(new.0, &format!("{} V=2", new.1)), from);
+        request.written_paths.insert(Place::parse(written));
+        up(&mut state, request).unwrap();
         roll_back(&mut state).unwrap();
-        assert_runs(&state, image, &format!("{expect} V=1"));
+        assert_runs(&state, expect.0, &format!("{} V=1", expect.1));
+        let history = &state.histories[&key("web").stack];
+        assert_eq!(
+            history.left_data.len(),
+            usize::from(from == "none"),
+            "{new:?}"
+        );
     }
+}
+
+#[test]
+fn a_history_keeps_the_images_of_its_revisions_without_their_other_variables() {
+    let mut state = deployed("app:0", "old:/uploads");
+    for version in 1..=crate::limits::REVISIONS + 1 {
+        up(&mut state, web(&format!("app:{version}"), "old:/uploads")).unwrap();
+    }
+    let history = &state.histories[&key("web").stack];
+    assert_eq!(history.images.len(), history.revisions.len());
+
+    let mut image = paths_of("17");
+    for name in ["TOKEN", "REDIS_ARGS"] {
+        image.env.push((name.to_owned(), "secret".to_owned()));
+    }
+    image.drop_other_variables();
+    assert_eq!(
+        json!(image.env),
+        json!([["PGDATA", PG], ["REDIS_ARGS", ""]])
+    );
 }
 
 #[test]

@@ -31,18 +31,9 @@ impl ServiceSpec {
         written.filter_map(|mount| self.location_of(mount))
     }
 
-    /// Returns whether this added service is a removed one under a new name: it has that one's image name and data.
-    #[must_use]
-    pub fn is_rename_of(&self, removed: &Self) -> bool {
-        self.has_image_name_of(removed) && self.shares_data_with(removed)
-    }
-
-    pub(crate) fn has_image_name_of(&self, other: &Self) -> bool {
-        other.image_name().is_some() && other.image_name() == self.image_name()
-    }
-
     /// Returns whether two services write to the same files.
-    fn shares_data_with(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn shares_data_with(&self, other: &Self) -> bool {
         let mut written = self.written_locations();
         written.any(|place| other.written_locations().any(|theirs| place.meets(&theirs)))
     }

@@ -112,7 +112,8 @@ impl State {
         let spec = &service.spec;
         let locate = |target: &str| Some((target.to_owned(), self.location_now(key, target)?));
         let mut mounts = Vec::from_iter(spec.written_targets().into_iter().filter_map(locate));
-        let paths = spec.database_paths();
+        let mut paths = spec.database_paths();
+        paths.push("/data".to_owned());
         for (_, volume) in self.slot_volumes(key, service, 1) {
             let location = Location::Volume(volume.spec.name.clone(), String::new());
             let is_at = |path: &str| self.location_now(key, path).as_ref() == Some(&location);

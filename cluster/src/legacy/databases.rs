@@ -1,14 +1,58 @@
-//! Recognizes databases by their paths, as the refusals in old logs did.
+//! Recognizes databases and renamed services by their paths and image names, as the rules of old logs did.
 
 use compose_spec::Mount;
 
+use crate::data::comparison::Guesses;
 use crate::data::database::MANY_WRITERS_LABEL as LABEL;
+use crate::data::storage::Storage;
+use crate::state::EarlierDataRules;
 use crate::{Refusal, ServiceSpec, State, Volume, anonymous_name, has_template};
 
 /// The programs of these databases.
 const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mongod redis-server valkey-server sqlservr";
 
+/// Images of databases that keep their files in `/data`.
+const IMAGES: &str = "redis redis-stack redis-stack-server valkey keydb dragonfly neo4j";
+
+pub(super) static RULES: EarlierDataRules = EarlierDataRules {
+    check: State::check_writers,
+    guesses: Guesses {
+        may_succeed: |old, new| old.image_name().is_some() && old.image_name() == new.image_name(),
+        database_directory,
+    },
+};
+
+fn database_directory(storage: &Storage<'_>) -> Option<String> {
+    let spec = &storage.spec;
+    let is_mounted =
+        |path: &String| spec.mount_at(path).is_some() || storage.anonymous_at(path).is_some();
+    let chosen = spec.postgres_directory();
+    let chosen = chosen.filter(|path| storage.resolve(path).is_some());
+    let usual = || spec.guessed_database_paths().into_iter().rfind(is_mounted);
+    chosen.map(str::to_owned).or_else(usual)
+}
+
 impl ServiceSpec {
+    /// Returns the last part of the image's name, without its tag and digest.
+    pub(super) fn image_name(&self) -> Option<&str> {
+        let reference = self.compose.image.as_deref()?.split('@').next()?;
+        reference.rsplit('/').next()?.split(':').next()
+    }
+
+    fn had_database_at(&self, target: &str) -> bool {
+        let is_known = |name: &str| IMAGES.split(' ').any(|known| known == name);
+        self.is_database_path(target)
+            || std::path::Path::new(target) == "/data" && self.image_name().is_some_and(is_known)
+    }
+
+    fn guessed_database_paths(&self) -> Vec<String> {
+        let mut paths = self.database_paths();
+        if self.had_database_at("/data") {
+            paths.push("/data".to_owned());
+        }
+        paths
+    }
+
     fn had_many_writers(&self) -> bool {
         let labels = match self.standalone() {
             // Docker Compose does not pass `deploy.labels` on to containers.
@@ -31,7 +75,7 @@ impl ServiceSpec {
         }
         let mounts = self.compose.volumes.iter();
         mounts
-            .filter(|mount| self.is_database_path(&mount.target) && self.sharing(mount).is_some())
+            .filter(|mount| self.had_database_at(&mount.target) && self.sharing(mount).is_some())
             .min_by_key(|mount| (self.sharing(mount), !self.is_fixed_mount(mount)))
     }
 
@@ -100,11 +144,11 @@ impl State {
         // The name has only a hash of the path.
         let declared = service.spec.compose.volumes.iter();
         let declared = declared.map(|mount| mount.target.clone());
-        let mut targets = declared.chain(service.spec.database_paths());
+        let mut targets = declared.chain(service.spec.guessed_database_paths());
         !volume.is_per_node(&service.spec)
             && targets.any(|target| {
                 let name = anonymous_name(&owner.service, owner.slot, owner.generation, &target);
-                name == volume.spec.name.0 && service.spec.is_database_path(&target)
+                name == volume.spec.name.0 && service.spec.had_database_at(&target)
             })
     }
 }

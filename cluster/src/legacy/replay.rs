@@ -16,7 +16,7 @@ pub(super) fn replay(state: &mut State, change: Change) {
     let creates_task = matches!(change.kind, ChangeKind::CreateTask { .. });
     let is_before_0_5 = state.predates(ClusterVersion::V0_5);
     state.earlier_judge = is_before_0_5.then_some(&super::health::JUDGE);
-    state.earlier_data_check = Some(State::check_writers);
+    state.earlier_data_rules = Some(&super::databases::RULES);
     let result = state.apply_with(change, |step, kind| match kind {
         ChangeKind::RaiseVersion(version) => {
             step.state.check_nodes_support(version)?;
@@ -36,7 +36,7 @@ pub(super) fn replay(state: &mut State, change: Change) {
         kind if is_before_0_5 => step.replay_before_0_5(kind, is_forwarded),
         kind => step.apply_protected(kind),
     });
-    (state.earlier_judge, state.earlier_data_check) = (None, None);
+    (state.earlier_judge, state.earlier_data_rules) = (None, None);
     // The release had a service that the replay lacks, as in the copy that tests a backup. All later ids count its task.
     if creates_task && is_before_0_5 && matches!(result, Err(Refusal::NotFound { .. })) {
         state.task_count += 1;

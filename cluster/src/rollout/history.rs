@@ -36,6 +36,9 @@ pub struct History {
     /// The data that its services were started without, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) left_data: Vec<crate::LeftData>,
+    /// The images between which its data may have moved.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) images: crate::KnownImages,
 }
 
 /// A revision of a stack.

@@ -72,6 +72,12 @@ pub struct ApplyStack {
     /// The data that the caller knows to be left behind by this request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_data: Vec<crate::LeftData>,
+    /// The host paths that the request leaves, and to which the caller knows that containers have written.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub written_paths: BTreeSet<crate::Place>,
+    /// The old and new images of the services whose data the request may move.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: crate::KnownImages,
     /// For a rollback: the services whose one-time work runs again. The state fills this in.
     #[serde(skip)]
     pub repeated: BTreeSet<String>,
@@ -122,6 +128,8 @@ impl ApplyStack {
             inputs: String::new(),
             without_data: BTreeSet::new(),
             left_data: Vec::new(),
+            written_paths: BTreeSet::new(),
+            images: BTreeMap::new(),
             repeated: BTreeSet::new(),
             is_withdrawal: false,
             finds_data: false,

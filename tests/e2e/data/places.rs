@@ -179,6 +179,27 @@ fn up_warns_about_data_that_it_leaves_and_keeps_it() {
 
 #[test]
 #[ignore = "slow"]
+fn a_rollback_stays_on_a_copy_of_written_files_and_returns_to_code() {
+    let machine = Machine::new("places-paths");
+    let deploy = |version: u32| {
+        let mounts = format!("volumes: ['./code{version}:/app', './uploads{version}:/uploads']");
+        machine.compose(&stack(&[("web", &mounts)])).run("up -d")
+    };
+    machine.file("code1/main", "1").file("code2/main", "2");
+    deploy(1).ok();
+    demo(&machine, "web", "write /uploads/a x").ok();
+    machine.run("stop").ok();
+    machine.shell("cp -a uploads1 uploads2").ok();
+    deploy(2).exits(0).never_says("has its data");
+    demo(&machine, "web", "write /uploads/b x").ok();
+
+    machine.run("rollback").exits(0).says("`web` keeps");
+    assert_eq!(files(&machine, "web", "/uploads"), "a b");
+    assert_eq!(demo(&machine, "web", "cat /app/main").ok(), "1");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_service_takes_its_data_into_another_stack_and_environments_share_none_silently() {
     let machine = Machine::new("places-split");
     let server = GitServer::local(&machine);

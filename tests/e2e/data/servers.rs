@@ -1,7 +1,7 @@
 //! A database directory has one server, whichever service, stack or engine asks. Tools can share its files.
 
 use super::{demo, files, mount_srv, node_of, power_on};
-use crate::support::{Cluster, Machine, eventually};
+use crate::support::{Cluster, GitServer, Machine, eventually};
 
 pub(super) const HOME: &str = "/var/lib/postgresql";
 const IN_USE: &str = "which a second container would corrupt";
@@ -161,13 +161,60 @@ fn a_rollback_to_an_image_with_another_directory_names_the_data_that_it_leaves()
     machine
         .run("rollback r1")
         .exits(0)
-        .says("has its data in `shop_data/18/docker`");
+        .says("without what it has written to `shop_data/18/docker`");
     machine
         .run("status")
         .says("no longer uses its data in `shop_data/18/docker`");
     machine.run("volume forget shop_data/18/docker").ok();
     machine.run("status").never_says("no longer uses");
     machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_tag_that_moves_to_an_image_with_another_directory_leaves_no_data_silently() {
+    let machine = Machine::new("moved-major");
+    build_images(&machine);
+    let db = format!("image: 'sql:latest', volumes: ['data:{HOME}/data']");
+    machine.compose(&stack(&[("db", &db)]));
+    let deploy = |image: &str| {
+        machine.run(&format!("image tag {image} sql:latest")).ok();
+        machine.run("up -d")
+    };
+    deploy("sql:17").ok();
+    demo(&machine, "db", &format!("write {HOME}/data/row old")).ok();
+    deploy("other-name:17").exits(0).never_says("has its data");
+    deploy("sql:18")
+        .exits(0)
+        .says("has its data in `shop_data`");
+    machine.run("rollback").ok();
+    assert_eq!(files(&machine, "db", &format!("{HOME}/data")), "row");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_commit_that_renames_a_service_is_held_by_what_its_image_runs() {
+    let machine = Machine::new("renamed-fork");
+    build_images(&machine);
+    let server = GitServer::local(&machine);
+    let push = |service: &str, image: &str, volume: &str| {
+        let settings = format!("{image}, volumes: ['{volume}:{HOME}/data']");
+        server.push(&stack(&[(service, &settings)]), "Change");
+    };
+    push("db", "image: 'sql:17'", "data");
+    machine.run(&format!("git add {}", server.url)).ok();
+    demo(&machine, "db", &format!("write {HOME}/data/row old")).ok();
+    push("store", "image: 'other-name:17'", "more");
+    machine
+        .run("git sync")
+        .exits(1)
+        .says("has its data in `shop_data`, but `store` would start on");
+    push(
+        "files",
+        "image: orc/demo, command: [sleep, infinity]",
+        "more",
+    );
+    machine.run("git sync").exits(0).never_says("has its data");
 }
 
 fn files_of(machine: &Machine, stack: &str) -> String {

@@ -37,7 +37,7 @@ fn server_of(task: &Task, image: &ImageConfig) -> Option<(String, Database)> {
     if let Some(found) = process.known_server() {
         return Some((found.program.clone(), found.in_mounts(&mounts)?));
     }
-    let found = process.assumed_server(&paths)?;
+    let found = process.assumed_server()?;
     let database = Database {
         is_assumed: true,
         ..found.in_mounts(&mounts)?

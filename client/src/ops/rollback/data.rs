@@ -134,7 +134,7 @@ fn saved_services<'a>(
             .iter()
             .filter(|(other, _)| !revision.services.contains_key(**other));
         let new_name = added
-            .find(|(_, spec)| spec.is_rename_of(old))
+            .find(|(_, spec)| spec.shares_data_with(old))
             .map(|(name, _)| *name);
         if new.is_some() || new_name.is_some() {
             saved.push((name, rule, new_name));

@@ -115,8 +115,7 @@ impl Rollback {
             // The old watch has gone unread for as long as the restores took.
             self.watch = StackWatch::open(client, &stack).await?;
         } else {
-            (client.warn_of_data_left_by_images(self.watch.view(), &mut request.put, output))
-                .await?;
+            (client.check_data_of_rollback(self.watch.view(), &mut request.put, output)).await?;
             let reply = client.apply(&request.put, false).await?;
             self.watch.wait_for_version(reply.version).await?;
         }

@@ -1,13 +1,11 @@
 //! Asks the nodes what the places of a stack contain, and where its images keep their data.
 
-use std::collections::BTreeMap;
-
 use api::node::{HostFileRequest, VolumePath, VolumeWrittenReply};
 use cluster::compose_spec::PullPolicy;
-use cluster::view::Resources;
+use cluster::view::{Resources, StackView};
 use cluster::{
-    ApplyStack, DataDirectory, History, ImagePaths, NodeId, Place, ServiceKey, ServiceSpec, Volume,
-    VolumeSpec,
+    ApplyStack, DataDirectory, History, ImagePaths, KnownImages, NodeId, Place, Process,
+    ServiceKey, ServiceVersion, Volume, VolumeSpec,
 };
 
 use crate::Client;
@@ -18,21 +16,6 @@ pub(super) struct Nodes<'a> {
     pub(super) client: &'a Client,
     pub(super) resources: &'a Resources,
     pub(super) put: &'a ApplyStack,
-}
-
-/// The images that nodes have described, by [`reference`].
-pub(super) struct Images(BTreeMap<String, ImagePaths>);
-
-impl Images {
-    /// An image that no node has counts as equal to the other one.
-    pub(super) fn of(&self, old: &ServiceSpec, new: &ServiceSpec) -> [Option<ImagePaths>; 2] {
-        let [old, new] = [old, new].map(|spec| self.0.get(reference(spec)));
-        [old.or(new).cloned(), new.or(old).cloned()]
-    }
-}
-
-fn reference(spec: &ServiceSpec) -> &str {
-    spec.main_images().next().unwrap_or_default()
 }
 
 impl Nodes<'_> {
@@ -149,51 +132,75 @@ impl Nodes<'_> {
         })
     }
 
-    /// Describes the old and new images of the services that a request changes. With `pulls`, it pulls the successor of an
-    /// image that says where its data is.
-    pub(super) async fn images(&self, history: &History, pulls: Option<&dyn Report>) -> Images {
-        let mut found = BTreeMap::new();
-        for (name, old, new) in history.last_specs(self.put) {
-            let anonymous = self.anonymous_volumes(&ServiceKey::new(&self.put.spec.name, name));
-            let named = old.volumes.values().map(|name| Place::Volume(name.clone()));
-            let mut places = named.chain(old.places().map(|(_, place)| place));
-            let node = places.find_map(|place| self.node_of(&place));
-            let node = node.or_else(|| anonymous.iter().find_map(|volume| volume.node));
-            let is_same = reference(old) == reference(new) && old.has_same_storage(new);
-            if is_same
-                && history
-                    .newest()
-                    .is_some_and(|newest| newest.services.contains_key(name))
-            {
+    /// Describes the old and new images of the services with data that a request changes. With `pulls`, it pulls the new
+    /// image of a service that may be renamed, or whose old image says where its data is.
+    pub(super) async fn images(
+        &self,
+        history: &History,
+        before: Option<&StackView>,
+        pulls: Option<&dyn Report>,
+    ) -> KnownImages {
+        let mut found = KnownImages::new();
+        for (old, new) in history.candidates(self.put) {
+            let Some(node) = self.node_with_data(old) else {
+                continue;
+            };
+            // Its tag may have moved since, and a revision learns the ID of a pulled image only when it is replaced.
+            let running = before.and_then(|view| view.services.get(old.name));
+            let running = running.and_then(|service| service.spec.image_id.as_ref()?.ids().next());
+            let old_image = running.unwrap_or(old.image());
+            let is_renamed = old.name != new.name;
+            let keeps_image = old_image == new.image();
+            if !is_renamed && keeps_image && old.spec.has_same_storage(new.spec) {
                 continue;
             }
-            for image in [old, new].map(|spec| reference(spec)) {
-                if !found.contains_key(image)
-                    && let Some(paths) = self.describe(node, image).await
+            for (key, reference) in [(old.image(), old_image), (new.image(), new.image())] {
+                if !found.contains_key(key)
+                    && let Some(paths) = self.describe(node, reference).await
                 {
-                    found.insert(image.to_owned(), paths);
+                    found.insert(key.to_owned(), paths);
                 }
             }
-            let may_pull = new.compose.build.is_none()
-                && !matches!(new.compose.effective_pull_policy(), Ok(PullPolicy::Never));
-            let has_paths = found.get(reference(old)).is_some_and(|paths| {
-                !paths.volumes.is_empty() || !paths.database_directories(old).is_empty()
+            let compose = &new.spec.compose;
+            let may_pull = compose.build.is_none()
+                && !matches!(compose.effective_pull_policy(), Ok(PullPolicy::Never));
+            let has_paths = found.get(old.image()).is_some_and(|paths| {
+                let process = Process::of(&old.spec.compose, paths);
+                !paths.volumes.is_empty() || !process.database_directories().is_empty()
             });
-            if let Some(output) = pulls.filter(|_| {
-                node.is_some() && may_pull && has_paths && !found.contains_key(reference(new))
-            }) {
+            if let Some(output) = pulls
+                && may_pull
+                && (has_paths || is_renamed)
+                && !found.contains_key(new.image())
+            {
                 // The node reports a failure when it tries again.
-                let _ = crate::ops::transfer::pull_on(self.on(node), reference(new), output).await;
-                let paths = self.describe(node, reference(new)).await;
-                found.extend(paths.map(|paths| (reference(new).to_owned(), paths)));
+                let _ =
+                    crate::ops::transfer::pull_on(self.on(Some(node)), new.image(), output).await;
+                let paths = self.describe(node, new.image()).await;
+                found.extend(paths.map(|paths| (new.image().to_owned(), paths)));
             }
         }
-        Images(found)
+        found
+    }
+
+    fn node_with_data(&self, service: ServiceVersion<'_>) -> Option<NodeId> {
+        let named = service.spec.volumes.values().cloned().map(Place::Volume);
+        let mut places = named.chain(service.spec.places().map(|(_, place)| place));
+        let key = ServiceKey::new(&self.put.spec.name, service.name);
+        let of_anonymous = || {
+            self.anonymous_volumes(&key)
+                .iter()
+                .find_map(|volume| volume.node)
+        };
+        let has_mounts = !service.spec.compose.volumes.is_empty();
+        (places.find_map(|place| self.node_of(&place)))
+            .or_else(of_anonymous)
+            .or(has_mounts.then_some(NodeId::EACH))
     }
 
     /// A built image may still be only on the node that the client is connected to.
-    async fn describe(&self, node: Option<NodeId>, reference: &str) -> Option<ImagePaths> {
-        for mut client in [self.on(node), self.client.clone()] {
+    async fn describe(&self, node: NodeId, reference: &str) -> Option<ImagePaths> {
+        for mut client in [self.on(Some(node)), self.client.clone()] {
             let details =
                 tokio::time::timeout(crate::limits::FILES_QUERY, client.image_details(reference));
             if let Ok(Ok(Some(image))) = details.await {
@@ -208,7 +215,7 @@ impl Nodes<'_> {
                         .split_once('=')
                         .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 };
-                return Some(ImagePaths {
+                let mut paths = ImagePaths {
                     volumes: volumes
                         .map(|(path, _)| format!("/{}", path.trim_matches('/')))
                         .collect(),
@@ -216,7 +223,9 @@ impl Nodes<'_> {
                     command: words("Cmd"),
                     env: words("Env").iter().filter_map(pair).collect(),
                     working_dir: config["WorkingDir"].as_str().map(str::to_owned),
-                });
+                };
+                paths.drop_other_variables();
+                return Some(paths);
             }
         }
         None

@@ -4,8 +4,8 @@
 //! Nodes compare a mount with its own past, so they cannot notice that it names another volume or path now.
 
 use cluster::{
-    ApplyStack, Contents, DataDirectory, DataMove, History, LeftData, LeftPlace, Place,
-    RevisionOrigin, ServiceKey, Task,
+    ApplyStack, Comparison, Contents, DataDirectory, DataMove, History, KnownImages, LeftData,
+    LeftPlace, Place, RevisionOrigin, Task,
 };
 
 use cluster::view::{ServiceView, StackView};
@@ -26,14 +26,14 @@ pub(super) struct Findings {
     /// The places whose data the user has copied, so that no rollback returns to them.
     copied: Vec<Place>,
     left: Vec<LeftData>,
+    written_paths: Vec<Place>,
+    images: KnownImages,
 }
 
 /// A move that parts a service from its data.
 struct Risk {
     moved: DataMove,
     content: Content,
-    /// The hash of the service's old spec.
-    spec: String,
     /// Says how the service keeps its data.
     remedy: String,
 }
@@ -102,6 +102,8 @@ impl Check<'_> {
         }
         put.without_data.extend(self.data.copied.drain(..));
         put.left_data.append(&mut self.data.left);
+        put.written_paths.extend(self.data.written_paths.drain(..));
+        put.images.append(&mut self.data.images);
         Ok(())
     }
 
@@ -124,13 +126,8 @@ impl Check<'_> {
                 ),
                 _ => format!("{}; if that is a mistake, {}", risk.describe("starts"), risk.remedy),
             });
-            self.data.left.push(LeftData {
-                service: service.clone(),
-                place: from.clone(),
-                successor: risk.moved.to.map(|to| to.place),
-                spec: risk.spec,
-                node: None,
-            });
+            let successor = risk.moved.to.as_ref().map(|to| to.place.clone());
+            self.data.left.push(risk.moved.left_data(successor));
         }
     }
 
@@ -185,58 +182,54 @@ impl Check<'_> {
         };
         let resources = self.client.resources().await?;
         let nodes = Nodes {
-            client: &self.client,
+            client: &self.client.clone(),
             resources: &resources,
             put,
         };
-        let images = nodes.images(&history, pulls).await;
-        let anonymous = |key: &ServiceKey| nodes.anonymous_volumes(key);
-        // The engine adapts a rollback to the moves that it sees without the images.
-        let mut adapted = Vec::new();
-        if put.note.origin == RevisionOrigin::Rollback {
-            adapted =
-                cluster::replacements(history.data_moves(put, &anonymous, &|_, _| [None, None]));
+        let images = nodes.images(&history, self.before, pulls).await;
+        let mut moves =
+            Comparison::new(&history, put, &images, &|key| nodes.anonymous_volumes(key)).moves();
+        // An image that is yet to be pulled or built may show that a new service is not the renamed one.
+        moves.retain(|moved| {
+            let image = put.spec.services[&moved.new_service].main_images().next();
+            let is_known = image.is_some_and(|image| images.contains_key(image));
+            moved.service == moved.new_service || pulls.is_some() || is_known
+        });
+        self.data.images = images;
+        // The engine adapts a rollback to these, or reports them.
+        let mut settled = Vec::new();
+        if nodes.is_rollback() {
+            let adapted = cluster::replacements(moves.clone()).into_iter();
+            settled.extend(
+                adapted
+                    .filter(DataMove::is_remembered)
+                    .map(|moved| moved.from.mount),
+            );
         }
-        let (mut risks, mut copied) = (Vec::<Risk>::new(), Vec::new());
-        for moved in history.data_moves(put, &anonymous, &|old, new| images.of(old, new)) {
-            let mut specs = history
-                .last_specs(put)
-                .filter(|(name, ..)| **name == moved.new_service);
-            let Some((_, old, _)) = specs.next() else {
-                continue;
-            };
-            let is_adapted = adapted
-                .iter()
-                .any(|known| known.new_service == moved.new_service);
-            if is_adapted
-                || risks
-                    .iter()
-                    .any(|risk| risk.moved.from.mount == moved.from.mount)
-            {
+        let mut risks = Vec::new();
+        for moved in moves {
+            if settled.contains(&moved.from.mount) {
                 continue;
             }
-            if let Some(content) = self.judge(&nodes, &history, &moved, &mut copied).await? {
+            if let Some(content) = self.judge(&nodes, &history, &moved).await? {
                 let is_database = moved.is_database || self.serves_database(&moved.service);
-                let remedy = nodes.remedy(&moved, &content, is_database);
+                settled.push(moved.from.mount.clone());
                 risks.push(Risk {
-                    remedy,
-                    spec: old.hash.clone(),
+                    remedy: nodes.remedy(&moved, &content, is_database),
                     moved,
                     content,
                 });
             }
         }
-        self.data.copied.extend(copied);
         Ok(risks)
     }
 
     /// Returns what the service gets instead of its data, or `None` if it loses nothing.
     async fn judge(
-        &self,
+        &mut self,
         nodes: &Nodes<'_>,
         history: &History,
         moved: &DataMove,
-        copied: &mut Vec<Place>,
     ) -> Outcome<Option<Content>> {
         let from = &moved.from.place;
         let mut files = history
@@ -263,7 +256,9 @@ impl Check<'_> {
         // The files in a parent directory may be just the old ones.
         let is_filled =
             new.is_some() && moved.to.as_ref().is_some_and(|to| !to.place.contains(from));
-        copied.extend((is_filled && earlier.is_none()).then(|| from.clone()));
+        if is_filled && earlier.is_none() && !moved.may_be_code {
+            self.data.copied.push(from.clone());
+        }
         if node.is_none() {
             return Ok(None);
         }
@@ -281,17 +276,19 @@ impl Check<'_> {
         if !old.is_written || !is_precious || is_harmless {
             return Ok(None);
         }
+        if moved.may_be_code && !old.is_untouched && !nodes.is_rollback() {
+            self.data.written_paths.push(from.clone());
+        }
         let Some(new) = new else {
             return Ok(Some(Content::Empty));
         };
         // A container that has written there since its start may do so again before it stops.
         let starts = self.tasks_of(&moved.service).filter(|task| task.is_alive());
-        let mut starts = starts.filter_map(|task| task.container()?.started_at);
-        let is_live = starts.any(|at| {
-            old.changed_at_ms
-                .saturating_add(crate::limits::START_MARGIN_MS)
-                >= at.0
-        });
+        let first_start = starts.filter_map(|task| task.container()?.started_at).min();
+        let written_at_ms = old
+            .changed_at_ms
+            .saturating_add(crate::limits::START_MARGIN_MS);
+        let is_live = first_start.is_some_and(|at| written_at_ms >= at.0);
         // A missing disk has no identity, and a node of the previous release reports none.
         let is_known = !old.identity.is_empty() && !new.identity.is_empty();
         let is_same = old.identity == new.identity;
@@ -300,7 +297,7 @@ impl Check<'_> {
             changed_at_ms: found.changed_at_ms,
         });
         if is_known && (is_same || !is_live && new.is_copy_of(&old)) {
-            copied.push(from.clone());
+            self.data.copied.push(from.clone());
             return Ok(None);
         }
         Ok(Some(
@@ -349,6 +346,10 @@ impl Risk {
 }
 
 impl Nodes<'_> {
+    fn is_rollback(&self) -> bool {
+        self.put.note.origin == RevisionOrigin::Rollback
+    }
+
     /// Says how a service keeps its data. It stops first, because a copy would otherwise miss its last writes.
     fn remedy(&self, moved: &DataMove, content: &Content, is_database: bool) -> String {
         let dump = match is_database && moved.changes_image {
@@ -420,8 +421,8 @@ impl Nodes<'_> {
 }
 
 impl Client {
-    /// Warns about the data that a rollback leaves because of its images, and adds that to the request.
-    pub(crate) async fn warn_of_data_left_by_images(
+    /// Warns about the data that a rollback leaves without the engine noticing, and adds all findings to the request.
+    pub(crate) async fn check_data_of_rollback(
         &self,
         before: Option<&StackView>,
         put: &mut ApplyStack,

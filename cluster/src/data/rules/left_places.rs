@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use crate::apply::{Step, conflict_with_hint};
-use crate::data::storage::{PGDATA, Storage, replacements};
+use crate::data::storage::{PGDATA, replacements};
 use crate::rollout::history::Content;
 use crate::stack::rules::up::former_key;
 use crate::{
-    ApplyStack, ClusterVersion, DataMove, History, LeftData, LeftPlace, Place, Refusal,
-    RevisionOrigin, ServiceKey, ServiceSpec, StackName, State, Volume, VolumeName,
+    ApplyStack, ClusterVersion, Comparison, DataMove, History, LeftData, LeftPlace, Place, Refusal,
+    RevisionOrigin, ServiceKey, ServiceSpec, ServiceVersion, StackName, State, Volume, VolumeName,
 };
 
 /// What a rollback does about the directories that have moved since its revision.
@@ -25,9 +25,19 @@ struct Adaptation {
 }
 
 impl State {
-    fn existing_anonymous(&self, key: &ServiceKey) -> Vec<&Volume> {
-        let volumes = self.attached_volumes(key, None);
-        volumes.map(|(_, volume)| volume).collect()
+    fn compare<T>(
+        &self,
+        history: &History,
+        request: &ApplyStack,
+        work: impl FnOnce(&Comparison<'_>) -> T,
+    ) -> T {
+        let anonymous = |key: &ServiceKey| -> Vec<&Volume> {
+            let volumes = self.attached_volumes(key, None);
+            volumes.map(|(_, volume)| volume).collect()
+        };
+        let mut comparison = Comparison::new(history, request, &request.images, &anonymous);
+        comparison.guesses = self.earlier_data_rules.map(|earlier| &earlier.guesses);
+        work(&comparison)
     }
 
     /// Returns whether a volume has the only copy of data that a service has left behind.
@@ -114,14 +124,15 @@ impl State {
     fn must_stay(&self, history: &History, moved: &DataMove) -> bool {
         let is_copied_here = |old: &Place| {
             let newest = history.newest_copy(old);
-            newest != old && moved.from.place.contains(newest)
+            newest != old && (moved.from.place.contains(newest) || moved.from.mount == *newest)
         };
         match &moved.to {
-            Some(to) if is_copied_here(&to.place) => true,
-            _ if !moved.is_remembered || !self.may_have_data(&moved.from.mount) => false,
+            // The history has only the mount if the image was unknown at the time.
+            Some(to) if is_copied_here(&to.place) || is_copied_here(&to.mount) => true,
+            _ if !moved.is_remembered() || !self.may_have_data(&moved.from.mount) => false,
             Some(to) => self.is_deleted(&to.mount),
             None => (history.left_places.iter())
-                .any(|left| left.leads_to(&moved.from.place) && self.is_deleted(&left.place)),
+                .any(|left| left.leads_to(&moved.from.mount) && self.is_deleted(&left.place)),
         }
     }
 
@@ -141,55 +152,51 @@ impl State {
             .any(|name| *name == key.service || services.get(name).is_some_and(mounts_it))
     }
 
-    /// Adapts the restored spec of a service. `old_key` and `last` are its name and its spec before the rollback.
+    /// Adapts the restored spec of a service. `last` is its version before the rollback.
     fn adapt_restored(
         &self,
-        history: &History,
-        (old_key, last): (&ServiceKey, &Arc<ServiceSpec>),
+        comparison: &Comparison<'_>,
+        last: ServiceVersion<'_>,
         (key, restored): (&ServiceKey, &mut Arc<ServiceSpec>),
         outcome: &mut Adaptation,
     ) {
+        let (history, name) = (comparison.history, &key.service);
+        let old_key = &ServiceKey::new(&key.stack, last.name);
         // The old version keeps writing until the new one is prepared.
         let former = self.service(old_key).and_then(|old| old.former.as_ref());
-        let current = former.map_or(last, |former| &former.spec);
-        if old_key == key && current.has_same_storage(restored) {
+        let current = former.map_or(last, |former| ServiceVersion::new(last.name, &former.spec));
+        let original = restored.clone();
+        let target = ServiceVersion::new(name, &original);
+        if comparison.has_same_storage(current, target) {
             return;
         }
-        let storage = |key, spec| Storage::new(key, spec, self.existing_anonymous(key), None);
-        let original = restored.clone();
-        let moves = storage(old_key, current).moves_to(&storage(key, &original));
-        for moved in replacements(moves) {
-            let (name, place) = (&key.service, &moved.from.place);
-            if self.is_restored(key, &moved) || self.has_never_started(history, old_key, place) {
+        for moved in replacements(comparison.moves_between(current, target)) {
+            let place = &moved.from.place;
+            if self.is_restored(key, &moved)
+                || self.has_never_started(history, old_key, &moved.from.mount)
+            {
                 continue;
             }
             // Anonymous volumes belong to the name of their service.
-            let mount = current.mount_at(&moved.from.target);
+            let mount = current.spec.mount_at(&moved.from.target);
             let can_stay = old_key == key || mount.is_some_and(|mount| mount.source.is_some());
             if can_stay && self.must_stay(history, &moved) {
-                // Another major version cannot open the files, and expects them at another path.
-                let keeps_image = moved.is_database
-                    && moved.is_written
-                    && moved.changes_image
-                    && (moved
-                        .to
-                        .as_ref()
-                        .is_some_and(|to| to.target != moved.from.target)
-                        || !self.has_not_come_up(old_key));
-                Arc::make_mut(restored).keep_directory(current, &moved, keeps_image);
+                Arc::make_mut(restored).keep_directory(current.spec, &moved);
+                let adapted = comparison.storage(ServiceVersion::new(name, restored), current);
+                let is_elsewhere = moved.is_database
+                    && comparison.guesses.is_none()
+                    && (adapted.database_files()).is_none_or(|files| files.place != *place);
+                let keeps_image = is_elsewhere || self.needs_new_image(old_key, &moved);
+                if keeps_image {
+                    Arc::make_mut(restored).keep_server(current.spec, is_elsewhere);
+                }
                 let image = if keeps_image { "its image and " } else { "" };
                 let note = format!("`{name}` keeps {image}`{place}`, which has its current data");
                 outcome.notes.push(note);
                 outcome.kept = Some(moved);
-            } else if moved.is_written && moved.is_remembered {
-                outcome.left.push(LeftData {
-                    service: name.clone(),
-                    place: place.clone(),
-                    spec: current.hash.clone(),
-                    successor: None,
-                    node: None,
-                });
-                let to = moved.to.map(|to| format!("`{}`", to.place));
+            } else if moved.is_written && moved.is_remembered() {
+                outcome.left.push(moved.left_data(None));
+                let to = moved.to.as_ref().map(|to| format!("`{}`", to.place));
                 outcome.notes.push(format!(
                     "`{name}` returns to {}, without what it has written to `{place}`",
                     to.as_deref().unwrap_or("empty storage")
@@ -197,8 +204,17 @@ impl State {
             }
         }
         if *restored != original {
-            self.rehash(old_key, current, Arc::make_mut(restored));
+            self.rehash(old_key, current.spec, Arc::make_mut(restored));
         }
+    }
+
+    /// Returns whether another version of a database server has written the files. The old one may not open them.
+    fn needs_new_image(&self, key: &ServiceKey, moved: &DataMove) -> bool {
+        let changes_path = (moved.to.as_ref()).is_some_and(|to| to.target != moved.from.target);
+        moved.is_database
+            && moved.is_written
+            && moved.changes_image
+            && (changes_path || !self.has_not_come_up(key))
     }
 
     fn has_not_come_up(&self, key: &ServiceKey) -> bool {
@@ -245,7 +261,7 @@ impl State {
 
 impl ServiceSpec {
     /// Makes a restored spec find a directory where the current one does.
-    fn keep_directory(&mut self, current: &Self, moved: &DataMove, keeps_image: bool) {
+    fn keep_directory(&mut self, current: &Self, moved: &DataMove) {
         let targets = [Some(&moved.from), moved.to.as_ref()].map(|end| end.map(|end| &end.target));
         let is_replaced = |mount: &compose_spec::Mount| targets.contains(&Some(&mount.target));
         let mounts = &mut self.compose.volumes;
@@ -271,10 +287,17 @@ impl ServiceSpec {
             let chosen = current.compose.environment.get(PGDATA).cloned();
             environment.extend(chosen.map(|chosen| (PGDATA.to_owned(), chosen)));
         }
-        if keeps_image {
-            self.compose.image.clone_from(&current.compose.image);
-            self.compose.build.clone_from(&current.compose.build);
-            self.image_id.clone_from(&current.image_id);
+    }
+
+    /// Makes a restored spec run the current image, and its command if that may choose the directory.
+    fn keep_server(&mut self, current: &Self, with_command: bool) {
+        let compose = &current.compose;
+        self.compose.image.clone_from(&compose.image);
+        self.compose.build.clone_from(&compose.build);
+        self.image_id.clone_from(&current.image_id);
+        if with_command {
+            self.compose.entrypoint.clone_from(&compose.entrypoint);
+            self.compose.command.clone_from(&compose.command);
         }
     }
 }
@@ -312,16 +335,18 @@ impl Step<'_> {
             return Ok(());
         };
         let (mut services, mut outcome) = (request.spec.services.clone(), Adaptation::default());
-        for (name, spec) in services
-            .iter_mut()
-            .filter(|(name, _)| request.selects(name))
-        {
-            for (old_name, last) in history.predecessors(request, name, spec) {
-                let [old_key, key] = [old_name, name].map(|name| ServiceKey::new(&stack, name));
-                self.state
-                    .adapt_restored(history, (&old_key, last), (&key, spec), &mut outcome);
+        self.state.compare(history, request, |comparison| {
+            let selected = services
+                .iter_mut()
+                .filter(|(name, _)| request.selects(name));
+            for (name, spec) in selected {
+                let key = ServiceKey::new(&stack, name);
+                for last in comparison.predecessors(ServiceVersion::new(name, spec)) {
+                    self.state
+                        .adapt_restored(comparison, last, (&key, spec), &mut outcome);
+                }
             }
-        }
+        });
         request.spec.services = services;
         request.left_data.extend(outcome.left);
         for note in outcome.notes {
@@ -361,11 +386,14 @@ impl Step<'_> {
         restored: &mut Arc<ServiceSpec>,
     ) -> Vec<String> {
         let mut outcome = Adaptation::default();
-        if let Some(history) = self.history_with_places(&key.stack) {
-            self.state
-                .adapt_restored(history, (key, failed), (key, restored), &mut outcome);
-        }
         let mut request = ApplyStack::empty(&key.stack);
+        if let Some(history) = self.history_with_places(&key.stack) {
+            let failed = ServiceVersion::new(&key.service, failed);
+            self.state.compare(history, &request, |comparison| {
+                self.state
+                    .adapt_restored(comparison, failed, (key, restored), &mut outcome);
+            });
+        }
         (request.partial, request.left_data) = (true, outcome.left);
         (request.spec.services).insert(key.service.clone(), restored.clone());
         self.record_left_places(&request);
@@ -377,11 +405,7 @@ impl Step<'_> {
         let Some(history) = self.history_with_places(&request.spec.name) else {
             return;
         };
-        let moves = history.data_moves(
-            request,
-            &|key| self.state.existing_anonymous(key),
-            &|_, _| [None, None],
-        );
+        let moves = (self.state).compare(history, request, |comparison| comparison.moves());
         let has_changes =
             !(moves.is_empty() && request.left_data.is_empty() && history.left_data.is_empty());
         for moved in &moves {

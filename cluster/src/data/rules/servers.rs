@@ -186,7 +186,8 @@ impl ServiceSpec {
         let is_assumed = server
             .database()
             .is_some_and(|database| database.is_assumed);
-        self.has_image_name_of(&server.spec)
+        let has_same_id = self.image_id.is_some() && self.image_id == server.spec.image_id;
+        (own.image == other.image || has_same_id)
             && (&own.entrypoint, &own.command) == (&other.entrypoint, &other.command)
             && !(is_assumed
                 && self.one_off.is_some()

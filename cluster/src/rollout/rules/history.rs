@@ -65,6 +65,11 @@ impl Step<'_> {
             return was_removed || was_late;
         }
         self.add_revision(name, content, new_images, request.note.clone(), before);
+        if !request.images.is_empty()
+            && let Some(history) = self.state.histories.get_mut(name)
+        {
+            history.remember_images(&request.images);
+        }
         // The rest that `down` leaves of a stack must not become the target of a rollback.
         if request.spec.services.is_empty()
             && let Some(history) = self.state.histories.get_mut(name)
