@@ -14,5 +14,6 @@ pub mod nodes;
 mod problems;
 pub mod pulls;
 pub mod routes;
+pub mod summary;
 pub mod task_text;
 pub mod watch;

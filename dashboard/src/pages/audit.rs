@@ -4,8 +4,8 @@ use cluster::access::AuditResult;
 use maud::{Markup, html};
 
 use super::View;
-use super::health::Tone;
 use super::parts::{badge, loading, nothing, prose};
+use client::status::summary::Tone;
 
 impl View<'_> {
     pub(super) fn audit_log(&self) -> Markup {

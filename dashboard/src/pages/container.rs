@@ -6,9 +6,9 @@ use cluster::view::{StackView, TaskView};
 use cluster::{Node, ServiceSpec, Task};
 use maud::{Markup, html};
 
-use super::health::Tone;
 use super::parts::{badge, nothing, prose};
 use super::{Tab, View};
+use client::status::summary::Tone;
 
 impl View<'_> {
     pub(super) fn container(&self, stack: &StackView) -> Markup {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use cluster::view::StackView;
 use maud::{Markup, html};
 
-use super::health::Health;
 use super::{Tab, View};
 use crate::limits::{GRAPH_SERVICES, OPEN_GRAPH_SERVICES};
+use client::status::summary::Health;
 
 /// The size of a box, and the distance between the corners of two neighbours.
 const BOX: (usize, usize) = (172, 52);
@@ -116,7 +116,7 @@ impl View<'_> {
                     @for (name, needs) in &needs { @for needed in needs { path d=(edge(corners[needed], corners[name])) {} } }
                     @for (name, health) in services {
                         @let (x, y) = corners[name.as_str()];
-                        a.(health.tone.class()) href=(self.link(&stack.name, Tab::Overview, name)) aria-current=[(**name == self.place.service()).then_some("true")] {
+                        a.(health.tone.name()) href=(self.link(&stack.name, Tab::Overview, name)) aria-current=[(**name == self.place.service()).then_some("true")] {
                             title { (name) @if !needs[name.as_str()].is_empty() { " needs " (needs[name.as_str()].join(", ")) } }
                             rect x=(x) y=(y) width=(BOX.0) height=(BOX.1) rx="8" {}
                             circle cx=(x + 16) cy=(y + 18) r="4" {}

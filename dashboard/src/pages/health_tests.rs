@@ -1,15 +1,17 @@
 //! Crosses each workload with each exit and health state, and compares the answers of all judges. The table is here
 //! because only this crate can reach all of them.
 
+use client::status::pulls::Pulls;
+use client::status::summary::Health;
+use client::why::explain;
 use cluster::convergence::{Convergence, Goal, convergence};
 use cluster::problems::Survey;
 use cluster::{
     ApplyStack, Change, ChangeKind, CheckResult, ContainerState, ContainerStatus, Exit, Gate,
-    NodeDescription, NodeId, Rollout, SentSignal, StackName, StackSpec, State, UpdateState,
+    NodeDescription, NodeId, Rollout, SentSignal, ServiceKey, StackName, StackSpec, State,
+    Timestamp, UpdateState,
 };
 use serde_json::{Value, json};
-
-use super::*;
 
 /// A server and a one-time command are not restarted here, and a periodic command is after an hour. The gate is that of
 /// a new dependent, which waits for the completion of a one-time command, and for the health of the others.

@@ -4,9 +4,9 @@ use client::status::task_text::span;
 use cluster::jobs::{JobView, Run, Verdict};
 use maud::{Markup, html};
 
-use super::health::Tone;
 use super::parts::{badge, loading, nothing, prose};
 use super::{View, encode};
+use client::status::summary::Tone;
 
 fn tone(run: &Run) -> Tone {
     match run.verdict() {
@@ -65,12 +65,12 @@ impl View<'_> {
                 }
                 @if runs().next().is_some() {
                     details.more open[is_open] {
-                        summary { "Runs " @for run in runs() { i.tick.(tone(run).class()) {} } }
+                        summary { "Runs " @for run in runs() { i.tick.(tone(run).name()) {} } }
                         table {
                             thead { tr { th { "Run" } th { "Result" } th { "Began" } th.wide { "Took" } th.wide { "Cause" } td {} } }
                             tbody { @for run in runs().rev() { tr {
                                 td { (run.number) }
-                                td { span.dot.(tone(run).class()) { (run.verdict().map_or("running".to_owned(), |own| own.to_string())) } small { (prose(&run.detail)) } }
+                                td { span.dot.(tone(run).name()) { (run.verdict().map_or("running".to_owned(), |own| own.to_string())) } small { (prose(&run.detail)) } }
                                 td.short { (span(self.now, run.began_at)) " ago" }
                                 td.wide { (span(run.end.map_or(self.now, |(_, at)| at), run.began_at)) }
                                 td.wide { (run.cause) }

@@ -4,7 +4,8 @@ mod audit;
 mod backups;
 mod container;
 mod graph;
-mod health;
+#[cfg(test)]
+mod health_tests;
 mod jobs;
 mod nodes;
 mod offers;

@@ -8,11 +8,11 @@ use cluster::{Availability, Node, NodeId, NodeState};
 use maud::{Markup, html};
 
 use super::View;
-use super::health::Tone;
 use super::offers::Action;
 use super::parts::{badge, prose, size};
 use super::plot::Plotted;
 use crate::limits::ROWS;
+use client::status::summary::Tone;
 
 fn state(node: &Node) -> Markup {
     let tone = match node.state {

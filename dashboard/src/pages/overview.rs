@@ -6,10 +6,10 @@ use cluster::short_commit;
 use cluster::view::StackView;
 use maud::{Markup, html};
 
-use super::health::{Health, Tone};
 use super::parts::{badge, nothing};
 use super::problems::Stacks;
 use super::{Tab, View};
+use client::status::summary::{Health, Tone};
 
 impl View<'_> {
     pub(super) fn overview(&self) -> Markup {
@@ -93,7 +93,7 @@ impl View<'_> {
                 td { (badge(sum.tone, sum.word)) }
                 td { (sum.ready) " of " (sum.wanted) }
                 td.wide.chips {
-                    @for (name, health) in services.iter().take(8) { a.chip.(health.tone.class()) href=(self.link(&stack.name, Tab::Overview, name)) title=(health.word) { (name) } }
+                    @for (name, health) in services.iter().take(8) { a.chip.(health.tone.name()) href=(self.link(&stack.name, Tab::Overview, name)) title=(health.word) { (name) } }
                     @if services.len() > 8 { span.muted { "+" (services.len() - 8) } }
                 }
                 td.wide.muted {

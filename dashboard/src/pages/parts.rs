@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::health::Tone;
+use client::status::summary::Tone;
 
 /// Returns the confirmation of actions, which the script fills in.
 pub(super) fn dialog() -> Markup {
@@ -21,7 +21,7 @@ pub(super) fn dialog() -> Markup {
 }
 
 pub(super) fn badge(tone: Tone, text: &str) -> Markup {
-    html! { span.badge.(tone.class()) { (text) } }
+    html! { span.badge.(tone.name()) { (text) } }
 }
 
 /// Returns a message of the engine, with its `names` as code.

@@ -3,9 +3,9 @@
 use cluster::{FollowedView, PreviewView, SourceView, StackName, age, short_commit};
 use maud::{Markup, html};
 
-use super::health::Tone;
 use super::parts::{badge, prose};
 use super::{Tab, View};
+use client::status::summary::Tone;
 
 impl View<'_> {
     /// Lists the previews of one stack, or of all. This is empty if there are none.

@@ -6,10 +6,10 @@ use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::StackView;
 use maud::{Markup, html};
 
-use super::health::{Health, Tone};
 use super::parts::{badge, loading, prose};
 use super::{Tab, View};
 use crate::limits::{FIRST_PROBLEMS, FIRST_STACK_PROBLEMS, PROBLEMS};
+use client::status::summary::{Health, Tone};
 
 /// The services of stacks, with their states.
 pub(super) type Stacks<'a> = Vec<(&'a StackView, Vec<(&'a String, Health)>)>;
@@ -108,7 +108,7 @@ impl<'a> View<'a> {
         let hint_repeats_link = log.is_some() && problem.hint.contains(" job logs ");
         let has_hint = !(problem.hint.is_empty() || hint_repeats_link);
         html! {
-            div.problem.(tone.class()) data-kind=(problem.kind) data-name=(format!("{:?}", problem.subject)) {
+            div.problem.(tone.name()) data-kind=(problem.kind) data-name=(format!("{:?}", problem.subject)) {
                 strong.severity { (label) }
                 @if let Some((stack, health)) = service {
                     (self.explanation(problem, stack, health, is_open && tone == Tone::Bad))
@@ -218,7 +218,7 @@ fn waits_for_dependency(problem: &Problem, stacks: &Stacks<'_>) -> bool {
 fn stages(replica: &Explanation) -> Markup {
     html! {
         dl.stages {
-            @for stage in &replica.stages { dt.(Tone::of_stage(stage).class()) { (stage.stage) } dd { (prose(&stage.text)) } }
+            @for stage in &replica.stages { dt.(Tone::of_stage(stage).name()) { (stage.stage) } dd { (prose(&stage.text)) } }
         }
     }
 }

@@ -6,10 +6,10 @@ use cluster::view::StackView;
 use cluster::{History, Revision, Rollout};
 use maud::{Markup, html};
 
-use super::health::Tone;
 use super::offers::Action;
 use super::parts::{badge, prose};
 use super::{Tab, View};
+use client::status::summary::Tone;
 
 impl View<'_> {
     pub(super) fn revisions(&self, stack: &StackView) -> Markup {

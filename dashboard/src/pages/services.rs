@@ -8,12 +8,12 @@ use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
 use cluster::{ContainerState, ServiceKey};
 use maud::{Markup, html};
 
-use super::health::{Health, Tone};
 use super::parts::{badge, prose};
 use super::plot::Plotted;
 use super::{Tab, View};
 use crate::limits::{FIRST_REPLICAS, PORTS};
 use crate::series::Series;
+use client::status::summary::{Health, Tone};
 
 impl View<'_> {
     pub(super) fn service_table(
@@ -147,7 +147,7 @@ impl View<'_> {
         html! {
             tr.replica {
                 th { a href={ (self.link(stack, Tab::Container, service)) "&slot=" (task.slot) } { (name) } }
-                td colspan="2" { span.dot.(tone.class()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
+                td colspan="2" { span.dot.(tone.name()) { (text.status) } @if let Some(detail) = detail { small { (prose(detail)) } } }
                 td.wide.muted {
                     @if let Some(node) = self.model.nodes.get(&task.node) { "on " (node.name()) }
                     @if restarts > 0 { small { (restarts) @if restarts == 1 { " restart" } @else { " restarts" } } }

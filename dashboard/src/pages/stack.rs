@@ -5,12 +5,12 @@ use cluster::view::StackView;
 use cluster::{ServiceKey, SourceView, short_commit};
 use maud::{Markup, html};
 
-use super::health::{Health, Tone};
 use super::offers::Action;
 use super::parts::{badge, prose};
 use super::plot::Plotted;
 use super::{Tab, View};
 use crate::limits::LOG_TASKS;
+use client::status::summary::{Health, Tone};
 
 impl View<'_> {
     pub(super) fn stack(&self, stack: &StackView) -> Markup {

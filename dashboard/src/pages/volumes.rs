@@ -4,9 +4,9 @@ use client::status::task_text::span;
 use cluster::{NodeId, ServiceKey};
 use maud::{Markup, html};
 
-use super::health::Tone;
 use super::parts::{badge, loading, nothing, size};
 use super::{Tab, View};
+use client::status::summary::Tone;
 
 /// A volume, or a directory that a service writes to.
 struct Row {

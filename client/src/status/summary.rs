@@ -1,15 +1,18 @@
-//! Sums the explanations of `orc why` up as one colour and one word.
+//! Sums the explanations of `orc why` up as one tone and one word.
 
-use client::status::pulls::Pulls;
-use client::why::{Explanation, Stage, StageState, explain};
 use cluster::health::{Condition, StackHealth};
 use cluster::problems::Problem;
 use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{RunState, ServiceKey, SyncState, Timestamp};
 
-/// The colour of a state. The worst is the greatest.
+use super::pulls::Pulls;
+use crate::why::{Explanation, Stage, StageState, explain};
+
+const STOPPED: &str = "stopped";
+
+/// How much attention a state needs. The worst is the greatest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tone {
+pub enum Tone {
     Idle,
     Good,
     Busy,
@@ -17,12 +20,12 @@ pub(super) enum Tone {
 }
 
 impl Tone {
-    pub(super) fn class(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         ["idle", "good", "busy", "bad"][self as usize]
     }
 
     /// A replica that waits for a node, or for a failed dependency, has no fault of its own.
-    pub(super) fn of_stage(stage: &Stage) -> Self {
+    pub fn of_stage(stage: &Stage) -> Self {
         match stage.state {
             StageState::Ok => Self::Good,
             StageState::Failed if !["dependencies", "placed"].contains(&stage.stage) => Self::Bad,
@@ -30,11 +33,11 @@ impl Tone {
         }
     }
 
-    pub(super) fn of_replica(replica: &Explanation) -> Self {
+    pub fn of_replica(replica: &Explanation) -> Self {
         replica.blocker().map_or(Self::Good, Self::of_stage)
     }
 
-    pub(super) fn of_sync(state: SyncState) -> Self {
+    pub fn of_sync(state: SyncState) -> Self {
         match state {
             SyncState::Rejected
             | SyncState::RolledBack
@@ -50,11 +53,7 @@ impl Tone {
         }
     }
 
-    pub(super) fn of_task(
-        health: &StackHealth<'_>,
-        service: &ServiceView,
-        view: &TaskView,
-    ) -> Self {
+    pub fn of_task(health: &StackHealth<'_>, service: &ServiceView, view: &TaskView) -> Self {
         match health.replica(service, view).present() {
             Condition::Stopped | Condition::Completed if !view.task.is_alive() => Self::Idle,
             Condition::Stopped => Self::Busy,
@@ -70,17 +69,17 @@ impl Tone {
 }
 
 /// The state of a service.
-pub(super) struct Health {
-    pub(super) tone: Tone,
-    pub(super) word: &'static str,
-    pub(super) ready: usize,
-    pub(super) wanted: usize,
+pub struct Health {
+    pub tone: Tone,
+    pub word: &'static str,
+    pub ready: usize,
+    pub wanted: usize,
     /// The replicas that are not as requested, the worst first.
-    pub(super) troubles: Vec<Explanation>,
+    pub troubles: Vec<Explanation>,
 }
 
 impl Health {
-    pub(super) fn of(
+    pub fn of(
         stack: &StackView,
         name: &str,
         service: &ServiceView,
@@ -99,6 +98,7 @@ impl Health {
         let ready = replicas.working();
         let mut conditions = replicas.all.iter().map(|replica| replica.present());
         let has_completed = conditions.all(|condition| condition == Condition::Completed);
+        let is_paused = (replicas.all.iter()).any(|replica| replica.present() == Condition::Paused);
         let is_updating = tasks().any(|view| !view.current && view.task.slot <= service.replicas);
         let mut troubles = Vec::new();
         let key = ServiceKey::new(&stack.name, name);
@@ -121,8 +121,10 @@ impl Health {
         }
         let (tone, word) = match troubles.first() {
             _ if service.removing || stack.removing => (Tone::Busy, "removing"),
-            _ if wanted == 0 && !has_error => (Tone::Idle, "stopped"),
+            _ if wanted == 0 && !has_error && service.size() == 0 => (Tone::Idle, "scaled to 0"),
+            _ if wanted == 0 && !has_error => (Tone::Idle, STOPPED),
             Some(replica) if Tone::of_replica(replica) == Tone::Bad => (Tone::Bad, "failing"),
+            _ if is_paused => (Tone::Busy, "paused"),
             _ if is_updating => (Tone::Busy, "updating"),
             _ if tasks().any(|view| view.waits.is_some()) || !service.pending.is_empty() => {
                 (Tone::Busy, "waiting")
@@ -141,8 +143,27 @@ impl Health {
         }
     }
 
+    /// Returns whether a user has stopped the service.
+    pub fn is_stopped(&self) -> bool {
+        self.word == STOPPED
+    }
+
+    /// Returns why the service is failing, if it is.
+    pub fn failure(&self) -> Option<String> {
+        let replica = self
+            .troubles
+            .first()
+            .filter(|replica| Tone::of_replica(replica) == Tone::Bad)?;
+        Some(format!(
+            "{} {}: {}",
+            replica.name,
+            replica.summary(),
+            replica.blocker()?.text
+        ))
+    }
+
     /// Returns the state of each service of a stack, without one-offs.
-    pub(super) fn of_all<'s>(
+    pub fn of_all<'s>(
         stack: &'s StackView,
         problems: &[Problem],
         now: Timestamp,
@@ -157,12 +178,13 @@ impl Health {
     }
 
     /// Returns the state of a whole stack.
-    pub(super) fn sum(services: &[(&String, Self)]) -> Self {
+    pub fn sum(services: &[(&String, Self)]) -> Self {
         let all = || services.iter().map(|(_, health)| health);
-        let (tone, word) = all()
-            .map(|health| (health.tone, health.word))
-            .max()
-            .unwrap_or((Tone::Idle, "empty"));
+        let worst = all().map(|health| (health.tone, health.word)).max();
+        let (tone, word) = match worst {
+            Some((Tone::Good, _)) if all().any(Self::is_stopped) => (Tone::Good, "partly stopped"),
+            _ => worst.unwrap_or((Tone::Idle, "empty")),
+        };
         Self {
             tone,
             word,
@@ -172,7 +194,3 @@ impl Health {
         }
     }
 }
-
-#[cfg(test)]
-#[path = "health_tests.rs"]
-mod tests;
