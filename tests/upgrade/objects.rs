@@ -22,6 +22,8 @@ const OBJECTS: [&str; 11] = [
 const CHANGED: &[(usize, &str)] = &[
     // These have rows of their own.
     (5, "cluster/managers/requests"),
+    // The replay records what the backups in its log hold.
+    (5, "job/saved_places"),
     // The conversions that each release made when the cluster version rose.
     (
         4,

@@ -285,6 +285,9 @@ pub(super) fn jobs_call(bytes: &Bytes, demand: Demand) -> Demanded {
     Ok(match from_json(&request.call_json, "the call")? {
         Call::Check(_) => listing.named("check backup target"),
         Call::List(key) => listing.stack(key.stack.0),
+        Call::PlanRestore { service, .. } => {
+            deploy("restore").recorded_if(false).stack(service.stack.0)
+        }
         Call::ListRepository { repository } => listing.repository(&repository),
         Call::AwaitRollback { stack, .. } => listing.named("rollback").stack(stack.0),
         Call::Read { repository, .. } => deploy("backup extract").repository(&repository),

@@ -78,6 +78,18 @@ impl Snapshot {
 }
 
 impl Location {
+    /// Returns its name in listings and messages.
+    #[must_use]
+    pub fn listed_name(&self) -> String {
+        match self {
+            Self::Volume(name, path) if !path.is_empty() => {
+                let in_checkout = path.strip_prefix(&format!("{}/", crate::Bundle::ROOT));
+                format!("{name}/{}", in_checkout.unwrap_or(path))
+            }
+            Self::Volume(VolumeName(text), _) | Self::Host(text) => text.clone(),
+        }
+    }
+
     /// Returns the way from this location to another that it contains.
     #[must_use]
     pub fn way_to<'a>(&self, other: &'a Self) -> Option<&'a Path> {
@@ -212,24 +224,40 @@ impl State {
 
     /// Returns the names of the places that a backup of a service reads.
     pub(crate) fn saved_places(&self, key: &ServiceKey, service: &crate::Service) -> Vec<String> {
-        let (spec, skipped) = (&service.spec, service.spec.targets_without_data());
+        self.places_in_backup(key, service, &service.spec)
+    }
+
+    /// Returns those of them that its last good backup holds. A mount that was added since is not among them.
+    pub(crate) fn backed_up_places(
+        &self,
+        key: &ServiceKey,
+        service: &crate::Service,
+    ) -> Vec<String> {
+        let job = self.jobs.get(&JobKey::new(key, BACKUP));
+        let Some(job) = job.filter(|job| job.last_success.is_some()) else {
+            return Vec::new();
+        };
+        let mut places = self.saved_places(key, service);
+        if let Some(saved) = &job.saved_places {
+            places.retain(|place| saved.contains(place));
+        }
+        places
+    }
+
+    /// Returns the places that a backup reads in a container of the service with this spec.
+    pub(crate) fn places_in_backup(
+        &self,
+        key: &ServiceKey,
+        service: &crate::Service,
+        spec: &ServiceSpec,
+    ) -> Vec<String> {
+        let skipped = spec.targets_without_data();
         let mounts = spec
             .compose
             .volumes
             .iter()
             .filter(|mount| !mount.read_only && !skipped.contains(&mount.target));
-        let named = mounts
-            .filter_map(|mount| spec.location_of(mount))
-            .map(|own| match own {
-                Location::Volume(name, path) if !path.is_empty() => {
-                    format!(
-                        "{name}/{}",
-                        path.strip_prefix(&format!("{}/", crate::Bundle::ROOT))
-                            .unwrap_or(&path)
-                    )
-                }
-                Location::Volume(VolumeName(text), _) | Location::Host(text) => text,
-            });
+        let named = mounts.filter_map(|mount| Some(spec.location_of(mount)?.listed_name()));
         let anonymous = self.slot_volumes(key, service, 1);
         named
             .chain(

@@ -57,6 +57,8 @@ pub const RESTORE: &str = "restore";
 pub const VERIFY: &str = "verify";
 /// The progress of a run of [`VERIFY`] while a user can work in its copy.
 pub const COPY_IS_OPEN: &str = "the copy is running";
+/// The progress of a run of [`RESTORE`] that has begun during a backup.
+pub const AWAITS_BACKUP: &str = "waiting for a backup to end";
 /// The result of a backup that is skipped.
 pub const NO_DATA: &str = "the service has no data yet";
 /// The job of a target that saves the state and the built images.
@@ -98,6 +100,9 @@ pub struct Job {
     /// The [`State::repository_location`] of the last backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved_to: Option<String>,
+    /// The volumes and paths in that backup, as listings name them. Release 0.5 did not record them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_places: Option<Vec<String>>,
 }
 
 /// An update that waits for a backup with `before_update`.

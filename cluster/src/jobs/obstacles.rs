@@ -8,7 +8,6 @@ impl crate::State {
     pub(crate) fn obstacle(&self, key: &JobKey, work: &Work, cause: &Cause) -> Option<String> {
         let stack = &key.service.stack;
         let runs = |key: &JobKey| self.jobs.get(key).is_some_and(|own| own.running.is_some());
-        let other_runs = |name| runs(&JobKey::new(&key.service, name));
         let is_stopped = self
             .service(&key.service)
             .is_some_and(|own| own.run != RunState::Started);
@@ -57,7 +56,6 @@ impl crate::State {
                 {
                     "Docker Compose has replaced the service's container; run `orc up -d` first"
                 }
-                Work::Restore(_) if other_runs(BACKUP) => "a backup of the service is running",
                 Work::Verify(_)
                     if self.stacks.contains_key(&stack.copy())
                         || self.jobs_of(stack).any(verifies) =>
@@ -91,6 +89,19 @@ impl crate::State {
         let history = self.jobs.get(key).into_iter().flat_map(|job| &job.history);
         let mut tasks = history.filter_map(|run| self.tasks.get(&run.place?.0));
         tasks.any(|task| task.spec.one_off.is_some() && task.is_alive() && self.is_up(task.node))
+    }
+
+    /// Returns whether a job is a restore that has begun during a backup of its service, and waits for that to end.
+    #[must_use]
+    pub fn restore_awaits_backup(&self, key: &JobKey) -> bool {
+        key.name == RESTORE
+            && self.is_being_restored(&key.service)
+            && self.is_being_saved(&key.service)
+    }
+
+    pub(crate) fn is_being_saved(&self, service: &ServiceKey) -> bool {
+        let job = self.jobs.get(&JobKey::new(service, BACKUP));
+        job.is_some_and(|job| job.running.is_some())
     }
 
     pub(crate) fn is_being_restored(&self, service: &ServiceKey) -> bool {

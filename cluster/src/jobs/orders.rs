@@ -221,6 +221,11 @@ pub enum Call {
     Check(BTreeSet<String>),
     /// Lists the good backups of a service. The last one is the first choice for a restore.
     List(ServiceKey),
+    /// Checks whether a backup can be restored. The answer lists the volumes and paths whose files it would replace.
+    PlanRestore {
+        service: ServiceKey,
+        snapshot: Box<Snapshot>,
+    },
     /// Loads the images of a site into an empty machine. The answer is the key and the file of its state at that time.
     FetchSite(Repository, Option<Timestamp>),
     /// Like `FetchSite`, for a site that only tests the backups.

@@ -46,6 +46,12 @@ pub struct JobView {
     /// The volumes and paths that a backup covers, as listings name them.
     #[serde(default)]
     pub saves: Vec<String>,
+    /// Those of them that were added after its last good backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_yet_saved: Vec<String>,
+    /// Whether this is a restore that waits for a backup of its service to end.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub awaits_backup: bool,
     /// The repository of a backup job.
     #[serde(default)]
     pub repository: Option<super::RepositoryName>,
@@ -92,6 +98,22 @@ impl JobView {
         self.target.is_some() && self.key.name == super::BACKUP
     }
 
+    /// Returns whether the job's next backup covers a volume or a path, or a part of it.
+    #[must_use]
+    pub fn saves_place(&self, name: &str) -> bool {
+        self.saves.iter().any(|place| is_in(place, name))
+    }
+
+    /// Returns the last good backup if it holds all that the job saves of that volume or path.
+    #[must_use]
+    pub fn last_backup_of(&self, name: &str) -> Option<&Run> {
+        let is_lacking = self.not_yet_saved.iter().any(|place| is_in(place, name));
+        match self.saves_place(name) && !is_lacking {
+            true => self.job.last_success.as_ref(),
+            false => None,
+        }
+    }
+
     /// Returns whether listings show the job. Restores and tests appear once they have a schedule or a run.
     #[must_use]
     pub fn is_listed(&self) -> bool {
@@ -106,6 +128,7 @@ impl JobView {
             &self.job.running,
             self.job.history.last().and_then(|run| run.end),
         ) {
+            (Some(_), _) if self.awaits_backup => super::AWAITS_BACKUP.to_owned(),
             (Some(run), _) => format!("running for {}", since(run.began_at)),
             (None, Some((verdict, at))) => format!("{verdict} {} ago", since(at)),
             (None, None) => "never".to_owned(),
@@ -130,7 +153,18 @@ impl JobView {
     }
 }
 
+fn is_in(place: &str, volume_or_path: &str) -> bool {
+    place == volume_or_path || place.split('/').next() == Some(volume_or_path)
+}
+
 impl Overview {
+    /// Returns the job with the newest backup of a volume or a path, or else one that will save it.
+    #[must_use]
+    pub fn backup_job_of(&self, name: &str) -> Option<&JobView> {
+        let jobs = self.jobs.iter().filter(|view| view.saves_place(name));
+        jobs.max_by_key(|view| view.last_backup_of(name).map(|run| run.began_at))
+    }
+
     /// Returns the jobs of a stack, and those of its targets.
     pub fn of<'a>(&'a self, stack: &'a StackName) -> impl Iterator<Item = &'a JobView> {
         let is_own = move |view: &&JobView| view.key.service.stack == *stack;
@@ -184,6 +218,10 @@ impl State {
                 (Some(Work::Backup(_)), Some(service)) => self.saved_places(&key.service, service),
                 _ => Vec::new(),
             };
+            let mut not_yet_saved = saves.clone();
+            not_yet_saved.retain(|place| {
+                (job.saved_places.as_ref()).is_some_and(|saved| !saved.contains(place))
+            });
             let is_backup = matches!(work, Some(Work::Backup(_)));
             let target = work.and_then(|work| match work {
                 Work::Command(_) => None,
@@ -200,6 +238,8 @@ impl State {
                 target,
                 can_start,
                 saves,
+                not_yet_saved,
+                awaits_backup: self.restore_awaits_backup(key),
             }
         };
         let targets = self.targets.iter();

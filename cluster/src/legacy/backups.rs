@@ -57,3 +57,22 @@ impl Step<'_> {
         }
     }
 }
+
+impl crate::State {
+    /// A restore was refused while a backup of its service was running, instead of waiting for it.
+    pub(super) fn check_no_backup(
+        &self,
+        action: &crate::jobs::Action,
+    ) -> Result<(), crate::Refusal> {
+        match action {
+            crate::jobs::Action::Start(key, crate::jobs::Cause::Restore(..))
+                if self.is_being_saved(&key.service) =>
+            {
+                Err(crate::apply::conflict(
+                    "a backup of the service is running".to_owned(),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}

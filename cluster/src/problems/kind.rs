@@ -79,6 +79,20 @@ pub struct Alert {
 }
 
 impl Kind {
+    /// Returns whether the problem says what the replicas of a service are doing, so that `orc why` explains it.
+    #[must_use]
+    pub fn is_state_of_replicas(self) -> bool {
+        matches!(
+            self,
+            Self::CannotStart
+                | Self::CrashLoop
+                | Self::ServiceExited
+                | Self::ServiceUnhealthy
+                | Self::ServiceUnavailable
+                | Self::ServiceStarting
+        )
+    }
+
     /// Returns the highest severity that a problem of this kind can have.
     pub(super) fn severity(self) -> Severity {
         match self {

@@ -62,7 +62,7 @@ impl crate::State {
             .filter(|(key, _)| self.last_backup(key).is_some());
         let mut saved = BTreeSet::new();
         for (key, service) in protected {
-            saved.extend(self.saved_places(&key, service));
+            saved.extend(self.backed_up_places(&key, service));
             // One dump has the data of all replicas.
             let copies = service.replica_volumes(&key);
             saved.extend(copies.into_iter().map(|name| name.0));
@@ -80,11 +80,22 @@ impl crate::State {
         let volumes =
             volumes.filter_map(|volume| Some((volume.node?, volume.spec.name.to_string())));
         let homes = self.homes.iter().flat_map(|(stack, homes)| {
-            let has_backup =
-                |service: &str| self.last_backup(&ServiceKey::new(stack, service)).is_some();
+            let has_backup = |home: &crate::Home| {
+                let (key, place) = (
+                    ServiceKey::new(stack, &home.service),
+                    home.place.to_string(),
+                );
+                let job = self
+                    .jobs
+                    .get(&crate::jobs::JobKey::new(&key, crate::jobs::BACKUP));
+                let saved = job.and_then(|job| job.saved_places.as_ref());
+                self.last_backup(&key).is_some()
+                    && saved
+                        .is_none_or(|saved| saved.contains(&place) || crate::has_template(&place))
+            };
             homes
                 .iter()
-                .filter(move |home| home.is_written && !has_backup(&home.service))
+                .filter(move |home| home.is_written && !has_backup(home))
         });
         let places = volumes.chain(homes.map(|home| (home.node, home.place.to_string())));
 

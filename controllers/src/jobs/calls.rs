@@ -134,6 +134,13 @@ impl Jobs {
             Call::AddTarget(name, target) => return self.add_target(name, target, &parts).await,
             Call::Check(names) => to_json(&self.check_targets(names).await?),
             Call::List(service) => to_json(&self.backups(&service).await?),
+            Call::PlanRestore { service, snapshot } => {
+                let state = &self.context.state;
+                let places = state
+                    .read(move |state| state.plan_restore(&service, &snapshot))
+                    .await?;
+                to_json(&places.map_err(|refusal| api::refusal::to_status(&refusal))?)
+            }
             Call::FetchSite(target, at) => {
                 return self.fetch_site(&target, at, false, &parts).await;
             }

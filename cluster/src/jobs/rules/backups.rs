@@ -144,7 +144,7 @@ impl Step<'_> {
     }
 
     /// Notes where a backup job has just saved its data, and makes the target's copy of the state follow.
-    pub(crate) fn record_backup(&mut self, key: &JobKey) {
+    pub(crate) fn record_backup(&mut self, key: &JobKey, run: &crate::jobs::Run) {
         let Some(crate::jobs::Work::Backup(rule)) = self.state.work_of(key) else {
             return;
         };
@@ -152,8 +152,15 @@ impl Step<'_> {
             of_state.is_outdated = true;
         }
         let location = self.state.repository_location(&key.service);
+        // The backup before an update reads the mounts of the old container.
+        let task = run.place.and_then(|(task, _)| self.state.tasks.get(&task));
+        let places = self.state.service(&key.service).map(|service| {
+            let spec = task.map_or(&service.spec, |task| &task.spec);
+            self.state.places_in_backup(&key.service, service, spec)
+        });
         if let Some(job) = self.state.jobs.get_mut(key) {
             job.saved_to = location;
+            job.saved_places = places;
         }
     }
 

@@ -5,6 +5,28 @@ use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Run, Sna
 use crate::{ClusterVersion, Refusal, RunState, ServiceKey, StackName, State, Task};
 
 impl State {
+    /// Returns the names of the volumes and paths whose files the restore of a backup would replace.
+    ///
+    /// # Errors
+    /// The restore would be refused.
+    pub fn plan_restore(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<String>, Refusal> {
+        self.check_restore_source(key, snapshot)?;
+        if self.restores_in_place(key, snapshot)? {
+            return Ok(Vec::new());
+        }
+        let destinations = match self.without_project(key, snapshot) {
+            Some(spared) if !spared.destinations.is_empty() => spared.destinations,
+            _ => self.destinations(key, snapshot).map_err(conflict)?,
+        };
+        Ok(Vec::from_iter(
+            destinations.iter().map(|(_, place)| place.listed_name()),
+        ))
+    }
+
     /// Returns whether a task runs on empty storage to load a dump, or has yet to restart after that. Clients must not reach
     /// it then.
     pub(crate) fn is_loading_dump(&self, task: &Task) -> bool {

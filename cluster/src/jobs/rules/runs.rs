@@ -228,7 +228,7 @@ impl Step<'_> {
         };
         job.record(run.clone());
         if verdict == Verdict::Succeeded {
-            self.record_backup(key);
+            self.record_backup(key, &run);
         }
         self.release_update(key, is_awaited);
         self.clean_up_after(key, &run);
