@@ -16,6 +16,8 @@ use crate::limits::{KEPT_RUNS, RUN_OUTPUT_BYTES, RUN_OUTPUT_LINES};
 
 /// The older and the newer part of the output.
 const FILES: [&str; 2] = ["output.1", "output"];
+/// Exists if the beginning of the output is gone.
+const CUT_MARK: &str = "output.cut";
 
 impl NodeService {
     /// Returns the directory of a job. Its name comes from a caller, and so is made harmless.
@@ -36,8 +38,15 @@ impl NodeService {
     pub(crate) fn output_of_run(&self, request: &RunOutputRequest) -> Result<ImageBytes, Status> {
         let directory = self.run_directory(&request.job, &request.run);
         let data = FILES.map(|name| fs::read(directory.join(name)).unwrap_or_default());
+        let mut note = String::new();
+        if directory.join(CUT_MARK).exists() {
+            let kib = RUN_OUTPUT_BYTES >> 10;
+            note = format!(
+                "[earlier output is not kept; the limit is {kib} KiB and {RUN_OUTPUT_LINES} lines]\n"
+            );
+        }
         Ok(ImageBytes {
-            data: data.concat(),
+            data: [note.as_bytes(), &data.concat()].concat(),
         })
     }
 }
@@ -50,9 +59,16 @@ pub(super) struct Output {
 }
 
 impl Output {
+    fn mark_as_cut(&self) {
+        let _ = File::create(self.directory.join(CUT_MARK));
+    }
+
     pub(super) fn write(&mut self, bytes: &[u8]) {
         let [older, newer] = FILES.map(|name| self.directory.join(name));
         if self.bytes >= RUN_OUTPUT_BYTES {
+            if older.exists() {
+                self.mark_as_cut();
+            }
             let _ = fs::rename(&newer, older);
             (self.file, self.bytes) = (None, 0);
         }
@@ -90,7 +106,8 @@ impl Work {
 
     pub(super) async fn keep_output(&self, task: TaskId) -> Done<()> {
         let query = LogQuery {
-            tail: Some(RUN_OUTPUT_LINES),
+            // One more line shows that the limit was exceeded.
+            tail: Some(RUN_OUTPUT_LINES + 1),
             since_ms: None,
             until_ms: None,
             after_seq: None,
@@ -101,7 +118,12 @@ impl Work {
             self.node.runtime.logs(&task.to_string(), query),
             self.output(),
         );
+        let mut count = 0;
         while let Some(line) = lines.next().await {
+            count += 1;
+            if count > RUN_OUTPUT_LINES {
+                output.mark_as_cut();
+            }
             let mut line = line?;
             line.bytes.extend((!line.partial).then_some(b'\n'));
             output.write(&line.bytes);
