@@ -46,6 +46,8 @@ pub(crate) const BUILD_LINE_BYTES: usize = 64 << 10;
 pub(crate) const TRANSFERS: usize = 4;
 /// Milliseconds after its stop signal at which `up` explains why an old container may still run.
 pub(crate) const SLOW_STOP_MS: u64 = 2_000;
+/// How long a started service is watched for a container that exits at once.
+pub(crate) const EARLY_FAILURE: Duration = Duration::from_secs(1);
 /// Passes of a move while the services run. It ends earlier when a pass is short.
 pub const MOVE_PASSES: u32 = 5;
 /// The duration of a pass after which a move stops the services.

@@ -125,7 +125,8 @@ describe! {
         [Key, Log, Ls] => Reads;
     }
     backup::Command {
-        [Check, Close, Exec, Open, Restore, Rm, Run, Skip, Verify] => Changes;
+        [Check, Close, Exec, Open, Rm, Run, Skip, Verify] => Changes;
+        [Restore] => Plans;
         [Extract] => Local;
         [Dump, Files, Ls] => Reads;
         groups: Target(backup::target::Command);
@@ -135,7 +136,8 @@ describe! {
         [Ls] => Reads;
     }
     job::Command {
-        [Run, Stop] => Changes;
+        [Run] => Plans;
+        [Stop] => Changes;
         [History, Logs, Ls] => Reads;
     }
     cluster::Command {
@@ -183,7 +185,8 @@ describe! {
         [Inspect, Ls] => Reads;
     }
     node::Command {
-        [Activate, Cordon, Demote, Drain, Promote, Rm, Set] => Changes;
+        [Activate, Drain] => Plans;
+        [Cordon, Demote, Promote, Rm, Set] => Changes;
         [Inspect, Ls] => Reads;
     }
     route::Command {
@@ -210,7 +213,8 @@ describe! {
         [Ls] => Reads;
     }
     trash::Command {
-        [Purge, Restore] => Changes;
+        [Purge] => Changes;
+        [Restore] => Plans;
         [Ls] => Reads;
     }
     volume::Command {

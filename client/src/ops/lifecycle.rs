@@ -1,6 +1,7 @@
 //! Starts, stops, restarts, scales and removes existing services.
 
 mod changed_files;
+mod pause;
 mod pre_stop;
 mod scale;
 mod send;
@@ -26,8 +27,8 @@ use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 pub use pre_stop::PreStopHooks;
-pub use scale::scale;
 pub(crate) use scale::warn_of_writers;
+pub use scale::{plan_scale, scale};
 
 /// The services of a stack that a command changes.
 pub struct Target {

@@ -1,6 +1,7 @@
 //! The operations that all front ends share. Each takes plain options, and sends its messages and progress to a
 //! [`Report`](crate::report::Report).
 
+pub mod availability;
 pub mod backups;
 pub mod build;
 pub mod develop;

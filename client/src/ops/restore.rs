@@ -71,6 +71,49 @@ pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot)
     warnings
 }
 
+/// Reports what the restore of a backup would do, and fails if the engine would refuse it.
+pub async fn plan(
+    client: &mut Client,
+    key: &ServiceKey,
+    snapshot: &Snapshot,
+    output: &dyn Report,
+) -> Outcome {
+    let (service, overview) = (&key.service, client.jobs().await?);
+    for warning in warnings(client.stack(&key.stack.0).await?.as_ref(), key, snapshot) {
+        output.warning(&warning);
+    }
+    let call = Call::PlanRestore {
+        service: key.clone(),
+        snapshot: Box::new(snapshot.clone()),
+    };
+    let places: Vec<String> = client
+        .call(&call, &format!("cannot restore `{service}`"))
+        .await?;
+    let (id, time) = (snapshot.short_id(), time_of(snapshot));
+    output.note(&match places.is_empty() {
+        true => format!("backup {id} from {time} is loaded into `{service}`, while the services that depend on it are stopped"),
+        false => format!(
+            "backup {id} from {time} replaces the files in `{}`, while the services that use them are stopped; the current files are kept for a week",
+            places.join("`, `")
+        ),
+    });
+    let notes = notes(snapshot, &overview);
+    if !notes.is_empty() {
+        output.note(&format!("about this backup: {notes}"));
+    }
+    let backup = overview.job(&JobKey::new(key, BACKUP));
+    if backup.is_some_and(|view| view.job.running.is_some()) {
+        output.note("the restore begins when the running backup has ended");
+    }
+    Ok(())
+}
+
+/// Returns the time of a backup in whole seconds, as listings print it.
+#[must_use]
+pub fn time_of(snapshot: &Snapshot) -> String {
+    crate::docker::rfc3339(cluster::Timestamp(snapshot.at.0 / 1_000 * 1_000))
+}
+
 /// Waits until the current run of a job has ended, if it has one.
 pub async fn await_idle(client: &mut Client, key: &JobKey) -> Outcome {
     let overview = client.jobs().await?;
@@ -83,14 +126,13 @@ pub async fn await_idle(client: &mut Client, key: &JobKey) -> Outcome {
 }
 
 /// Starts a restore, and returns the number of its run of the job [`RESTORE`]. The default node is the one with the data, or
-/// else the only one.
+/// else the only one. The engine lets the run wait for a backup that is under way.
 pub async fn start(
     client: &mut Client,
     key: &ServiceKey,
     snapshot: Snapshot,
     node: Option<&str>,
 ) -> Outcome<u64> {
-    await_idle(client, &JobKey::new(key, BACKUP)).await?;
     let (overview, job) = (client.jobs().await?, JobKey::new(key, RESTORE));
     let node = match (node, overview.job(&job).and_then(|view| view.home)) {
         (Some(name), _) => find_node(&client.cluster().await?, name)?.node.id,

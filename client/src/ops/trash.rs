@@ -97,6 +97,31 @@ pub async fn purge(entries: &[&Entry]) -> Outcome {
     Ok(())
 }
 
+/// Reports what [`restore`] would do, and fails if it would refuse.
+pub async fn plan_restore(
+    client: &mut Client,
+    entries: &[(&Entry, VolumeName)],
+    output: &dyn Report,
+) -> Outcome {
+    let resources = client.resources().await?;
+    check_destinations(entries, &resources)?;
+    for (entry, name) in entries {
+        output.line(&format!("restore  {} as {name}", entry.details.id));
+        let Some(view) = find_volume(&resources, name) else {
+            continue;
+        };
+        let users = view
+            .users
+            .iter()
+            .map(|user| format!("; {} stops meanwhile", user.describe()));
+        output.warning(&format!(
+            "volume `{name}` exists, and its current files go to the trash{}",
+            String::from_iter(users)
+        ));
+    }
+    Ok(())
+}
+
 /// Puts the files of each entry into a volume. Services that use one of these volumes are stopped meanwhile, and its
 /// current files go to the trash.
 pub async fn restore(

@@ -52,7 +52,8 @@ pub trait Report: Sync {
 #[derive(Default)]
 pub struct Messages(Mutex<Vec<Message>>);
 
-enum Message {
+/// A kept message.
+pub enum Message {
     /// A line of the result.
     Line(String),
     Note(String),
@@ -85,7 +86,8 @@ impl Messages {
         }
     }
 
-    fn take(&self) -> Vec<Message> {
+    /// Returns all messages, and removes them.
+    pub fn take(&self) -> Vec<Message> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 

@@ -72,6 +72,17 @@ impl Client {
         read(&json)
     }
 
+    /// Reports what a run would do that a user starts now.
+    pub fn plan_run(view: &cluster::jobs::JobView, output: &dyn Report) {
+        output.line(&format!("run  {}", view.key.short()));
+        if view.is_backup() && !view.saves.is_empty() {
+            let places = view.saves.join("`, `");
+            output.note(&format!(
+                "it saves `{places}`, and may pause the service briefly"
+            ));
+        }
+    }
+
     /// Starts a run for a user's command, and returns its number.
     pub async fn start_job(&mut self, key: &JobKey, options: RunOptions) -> Outcome<u64> {
         let job = key.clone();

@@ -290,6 +290,21 @@ impl Routes {
         cluster::problems::route_faults(id, route, &self.overview, &self.statuses, now)
     }
 
+    /// Returns all that keeps a route from answering, for listings of routes.
+    #[must_use]
+    pub fn faults_of(&self, id: &str, route: &RouteView, now: Timestamp) -> Vec<String> {
+        let mut faults = self.problems_of(id, route, now);
+        for view in &route.targets {
+            if view.ready == 0 && view.target.share > 0 {
+                faults.push(format!(
+                    "`{}` has no ready replica",
+                    view.target.service.service
+                ));
+            }
+        }
+        faults
+    }
+
     /// Returns the problems of the routes of some services, each with its URL, and then those of the proxy.
     #[must_use]
     pub fn problems_for(&self, services: &[ServiceKey], now: Timestamp) -> Vec<String> {

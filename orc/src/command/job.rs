@@ -74,7 +74,12 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             history(find(&overview, &stack, job)?, &overview, format, output)
         }
         Command::Run { detach, job } => {
-            let key = &find(&overview, &stack, job)?.key;
+            let view = find(&overview, &stack, job)?;
+            if global.dry_run {
+                Client::plan_run(view, output);
+                return Ok(());
+            }
+            let key = &view.key;
             let number = client.start_job(key, Default::default()).await?;
             if *detach {
                 output.note(&format!(

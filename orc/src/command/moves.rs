@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use client::cluster::view::TaskView;
 use client::cluster::{MembershipAction, Node, NodeState, Timestamp};
 use client::failure::{Failure, Outcome};
+use client::ops::availability;
 use client::status::moves::{Cause, Progress, progress};
 use client::status::watch::StackWatch;
 use client::step::{Status, Step};
@@ -13,6 +14,20 @@ use client::{Client, now_ms};
 use super::join::show_done;
 use crate::global::Global;
 use crate::output::Output;
+
+/// Prints the plan of [`drain`].
+pub(super) async fn plan_drain(
+    client: &mut Client,
+    node: &Node,
+    with_volumes: bool,
+    output: &Output,
+) -> Outcome {
+    availability::plan_drain(client, node, output).await?;
+    if with_volumes {
+        output.note("its volumes move first, and their services stop briefly");
+    }
+    Ok(())
+}
 
 /// Moves the tasks of a node away.
 pub(super) async fn drain(
@@ -26,25 +41,14 @@ pub(super) async fn drain(
     let mut failures = Vec::new();
     if with_volumes {
         // No new volume may appear there meanwhile.
-        client
-            .set_membership(
-                &MembershipAction::Drain {
-                    node: node.id,
-                    all: false,
-                },
-                &format!("cannot drain node {name}"),
-            )
-            .await?;
+        availability::drain(client, node, false).await?;
         failures = client::ops::volume::move_all(client, node.id, output).await?;
         failures.iter().for_each(|failure| output.failure(failure));
     }
     let tasks = client
         .tasks(|task| task.node == node.id && task.final_exit().is_none())
         .await?;
-    let action = MembershipAction::Drain { node: node.id, all };
-    let version = client
-        .set_membership(&action, &format!("cannot drain node {name}"))
-        .await?;
+    let version = availability::drain(client, node, all).await?;
     if !failures.is_empty() {
         return Err(Failure::new(format!("{name} is drained, but not all of its volumes have moved"))
             .hint("its other services move in the background; repeat the command when the cause is solved"));
@@ -53,9 +57,7 @@ pub(super) async fn drain(
         let cause = if all { Cause::DrainAll } else { Cause::Drain };
         follow(client, &tasks, (cause, version), output).await?;
     } else if !tasks.is_empty() {
-        output.warning(&format!(
-            "{name} does not respond, so its containers may still run"
-        ));
+        output.warning(&availability::silence_warning(node));
     }
     show_done(
         name,

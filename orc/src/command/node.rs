@@ -3,8 +3,6 @@
 pub(super) mod memory;
 mod set;
 
-use std::collections::BTreeMap;
-
 use client::cluster::view::{ClusterView, GroupView, NodeView};
 use client::cluster::{Availability, MembershipAction, Node, NodeState, Role, Timestamp};
 use serde_json::{Value, json};
@@ -17,6 +15,7 @@ use crate::output::table::Table;
 use client::Client;
 use client::docker::{joined, rfc3339};
 use client::failure::Outcome;
+use client::ops::availability;
 pub(super) use client::requests::membership::node_state as state;
 use client::requests::membership::{find_node, short_address};
 use client::status::task_text::span;
@@ -121,7 +120,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Set(args) => set::change_member(args, &cluster, &mut client, output).await,
         Command::Cordon { node } => {
             let node = &find_node(&cluster, node)?.node;
-            set_availability(&mut client, node, Availability::Cordoned).await?;
+            availability::set(&mut client, node, Availability::Cordoned).await?;
             show_done(node.name(), "cordoned", "it gets no new tasks", output);
             Ok(())
         }
@@ -131,11 +130,18 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             node,
         } => {
             let node = &find_node(&cluster, node)?.node;
+            if global.dry_run {
+                return super::moves::plan_drain(&mut client, node, *with_volumes, output).await;
+            }
             super::moves::drain(&mut client, node, *all, *with_volumes, output).await
         }
         Command::Activate { node } => {
             let node = &find_node(&cluster, node)?.node;
-            set_availability(&mut client, node, Availability::Active).await?;
+            if global.dry_run {
+                availability::plan_activation(node, output);
+                return Ok(());
+            }
+            availability::set(&mut client, node, Availability::Active).await?;
             show_done(node.name(), "active", "it gets new tasks", output);
             Ok(())
         }
@@ -218,21 +224,6 @@ async fn demote(client: &mut Client, node: &Node, output: &Output) -> Outcome {
     };
     show_done(node.name(), "demoted", note, output);
     Ok(())
-}
-
-async fn set_availability(
-    client: &mut Client,
-    node: &Node,
-    availability: Availability,
-) -> Outcome<u64> {
-    let action = MembershipAction::SetNode {
-        node: node.id,
-        labels: BTreeMap::new(),
-        resources: BTreeMap::new(),
-        availability: Some(availability),
-    };
-    let doing = format!("cannot change node {}", node.name());
-    client.set_membership(&action, &doing).await
 }
 
 fn list(cluster: &ClusterView, quiet: bool, format: &Form, output: &Output) -> Outcome {

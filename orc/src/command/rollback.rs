@@ -4,14 +4,13 @@ use client::cluster::Revision;
 use serde_json::json;
 
 use super::history::{StackFlags, no_history};
-use super::up;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::project;
 use client::failure::Outcome;
 use client::history::{self};
-use client::ops::rollback::{Options, Rollback};
+use client::ops::rollback::{Options, Rollback, result_text};
 
 /// Flags of `orc rollback`.
 #[derive(Debug, clap::Args)]
@@ -66,12 +65,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     let rollback = Rollback::plan(&mut client, &stack, found, &options, output).await?;
     if global.dry_run {
-        let reply = client.apply(&rollback.put, true).await?;
-        // A plan of the containers alone would say that there is nothing to do.
-        if !rollback.restores_only_data() {
-            output.data(up::plan_text(&reply));
-        }
-        return Ok(());
+        return rollback.preview(&mut client, output).await;
     }
 
     let target = rollback.target.clone();
@@ -88,34 +82,15 @@ fn show_result(
     target: &Revision,
     output: &Output,
 ) -> Outcome {
-    let volumes = history::volumes_of(new.unwrap_or(target));
-    let volumes = volumes.into_iter().filter(|_| !args.with_data);
-    let volumes: Vec<String> = volumes.map(|name| name.0).collect();
-    let old = format!("r{}", target.number);
-    let new = new.map(|new| format!("r{}", new.number));
-    if !args.format.is_table() {
-        let result = json!({"stack": stack, "revision": new, "restores": old, "volumes": volumes});
-        return args.format.objects(&[result], output);
+    if args.format.is_table() {
+        output.note(&result_text(new, target, args.with_data));
+        return Ok(());
     }
-    match new {
-        None if args.with_data => output.note(&format!("the stack has the data of {old}")),
-        None => output.note(&format!("nothing to do: the stack runs {old} already")),
-        Some(new) => {
-            output.note(&format!("{new} restores {old}{}", volumes_text(&volumes)));
-        }
+    let mut volumes = Vec::new();
+    if !args.with_data {
+        volumes.extend(history::volumes_of(new.unwrap_or(target)));
     }
-    Ok(())
-}
-
-fn volumes_text(volumes: &[String]) -> String {
-    match volumes {
-        [] => String::new(),
-        [one] => format!("; volume `{one}` keeps its current data"),
-        [first @ .., last] => {
-            format!(
-                "; volumes `{}` and `{last}` keep their current data",
-                first.join("`, `")
-            )
-        }
-    }
+    let [old, new] = [Some(target), new].map(|revision| Some(format!("r{}", revision?.number)));
+    let result = json!({"stack": stack, "revision": new, "restores": old, "volumes": volumes});
+    args.format.objects(&[result], output)
 }

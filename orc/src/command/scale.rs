@@ -11,7 +11,7 @@ use client::cluster::health::StackHealth;
 use client::cluster::view::StackView;
 use client::cluster::{RunState, StackName};
 use client::failure::Outcome;
-use client::ops::lifecycle::scale;
+use client::ops::lifecycle::{plan_scale, scale};
 use client::ops::scope::Scope;
 
 /// Flags of `orc scale`.
@@ -60,12 +60,16 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         && client
             .keeps_rollback(&stack.name, &affected, output)
             .await?;
-    // Only the file knows services that were never started, and only `up` can print a plan.
-    if (!follows_file || keeps_rollback)
-        && !global.dry_run
-        && scale(&mut client, &stack, &args.services, args.no_deps, output).await?
-    {
-        return Ok(());
+    if !follows_file || keeps_rollback {
+        let (replicas, no_deps) = (&args.services, args.no_deps);
+        let has_all = match global.dry_run {
+            true => plan_scale(&mut client, &stack, replicas, no_deps, output).await?,
+            false => scale(&mut client, &stack, replicas, no_deps, output).await?,
+        };
+        // Only the file knows services that were never started.
+        if has_all {
+            return Ok(());
+        }
     }
     if keeps_rollback && !global.dry_run {
         // `up` would give the added replicas of these services the file's version.

@@ -83,7 +83,10 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
                 let volume = name.as_ref().unwrap_or(&entry.details.destination);
                 chosen.push((entry, VolumeName(volume.clone())));
             }
-            trash::restore(&mut client, &chosen, output).await
+            match global.dry_run {
+                true => trash::plan_restore(&mut client, &chosen, output).await,
+                false => trash::restore(&mut client, &chosen, output).await,
+            }
         }
         Command::Purge { all: true, .. } => {
             purge(&Vec::from_iter(&all_entries), output).await?;

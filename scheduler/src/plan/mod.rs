@@ -32,6 +32,9 @@ pub(crate) use simulate::started_or_stopped;
 pub struct Plan {
     /// The steps. Without steps, nothing would change.
     pub steps: Vec<Step>,
+    /// For a rollback: what it keeps or leaves behind, against its revision.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The services that lose their last ready container before a new one is ready.
     pub downtime: BTreeSet<String>,
 }
@@ -118,7 +121,18 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
         replaced: BTreeMap::new(),
     };
     planner.state.touched = Default::default();
+    let note = match &change.kind {
+        ChangeKind::ApplyStack(request) => request.note.clone(),
+        _ => Default::default(),
+    };
     planner.state.apply(change)?;
+    let [old, new] =
+        [state, &planner.state].map(|state| state.histories.get(stack.as_ref()?)?.newest());
+    if let Some(new) = new
+        && old.is_some_and(|old| old.number != new.number)
+    {
+        planner.plan.notes = Vec::from_iter(new.note.added_to(&note).map(str::to_owned));
+    }
     planner.note_spec_changes(state);
     planner
         .plan

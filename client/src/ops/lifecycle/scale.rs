@@ -55,6 +55,42 @@ pub async fn scale(
     Ok(true)
 }
 
+/// Reports what [`scale`] would do. Returns false if a service was never created.
+pub async fn plan_scale(
+    client: &mut Client,
+    stack: &Stack,
+    replicas: &[(String, u32)],
+    no_deps: bool,
+    output: &dyn Report,
+) -> Outcome<bool> {
+    let view = client.stack(&stack.name).await?;
+    let names = Vec::from_iter(replicas.iter().map(|(name, _)| name.clone()));
+    pick::services(stack, view.as_ref(), &names)?;
+    let has_all = |view: &StackView| names.iter().all(|name| view.services.contains_key(name));
+    let Some(view) = view.filter(has_all) else {
+        return Ok(false);
+    };
+    if !no_deps {
+        for name in stopped_dependencies(&view, &names) {
+            output.line(&format!("start  {name}"));
+        }
+    }
+    for (name, size) in replicas {
+        let service = &view.services[name];
+        output.line(&format!("scale  {name} from {} to {size}", service.size()));
+        if *size > 0 && matches!(service.run, RunState::Stopped(_)) {
+            output.warning(&format!("`{name}` is stopped, and scaling starts it"));
+        }
+        if service.spec.autoscale().is_some() {
+            output.note(&format!(
+                "autoscaling will change the replicas of `{name}` again"
+            ));
+        }
+        warn_of_writers(name, &service.spec, (service.size(), *size), output);
+    }
+    Ok(true)
+}
+
 /// Returns the dependencies of the services that were stopped on request.
 fn stopped_dependencies(view: &StackView, names: &[String]) -> Vec<String> {
     let needed = pick::with_dependencies(view, names);

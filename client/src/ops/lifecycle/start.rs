@@ -14,6 +14,7 @@ use crate::ops::wait::{self, WaitCondition};
 use crate::ops::wait_dependencies::with_dependencies;
 use crate::pick;
 use crate::report::Report;
+use crate::status::summary::Health;
 
 /// The services of a command, each with its dependencies among them.
 type Graph = BTreeMap<String, BTreeMap<String, Dependency>>;
@@ -77,6 +78,25 @@ impl Target {
         }
         self.warn_of_lost_data(before.as_ref(), output);
         Ok(())
+    }
+
+    /// Watches the services for a moment after their start, and returns why one of them is failing.
+    pub async fn early_failure(&mut self) -> Option<String> {
+        let watch = async {
+            loop {
+                let (view, now) = (self.watch.view()?, api::now());
+                let failure = self.views().find_map(|(name, service)| {
+                    Health::of(view, name, service, &[], now).failure()
+                });
+                if failure.is_some() {
+                    return failure;
+                }
+                self.watch.changed().await.ok()?;
+            }
+        };
+        tokio::time::timeout(crate::limits::EARLY_FAILURE, watch)
+            .await
+            .ok()?
     }
 
     /// After a failed [`Target::start`], keeps the services that wait for their dependencies from starting later, as Docker
@@ -151,6 +171,9 @@ impl Target {
             return Ok(());
         }
         if self.dry_run {
+            if let Some(view) = self.watch.view() {
+                self.services = pick::with_restarting_dependents(view, &self.services);
+            }
             return self.plan("restart", |_| true, output);
         }
         self.reload_files(true, output).await?;

@@ -84,10 +84,27 @@ impl Rollback {
         })
     }
 
-    /// Returns whether the stack already runs the revision, so that only its data would change.
-    #[must_use]
-    pub fn restores_only_data(&self) -> bool {
-        self.data.is_some() && is_newest(&self.history, &self.target)
+    /// Reports the steps of the rollback and its warnings, and fails if the engine would refuse it.
+    pub async fn preview(mut self, client: &mut Client, output: &dyn Report) -> Outcome {
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default)]
+        struct Plan {
+            notes: Vec<String>,
+        }
+
+        if self.data.is_none() {
+            (client.check_data_of_rollback(self.watch.view(), &mut self.put, output)).await?;
+        }
+        let request = StackRequest::restoring(self.put);
+        request.check_ports(client, output).await?;
+        let reply = client.apply(&request.put, true).await?;
+        reply.plan.lines().for_each(|line| output.line(line));
+        if reply.plan.is_empty() && self.data.is_none() {
+            output.line("nothing to do");
+        }
+        let plan: Plan = serde_json::from_slice(&reply.plan_json).unwrap_or_default();
+        plan.notes.iter().for_each(|note| output.warning(note));
+        Ok(())
     }
 
     /// Performs the rollback. `confirm` gets a question before any data is replaced. Returns the new revision, unless
@@ -144,6 +161,29 @@ impl Rollback {
     }
 }
 
+/// Says what a rollback to `target` has done. `new` is the result of [`Rollback::run`].
+#[must_use]
+pub fn result_text(new: Option<&Revision>, target: &Revision, with_data: bool) -> String {
+    let old = format!("r{}", target.number);
+    let Some(new) = new else {
+        return match with_data {
+            true => format!("the stack has the data of {old}"),
+            false => format!("nothing to do: the stack runs {old} already"),
+        };
+    };
+    let volumes = Vec::from_iter(history::volumes_of(new).into_iter().map(|name| name.0));
+    let kept = match &volumes[..] {
+        _ if with_data => String::new(),
+        [] => String::new(),
+        [one] => format!("; volume `{one}` keeps its current data"),
+        [first @ .., last] => format!(
+            "; volumes `{}` and `{last}` keep their current data",
+            first.join("`, `")
+        ),
+    };
+    format!("r{} restores {old}{kept}", new.number)
+}
+
 /// Returns the services of a revision that get new containers when it is restored.
 fn changed_services(
     found: &History,
@@ -165,17 +205,13 @@ fn changed_services(
         .chain(waiting.cloned())
         .collect()
 }
+
 /// Returns the services that do not run the newest revision yet, because it waits for a backup.
 async fn waiting_services(client: &mut Client, stack: &str) -> Outcome<BTreeSet<String>> {
     let jobs = client.jobs().await?.jobs.into_iter();
     let own = jobs.filter(|view| view.key.service.stack.0 == stack);
     let updates = own.filter_map(|view| view.job.update);
     Ok(updates.flat_map(|update| update.services).collect())
-}
-fn is_newest(history: &History, revision: &Revision) -> bool {
-    history
-        .newest()
-        .is_some_and(|newest| history.has_same_content(newest, revision))
 }
 
 fn skipped_note(name: &str, spec: &cluster::ServiceSpec, revision: u64) -> String {

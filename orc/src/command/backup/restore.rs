@@ -72,9 +72,8 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let stack_view = client.stack(&stack.0).await?;
     let stack_view = stack_view.as_ref();
-    for warning in restore::warnings(stack_view, key, &snapshot) {
-        output.warning(&warning);
-    }
+    // The restore reports a refusal itself, and an engine of the previous release has no plan.
+    let plan = restore::plan(&mut client, key, &snapshot, output).await;
     if args.node.is_some()
         && let Ok(cluster) = client.cluster().await
     {
@@ -84,6 +83,9 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                 args.service
             ));
         }
+    }
+    if global.dry_run {
+        return plan;
     }
     let service_view = stack_view.and_then(|view| view.services.get(&key.service));
     let stopped = match service_view.is_some_and(|view| view.spec.has_data_per_replica()) {

@@ -104,14 +104,7 @@ fn list(routes: &Routes, format: &Form, all: bool, output: &Output) -> Outcome {
         .iter()
         .filter(|(_, own)| all || !own.is_alias)
     {
-        let mut problems = routes.problems_of(id, route, now);
-        let empty = route
-            .targets
-            .iter()
-            .filter(|view| view.ready == 0 && view.target.share > 0);
-        problems.extend(
-            empty.map(|view| format!("`{}` has no ready replica", view.target.service.service)),
-        );
+        let problems = routes.faults_of(id, route, now);
         let (traffic, problem) = (routes.traffic(id), problems.join("; "));
         let (stack, to) = (&route.owner.stack.0, Routes::targets_text(route));
         let certificate = routes.certificate_text(&route.host, now);
