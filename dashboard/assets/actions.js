@@ -1,6 +1,6 @@
-// Asks before an action, performs it, and shows its result.
+// Shows the plan of an action, performs it on request, and shows its result.
 
-import { create, find, prose } from "./dom.js";
+import { create, find, focusIn, prose } from "./dom.js";
 
 /** How long the dialog waits for the result. A later one appears at the foot of the page. */
 const DIALOG_MS = 3000;
@@ -17,60 +17,106 @@ function toast(text, kind) {
 }
 
 /**
- * Returns whether the action has succeeded, and the server's sentence about it.
- * @param {Record<string, string>} fields
- * @returns {Promise<[boolean, string]>}
+ * @typedef {{digest: string, steps: string[], notes: string[], warnings: string[]}} Plan
+ * @typedef {{text: string, warnings: string[]}} Result
  */
-async function perform(fields) {
+
+/**
+ * Returns the server's answer, or the text of its refusal.
+ * @template T
+ * @param {string} path
+ * @param {Record<string, string>} fields
+ * @returns {Promise<T | string>}
+ */
+async function post(path, fields) {
   try {
-    const answer = await fetch(`${document.body.dataset.root}/actions`, { method: "POST", body: new URLSearchParams(fields) });
-    if (answer.status === 401) return [false, "You are signed out. Reload the page."];
-    return [answer.ok, await answer.text()];
+    const answer = await fetch(`${document.body.dataset.root}/${path}`, { method: "POST", body: new URLSearchParams(fields) });
+    if (answer.status === 401) return "You are signed out. Reload the page.";
+    return await (answer.ok ? answer.json() : answer.text());
   } catch {
-    return [false, "Cannot reach the dashboard."];
+    return "Cannot reach the dashboard.";
   }
 }
 
 /**
+ * @param {Plan} plan
+ * @returns {HTMLElement[]}
+ */
+function renderPlan({ steps, notes, warnings }) {
+  const list = create("pre", "", steps.join("\n"));
+  // A long plan scrolls, also with the keyboard.
+  list.tabIndex = 0;
+  return [
+    ...warnings.map((text) => create("p", "warning", create("strong", "", "Warning: "), ...prose(text))),
+    ...notes.map((text) => create("p", "muted", ...prose(text))),
+    ...(steps.length > 0 ? [list] : []),
+  ];
+}
+
+/**
+ * Shows the plan of a button's action, and performs it once the user confirms.
  * @param {HTMLElement} button
  * @returns {void}
  */
 function ask(button) {
-  const { action = "", stack = "", name = "", effect = "", replicas } = button.dataset;
+  const { action = "", stack = "", name = "", replicas } = button.dataset;
   const [dialog, count] = [find("dialog", HTMLDialogElement), find("#count input", HTMLInputElement)];
   const [confirm, refusal] = [find("#confirm", HTMLButtonElement), find("#refusal", HTMLElement)];
-  const title = button.getAttribute("aria-label");
-  find("#question", HTMLElement).textContent = `${title}?`;
-  find("#effect", HTMLElement).replaceChildren(...prose(effect));
-  find("#cancel", HTMLElement).onclick = () => dialog.close();
-  find("#count", HTMLElement).hidden = count.disabled = replicas === undefined;
-  count.value = replicas ?? "";
-  confirm.textContent = button.textContent;
-  confirm.disabled = false;
-  refusal.textContent = "";
+  const [title, row] = [button.getAttribute("aria-label"), button.parentElement];
+  const fields = () => ({ action, stack, name, replicas: count.value });
+  /** @type {Plan | undefined} */
+  let plan;
+  let requests = 0;
+  // By the time of an answer, the dialog may ask about another action.
+  const isShown = () => dialog.open && dialog.onsubmit === submit;
+  const showPlan = async () => {
+    const [request, area] = [++requests, find("#plan", HTMLElement)];
+    confirm.disabled = true;
+    area.replaceChildren(create("p", "muted", "Planning…"));
+    /** @type {Plan | string} */
+    const answer = await post("plan", fields());
+    if (request !== requests || !isShown()) return;
+    plan = typeof answer === "string" ? undefined : answer;
+    area.replaceChildren(...(plan ? renderPlan(plan) : []));
+    if (typeof answer === "string") refusal.replaceChildren(...prose(answer));
+    confirm.disabled = !plan;
+  };
   /** @type {(event: SubmitEvent) => Promise<void>} */
   const submit = async (event) => {
     event.preventDefault();
     confirm.disabled = true;
-    // By the time of the result, the dialog may ask about another action.
-    const isShown = () => dialog.open && dialog.onsubmit === submit;
+    refusal.textContent = "";
     const timer = setTimeout(() => {
       if (isShown()) dialog.close();
       toast(`${title}…`, "busy");
     }, DIALOG_MS);
-    const [isDone, text] = await perform({ action, stack, name, replicas: count.value });
+    /** @type {Result | string} */
+    const result = await post("actions", { ...fields(), plan: plan?.digest ?? "" });
     clearTimeout(timer);
-    if (isShown() && !isDone) {
-      refusal.replaceChildren(...prose(text));
-      confirm.disabled = false;
-      return;
+    if (typeof result === "string" && isShown()) {
+      refusal.replaceChildren(...prose(result));
+      return showPlan();
     }
     if (isShown()) dialog.close();
-    toast(text, isDone ? "done" : "bad");
+    if (typeof result === "string") toast(result, "bad");
+    else toast([result.text, ...result.warnings].join(" Warning: "), result.warnings.length > 0 ? "warning" : "done");
   };
+  find("#question", HTMLElement).textContent = `${title}?`;
+  find("#cancel", HTMLElement).onclick = () => dialog.close();
+  find("#count", HTMLElement).hidden = count.disabled = replicas === undefined;
+  count.value = replicas ?? "";
+  count.oninput = () => {
+    refusal.textContent = "";
+    showPlan();
+  };
+  confirm.textContent = button.textContent;
+  refusal.textContent = "";
   dialog.onsubmit = submit;
+  // The action may have replaced its own button.
+  dialog.onclose = () => button.isConnected || focusIn(row);
   dialog.showModal();
   count.select();
+  showPlan();
 }
 
 document.addEventListener("click", ({ target }) => {

@@ -35,6 +35,16 @@ export function prose(text) {
   return text.split(/`([^`]*)`/).map((part, index) => (index % 2 ? create("code", "", part) : part));
 }
 
+/**
+ * Moves the focus to the last button or link in an element.
+ * @param {Element | null | undefined} parent
+ * @returns {void}
+ */
+export function focusIn(parent) {
+  const last = [...(parent?.querySelectorAll("button, a") ?? [])].at(-1);
+  if (last instanceof HTMLElement) last.focus({ preventScroll: true });
+}
+
 const clock = new Intl.DateTimeFormat([], { timeStyle: "medium", hourCycle: "h23" });
 const calendar = new Intl.DateTimeFormat([], { month: "short", day: "numeric" });
 

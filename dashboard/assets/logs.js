@@ -18,7 +18,10 @@ function prepareFilters(form) {
     const ms = Number(input.dataset.ms);
     if (ms) input.valueAsNumber = (Math.floor(ms / 60000) - new Date(ms).getTimezoneOffset()) * 60000;
   }
-  form.onformdata = ({ formData }) => times.forEach(({ name, value }) => formData.set(name, value && String(Date.parse(value))));
+  form.onformdata = ({ formData }) => {
+    // The range includes its last minute.
+    for (const { name, value } of times) formData.set(name, value && String(Date.parse(value) + (name === "until" ? 59_999 : 0)));
+  };
   form.onchange = ({ target }) => target instanceof HTMLSelectElement && form.requestSubmit();
   document.onkeydown = (event) => {
     if (event.key !== "/" || event.target instanceof HTMLInputElement) return;
@@ -39,7 +42,9 @@ export function showLogs(events) {
   let [isPlanned, pause] = [false, 0];
   /** @type {Map<string, {element: HTMLElement, lines: number}>} The entries of the page, the oldest first. */
   const entries = new Map();
-  let [shownLines, notes] = [0, 0];
+  let [shownLines, notes, dropped] = [0, 0, 0];
+  // A new stream sends all lines again. They replace the shown ones only when the user is not reading those.
+  let isOutdated = false;
   /** @type {(item: Line | string) => void} */
   const show = (item) => {
     const key = typeof item === "string" ? `note ${notes++}` : String(item.entry);
@@ -58,6 +63,13 @@ export function showLogs(events) {
     // While the user reads, nothing moves, and only the newest lines wait.
     if (!follow.checked) return;
     const began = performance.now();
+    if (isOutdated) {
+      [isOutdated, shownLines] = [false, 0];
+      entries.clear();
+      log.replaceChildren();
+    }
+    if (dropped > 0) show(`${dropped} lines are not shown`);
+    dropped = 0;
     waiting.splice(0).forEach(show);
     for (const [key, { element, lines }] of entries) {
       if (shownLines <= LOG_LINES) break;
@@ -74,16 +86,15 @@ export function showLogs(events) {
     isPlanned = true;
   };
   events.addEventListener("clear", () => {
-    [waiting, shownLines] = [[], 0];
-    entries.clear();
-    follow.checked = true;
-    log.replaceChildren();
+    [waiting, dropped, isOutdated] = [[], 0, true];
+    drawSoon();
   });
   events.addEventListener("lines", (event) => {
     /** @type {{note: string | null, lines: Line[]}} */
     const { note, lines } = JSON.parse(event.data);
     if (note) waiting.push(note);
     waiting.push(...lines);
+    dropped += Math.max(waiting.length - LOG_LINES, 0);
     waiting = waiting.slice(-LOG_LINES);
     drawSoon();
   });

@@ -1,12 +1,13 @@
 // Keeps the page up to date with what the server renders.
 
 import "./actions.js";
-import { find } from "./dom.js";
+import { find, focusIn } from "./dom.js";
 import { showLogs } from "./logs.js";
 import { showValue } from "./plots.js";
 
 const RECONNECT_MS = 1000;
 const SILENCE_MS = 10_000;
+const SESSION_CHECK_MS = 3000;
 const TYPING_MS = 150;
 
 /**
@@ -63,7 +64,7 @@ function identity(node) {
  */
 async function reloadIfSignedOut() {
   // An authentication service responds with a redirect to its login page.
-  const answer = await fetch(location.href, { method: "HEAD", redirect: "manual" }).catch(() => undefined);
+  const answer = await fetch(document.body.dataset.root ? location.href : "/session", { method: "HEAD", redirect: "manual" }).catch(() => undefined);
   if (answer && (answer.type === "opaqueredirect" || [401, 403].includes(answer.status))) location.reload();
 }
 
@@ -84,10 +85,11 @@ function connect() {
     const wanted = document.createElement("template");
     wanted.innerHTML = JSON.parse(event.data);
     const isLost = wanted.content.querySelector(".banner") !== null;
-    const focused = document.activeElement;
+    const [focused, parent] = [document.activeElement, document.activeElement?.parentElement];
     update(find("#content", HTMLElement), wanted.content);
-    // An element loses the focus when it moves.
-    if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
+    // An element loses the focus when it moves, and a button may be gone after its action.
+    if (!focused?.isConnected) focusIn(parent);
+    else if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
     document.body.classList.toggle("lost", isLost);
     status.textContent = isLost ? "Reconnecting" : "Live";
     showValue();
@@ -123,4 +125,6 @@ document.addEventListener("input", ({ target }) => {
   typingPause = setTimeout(connect, TYPING_MS);
 });
 document.addEventListener("visibilitychange", connect);
+// An authentication service sees only new requests, so it cannot end an open stream or shell.
+if (document.querySelector("#user") && !document.querySelector("#sign-out")) setInterval(reloadIfSignedOut, SESSION_CHECK_MS);
 connect();

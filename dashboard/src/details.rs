@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use client::Client;
 use client::failure::Failure;
 use client::logs::{Lines, Query};
-use client::ops::restore;
+use client::ops::{restore, trash};
 use client::status::nodes::Nodes;
-use cluster::access::{AuditEntry, AuditQuery};
+use cluster::access::{AuditEntry, AuditQuery, Role};
 use cluster::jobs::{BACKUP, JobKey, RESTORE, Snapshot};
 use cluster::view::Resources;
-use cluster::{History, ServiceKey, TaskId};
+use cluster::{History, ServiceKey, StackName, TaskId};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::limits::{
-    AUDIT_ENTRIES, AUDIT_PAUSE, DETAILS_PAUSE, DISK_PAUSE, LAST_LINES, OUTPUT_LINES,
+    AUDIT_ENTRIES, DETAILS_PAUSE, DISK_PAUSE, LAST_LINES, OUTPUT_LINES, POLL_PAUSE,
 };
 use crate::place::{Place, Tab};
 use crate::{Ui, line, pages};
@@ -27,10 +28,26 @@ pub(crate) struct Details {
     /// The end of the log of each task with a problem.
     pub(crate) last_lines: BTreeMap<TaskId, Vec<String>>,
     /// The output of the run that the page names.
-    pub(crate) output: Option<String>,
+    pub(crate) output: Option<RunOutput>,
+    pub(crate) trash: Trash,
     pub(crate) backups: Option<Backups>,
     /// The newest entries first.
     pub(crate) audit_log: Option<Result<Vec<AuditEntry>, String>>,
+}
+
+/// The end of what a run has printed.
+pub(crate) struct RunOutput {
+    pub(crate) text: String,
+    pub(crate) earlier_lines: usize,
+    has_ended: bool,
+}
+
+/// The trash of the page's stack, or of all.
+#[derive(Default)]
+pub(crate) struct Trash {
+    pub(crate) entries: Vec<trash::Entry>,
+    /// Why entries may be missing.
+    pub(crate) failures: Vec<String>,
 }
 
 /// The backups of the service that the page names.
@@ -44,41 +61,35 @@ type Shared = watch::Sender<Details>;
 
 /// Reads the details that a manager has at hand.
 pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
-    let mut client = ui.client().ok()?;
-    match place.tab {
-        Tab::Overview | Tab::Logs | Tab::Revisions => {
-            let history = client.history(&place.stack.as_ref()?.0).await.ok()?;
-            details.send_modify(|own| own.history = history);
+    let mut client = client_for(ui, place, Role::Read)?;
+    if let Some(stack) = &place.stack {
+        let is_down = !ui.model.borrow().stacks.contains_key(stack);
+        if is_down || matches!(place.tab, Tab::Overview | Tab::Logs | Tab::Revisions) {
+            let history = client.history(&stack.0).await.ok()?;
+            details.send_modify(|details| details.history = history);
         }
+        // Its deleted volumes may be all that is left of it.
+        if is_down && place.tab != Tab::Volumes {
+            read_trash(&mut client, place, details).await;
+        }
+    }
+    match place.tab {
         Tab::Volumes => {
             let resources = client.resources().await.ok()?;
             details.send_modify(|own| own.resources = Some(resources));
+            read_trash(&mut client, place, details).await;
         }
-        Tab::Jobs => {
-            let (job, number) = (
-                place.query.get("job"),
-                place.query.get("run").parse::<u64>().ok()?,
-            );
-            details.borrow().output.is_none().then_some(())?;
-            let view = client
-                .jobs()
-                .await
-                .ok()?
-                .jobs
-                .into_iter()
-                .find(|view| view.key.to_string() == job)?;
-            let run = view.job.history.iter().find(|run| run.number == number)?;
-            let output = client
-                .run_output(&view.key, run)
-                .await
-                .unwrap_or_else(|failure| failure.in_one_line().into());
-            let lines = output
-                .split_inclusive(|byte| *byte == b'\n')
-                .rev()
-                .take(OUTPUT_LINES);
-            let mut lines = Vec::from_iter(lines.map(line::plain));
-            lines.reverse();
-            details.send_modify(|own| own.output = Some(lines.join("\n")));
+        Tab::Jobs if !(details.borrow().output.as_ref()).is_some_and(|output| output.has_ended) => {
+            let (output, has_ended) = run_output(&mut client, place).await?;
+            let lines = Vec::from_iter(output.split_inclusive(|byte| *byte == b'\n'));
+            let earlier_lines = lines.len().saturating_sub(OUTPUT_LINES);
+            let shown = lines[earlier_lines..].iter().map(|line| line::plain(line));
+            let output = RunOutput {
+                text: Vec::from_iter(shown).join("\n"),
+                earlier_lines,
+                has_ended,
+            };
+            details.send_modify(|details| details.output = Some(output));
         }
         Tab::Audit => {
             let query = AuditQuery {
@@ -90,14 +101,49 @@ pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
             let newest_first = entries.map(|entries| entries.into_iter().rev().collect());
             details.send_modify(|details| details.audit_log = Some(newest_first));
         }
-        // Listing takes seconds, so the page first appears without it.
-        Tab::Backups | Tab::Container | Tab::Routes | Tab::Nodes | Tab::Shell => {}
+        // Listing the backups takes seconds, so their page first appears without them.
+        _ => {}
     }
     Some(())
 }
 
+/// Returns a client if the visitor has a role on the page's stack.
+fn client_for(ui: &Ui, place: &Place, role: Role) -> Option<Client> {
+    match ui.may(role, place.stack.as_ref()) {
+        true => ui.client().ok(),
+        false => None,
+    }
+}
+
+async fn read_trash(client: &mut Client, place: &Place, details: &Shared) {
+    let (mut entries, failures) = match trash::list(client).await {
+        Ok(found) => found,
+        Err(failure) => (Vec::new(), vec![failure]),
+    };
+    entries.retain(|entry| place.shows_stack(&StackName(entry.details.stack.clone())));
+    let failures = failures.into_iter().map(Failure::in_one_line).collect();
+    details.send_modify(|details| details.trash = Trash { entries, failures });
+}
+
+/// Returns the output of the run that a page names, and whether that run has ended.
+pub(crate) async fn run_output(client: &mut Client, place: &Place) -> Option<(Vec<u8>, bool)> {
+    let (job, number) = (
+        place.query.get("job"),
+        place.query.get("run").parse::<u64>().ok()?,
+    );
+    let jobs = client.jobs().await.ok()?.jobs;
+    let view = jobs.iter().find(|view| view.key.to_string() == job)?;
+    let mut runs = view.job.history.iter().chain(&view.job.running);
+    let run = runs.find(|run| run.number == number)?;
+    let output = client.run_output(&view.key, run).await;
+    Some((
+        output.unwrap_or_else(|failure| failure.in_one_line().into()),
+        run.end.is_some(),
+    ))
+}
+
 async fn read_backups(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
-    let mut client = ui.client().ok()?;
+    let mut client = client_for(ui, place, Role::Operate)?;
     let key = ServiceKey::new(place.stack.as_ref()?, place.service());
     let overview = client.jobs().await.ok()?;
     let last_run = |name| {
@@ -147,15 +193,15 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
         }
     };
     let with_time = async {
-        // No watch announces that files have grown, or that the audit log has.
+        // No watch announces that files have grown, or that the audit log or the output of a job has.
         loop {
             match place.tab {
                 Tab::Volumes | Tab::Nodes => {
                     ui.wants_disks.notify_one();
                     sleep(DISK_PAUSE).await;
                 }
-                Tab::Audit => {
-                    sleep(AUDIT_PAUSE).await;
+                Tab::Audit | Tab::Jobs => {
+                    sleep(POLL_PAUSE).await;
                     read(ui, place, details).await;
                 }
                 _ => return,

@@ -37,7 +37,8 @@ use axum::{Router, middleware};
 use client::failure::{Context, Failure, Outcome};
 use client::report::Report;
 use client::{Client, Site};
-use cluster::access::Rights;
+use cluster::StackName;
+use cluster::access::{Rights, Role};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -142,6 +143,12 @@ impl Ui {
             .await;
     }
 
+    /// Returns whether the visitor has a role on a stack. Pages ask for nothing else, because the audit log has each refusal.
+    fn may(&self, role: Role, stack: Option<&StackName>) -> bool {
+        let model = self.model.borrow();
+        model.caller.iter().all(|caller| caller.can(role, stack))
+    }
+
     fn client(&self) -> Outcome<Client> {
         let client = self.model.borrow().client.clone();
         client.ok_or_else(|| Failure::new("the engine does not respond"))
@@ -215,6 +222,7 @@ fn page_routes(root: &str) -> Router {
         .route(&format!("{root}/{{tab}}"), get(live::page))
         .route(&format!("{root}/stacks/{{stack}}"), get(live::page))
         .route(&format!("{root}/stacks/{{stack}}/{{tab}}"), get(live::page))
+        .route(&format!("{root}/plan"), post(actions::plan))
         .route(&format!("{root}/actions"), post(actions::perform))
         .route(&format!("{root}/shell"), get(shell::open))
         .layer(DefaultBodyLimit::max(limits::FORM_BYTES))

@@ -16,11 +16,16 @@ pub(crate) const SHELL_MESSAGE_BYTES: usize = 16 << 10;
 pub(crate) const SHELL_INPUTS: usize = 1_024;
 /// The messages of a shell that its page may have yet to draw.
 pub(crate) const SHELL_BACKLOG: usize = 16;
+/// After Ctrl-C, a shell's output counts as ended after this pause, or at the latest after the second time.
+pub(crate) const SHELL_FLUSH: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(2));
 
 /// The shortest time between two updates of a page.
 pub(crate) const PUSH_PAUSE: Duration = Duration::from_millis(150);
 /// The time between two events that tell a page that its connection works. `page.js` expects one within 10 seconds.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(3);
+/// How long the engine may take to answer before a page says that it does not respond.
+pub(crate) const ENGINE_SILENCE: Duration = Duration::from_secs(5);
 /// The delay before the next attempt to reach the engine.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(500);
 /// The shortest time between two requests for the parts of the state that a watch does not carry.
@@ -73,6 +78,8 @@ pub(crate) const TRACE_LINES: usize = 1_000;
 pub(crate) const TRACE_PAUSE_MS: u64 = 1_000;
 /// The characters of a line that are shown.
 pub(crate) const LINE_CHARS: usize = 2_000;
+/// The bytes on each side of a match that is shown apart from the beginning of its line.
+pub(crate) const EXCERPT_BYTES: usize = 80;
 /// The size of a line of JSON that unfolds.
 pub(crate) const JSON_BYTES: usize = 16 << 10;
 /// The last lines of a run's output.
@@ -80,8 +87,8 @@ pub(crate) const OUTPUT_LINES: usize = 500;
 
 /// The newest entries of the audit log that a page can show.
 pub(crate) const AUDIT_ENTRIES: usize = 1_000;
-/// The time between two requests for them.
-pub(crate) const AUDIT_PAUSE: Duration = Duration::from_secs(3);
+/// The time between two requests for them, or for the output of a running job.
+pub(crate) const POLL_PAUSE: Duration = Duration::from_secs(3);
 
 /// The connections of the shared dashboard at one time.
 pub(crate) const SHARED_CONNECTIONS: usize = 1_000;

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 
 use anstream::adapter::WinconBytes;
 use anstyle::{Ansi256Color, Color, Effects, Style};
+use host_ops::line_pattern::LinePattern;
 use serde_json::{Map, Value};
 
-use crate::limits::{JSON_BYTES, LINE_CHARS};
+use crate::limits::{EXCERPT_BYTES, JSON_BYTES, LINE_CHARS};
 
 /// The words for each level, the most severe first.
 const LEVELS: [(&str, &[&str]); 4] = [
@@ -43,6 +44,25 @@ pub(crate) fn styled(line: &[u8]) -> Vec<(String, String)> {
         }
     }
     parts
+}
+
+/// Returns the text around the first match in a line, unless the shown parts have a match. They lack the end of a long
+/// line, and the other fields of JSON.
+pub(crate) fn hidden_match(
+    line: &[u8],
+    shown: &[(String, String)],
+    search: &LinePattern,
+) -> Option<String> {
+    let shown = String::from_iter(shown.iter().map(|(text, _)| text.as_str()));
+    if search.find(&shown).is_some() {
+        return None;
+    }
+    let plain = anstream::adapter::strip_bytes(line.trim_ascii_end()).into_vec();
+    let text = String::from_utf8_lossy(&plain);
+    let found = search.find(&text)?;
+    let start = text.floor_char_boundary(found.start.saturating_sub(EXCERPT_BYTES));
+    let end = text.floor_char_boundary(found.end.min(found.start + LINE_CHARS) + EXCERPT_BYTES);
+    Some(format!(" … {} …", &text[start..end]))
 }
 
 /// Returns the text of those parts.

@@ -61,6 +61,9 @@ pub(crate) async fn page(
     if tab == Tab::Logs && place.query.has("download") {
         return logs::download(&ui, &place).await;
     }
+    if tab == Tab::Jobs && place.query.has("download") {
+        return download_output(&ui, &place).await;
+    }
     if tab == Tab::Logs && place.query.has("around") {
         return logs::context(&ui, &place).await;
     }
@@ -86,6 +89,28 @@ pub(crate) async fn page(
     });
     let body = Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, Infallible>));
     ([("content-type", "text/event-stream")], body).into_response()
+}
+
+async fn download_output(ui: &Ui, place: &Place) -> Response {
+    let output = async { details::run_output(&mut ui.client().ok()?, place).await };
+    match output.await {
+        Some((output, _)) => {
+            (as_file(&format!("run-{}", place.query.get("run"))), output).into_response()
+        }
+        None => (StatusCode::NOT_FOUND, "This run is no longer kept.\n").into_response(),
+    }
+}
+
+/// Returns the headers that make a browser save a text as `NAME.log`.
+pub(crate) fn as_file(name: &str) -> [(&'static str, String); 2] {
+    let name = crate::pages::encode(name);
+    [
+        ("content-type", "text/plain; charset=utf-8".to_owned()),
+        (
+            "content-disposition",
+            format!("attachment; filename=\"{name}.log\""),
+        ),
+    ]
 }
 
 async fn push(ui: &Ui, place: &Place, mut details: watch::Receiver<Details>, events: &Events) {

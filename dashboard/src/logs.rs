@@ -5,18 +5,20 @@ use std::collections::{BTreeSet, VecDeque};
 use api::node::LogLine;
 use axum::body::Body;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use client::failure::{Failure, Outcome};
 use client::logs::{Lines, Printer, Query, Search};
+use cluster::access::Role;
 use cluster::view::StackView;
+use host_ops::line_pattern::LinePattern;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::limits::{CONTEXT_LINES, LINES_AT_ONCE, LOG_TASKS, PUSH_PAUSE, RECONNECT};
-use crate::live::Events;
+use crate::live::{Events, as_file};
 use crate::place::Place;
-use crate::traces::{Placement, Role, Traces};
-use crate::{Ui, line};
+use crate::traces::{self, Placement, Traces};
+use crate::{Fields, Ui, line};
 
 fn view(ui: &Ui, place: &Place) -> Option<StackView> {
     ui.model.borrow().stacks.get(place.stack.as_ref()?).cloned()
@@ -38,41 +40,67 @@ fn wanted<'a>(
     move |service, slot| place.shows_service(service) && !surplus.contains(&(service, slot))
 }
 
+/// Returns the regular expression that a page searches for; empty for all lines.
+fn pattern_of(form: &Fields) -> String {
+    match form.get("search") {
+        "" => String::new(),
+        text if form.has("pattern") => text.to_owned(),
+        text => format!("(?i){}", regex_syntax::escape(text)),
+    }
+}
+
 /// Groups the lines of a page into entries, and selects them by level.
 struct Selection {
     traces: Traces,
     least_level: String,
-    is_search: bool,
+    search: Option<LinePattern>,
 }
 
 impl Selection {
-    fn of(place: &Place) -> Self {
-        Self {
+    fn of(place: &Place) -> Outcome<Self> {
+        let (pattern, mut search) = (pattern_of(&place.query), None);
+        if !pattern.is_empty() {
+            let invalid = |reason| Failure::new(format!("the pattern is not valid: {reason}"));
+            search = Some(LinePattern::new(&pattern).map_err(invalid)?);
+        }
+        Ok(Self {
             traces: Traces::default(),
             least_level: place.query.get("level").to_owned(),
-            is_search: !place.query.get("search").is_empty(),
-        }
+            search,
+        })
     }
 
-    /// Returns the place of the next line, if its entry has the chosen level or a more severe one.
+    /// Returns the place of the next line, if it matches and its entry has the chosen level or a more severe one.
     fn admit(&mut self, line: &LogLine) -> Option<Placement> {
-        let placement = match self.is_search {
-            true => self.traces.place_alone(line),
-            false => self.traces.place(line),
-        };
         let least = self.least_level.as_str();
-        (least.is_empty() || [least, "error"].contains(&placement.level)).then_some(placement)
+        if least.is_empty() && self.search.is_some() {
+            return Some(self.traces.place_alone(line));
+        }
+        let placement = self.traces.place(line);
+        if !least.is_empty() && ![least, "error"].contains(&placement.level) {
+            return None;
+        }
+        match &self.search {
+            None => Some(placement),
+            Some(search)
+                if search.is_match(line.line.strip_suffix(b"\n").unwrap_or(&line.line)) =>
+            {
+                Some(self.traces.set_apart(placement))
+            }
+            Some(_) => None,
+        }
     }
 }
 
 async fn open(ui: &Ui, place: &Place, is_page: bool) -> Outcome<Lines> {
     let (form, mut search) = (&place.query, Search::default());
-    // Nodes cannot filter by level, because the lines of a stack trace have none.
-    search.pattern = match form.get("search") {
-        "" => String::new(),
-        text if form.has("pattern") => text.to_owned(),
-        text => format!("(?i){}", regex_syntax::escape(text)),
-    };
+    if !ui.may(Role::Read, place.stack.as_ref()) {
+        return Err(Failure::new("you have no role on this stack"));
+    }
+    // The level of a line in a stack trace depends on the lines before it, so the nodes must send all of them.
+    if form.get("level").is_empty() {
+        search.pattern = pattern_of(form);
+    }
     match form.get("containers") {
         "" => {}
         "all" => search.includes_removed = true,
@@ -129,7 +157,7 @@ async fn note(events: &Events, failure: Failure) {
 async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Outcome {
     let (mut model, mut known) = (ui.model.subscribe(), 0);
     let (mut waiting, mut skipped, mut gap) = (VecDeque::new(), 0, None);
-    let mut selection = Selection::of(place);
+    let mut selection = Selection::of(place)?;
     let mut ticks = interval(PUSH_PAUSE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     model.mark_changed();
@@ -157,7 +185,7 @@ async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Ou
                 }
             }
             _ = ticks.tick(), if !waiting.is_empty() && !lines.is_behind() => {
-                let rows = Value::from_iter(waiting.drain(..).map(|(line, placement)| row(&line, placement, &lines)));
+                let rows = Value::from_iter(waiting.drain(..).map(|(line, placement)| row(&line, placement, &lines, selection.search.as_ref())));
                 let count = std::mem::take(&mut skipped);
                 let note = gap.take().map(|are_old| match are_old {
                     true => "Earlier lines are not shown. Choose a time range, or download the logs.".to_owned(),
@@ -169,12 +197,15 @@ async fn follow(ui: &Ui, mut lines: Lines, place: &Place, events: &Events) -> Ou
     }
 }
 
-fn row(own: &LogLine, placement: Placement, lines: &Lines) -> Value {
+fn row(own: &LogLine, placement: Placement, lines: &Lines, search: Option<&LinePattern>) -> Value {
     let fields = line::fields(&own.line);
     let message = fields
         .as_ref()
         .and_then(|all| all.get("msg").or(all.get("message"))?.as_str());
-    let parts = line::styled(message.map_or(&own.line, str::as_bytes));
+    let mut parts = line::styled(message.map_or(&own.line, str::as_bytes));
+    if let Some(excerpt) = search.and_then(|search| line::hidden_match(&own.line, &parts, search)) {
+        parts.push((excerpt, "muted".to_owned()));
+    }
     let text = |value: &Value| {
         value
             .as_str()
@@ -182,7 +213,7 @@ fn row(own: &LogLine, placement: Placement, lines: &Lines) -> Value {
     };
     json!({
         "at": own.at_ms, "name": own.task.parse().map_or("", |task| lines.name(task)), "parts": parts, "level": placement.level,
-        "task": own.task, "seq": own.seq.to_string(), "entry": placement.entry, "isFrame": placement.role == Role::Frame,
+        "task": own.task, "seq": own.seq.to_string(), "entry": placement.entry, "isFrame": placement.role == traces::Role::Frame,
         "fields": Vec::from_iter(fields.iter().flatten().map(|(name, value)| (name, text(value)))),
     })
 }
@@ -190,7 +221,8 @@ fn row(own: &LogLine, placement: Placement, lines: &Lines) -> Value {
 /// Sends the lines around one that a filter has found.
 pub(crate) async fn context(ui: &Ui, place: &Place) -> Response {
     let (form, mut search) = (&place.query, Search::default());
-    search.includes_removed = !form.get("containers").is_empty();
+    // The container may have been replaced since the page showed its line.
+    search.includes_removed = true;
     let no_lines = Query {
         tail: Some(0),
         ..Query::default()
@@ -207,7 +239,7 @@ pub(crate) async fn context(ui: &Ui, place: &Place) -> Response {
         let mut traces = Traces::default();
         let mut rows = Vec::new();
         for line in lines.around(form.get("task"), seq, CONTEXT_LINES).await? {
-            rows.push(row(&line, traces.place(&line), &lines));
+            rows.push(row(&line, traces.place(&line), &lines, None));
         }
         Ok::<_, Failure>(Value::from(rows))
     };
@@ -233,10 +265,16 @@ impl Printer for Text {
 
 /// Sends all lines that the filters of a page find. After a failure, the browser shows the download as failed.
 pub(crate) async fn download(ui: &Ui, place: &Place) -> Response {
-    let start = match open(ui, place, false).await {
-        Ok(lines) => (lines, Selection::of(place)),
-        Err(failure) => return (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
+    let stack = place.stack.as_ref().map_or("", |name| &name.0);
+    let (Ok(selection), Ok(lines)) = (Selection::of(place), open(ui, place, false).await) else {
+        // The page makes the same request, and shows its error beside the filters.
+        let fields = place.query.0.iter().filter(|(name, _)| *name != "download");
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(fields)
+            .finish();
+        return Redirect::to(&format!("?{query}")).into_response();
     };
+    let start = (lines, selection);
     let parts = futures_util::stream::try_unfold(start, async |(mut lines, mut selection)| {
         let mut text = Text(Vec::new());
         while lines.is_open() && text.0.len() < api::limits::CHUNK_BYTES {
@@ -254,13 +292,5 @@ pub(crate) async fn download(ui: &Ui, place: &Place) -> Response {
         }
         Ok::<_, String>((!text.0.is_empty()).then_some((text.0, (lines, selection))))
     });
-    let name = crate::pages::encode(place.stack.as_ref().map_or("", |own| &own.0));
-    let headers = [
-        ("content-type", "text/plain; charset=utf-8".to_owned()),
-        (
-            "content-disposition",
-            format!("attachment; filename=\"{name}.log\""),
-        ),
-    ];
-    (headers, Body::from_stream(parts)).into_response()
+    (as_file(stack), Body::from_stream(parts)).into_response()
 }

@@ -11,11 +11,11 @@ use cluster::load::LoadView;
 use cluster::view::{ClusterView, Object, StackView};
 use cluster::{Node, NodeId, SourceView, StackName, Timestamp};
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::Ui;
 use crate::events::EventLog;
-use crate::limits::{DETAILS_PAUSE, RECONNECT};
+use crate::limits::{DETAILS_PAUSE, ENGINE_SILENCE, HEARTBEAT, RECONNECT};
 use crate::usage::Usage;
 
 /// Everything that pages show, except logs and [`crate::details::Details`].
@@ -25,6 +25,8 @@ pub(crate) struct Model {
     pub(crate) client: Option<Client>,
     /// Why the connection was lost.
     pub(crate) lost: Option<String>,
+    /// Whether the engine is connected, but has stopped answering.
+    pub(crate) is_silent: bool,
     /// The rights of the visitor; `None` until the engine has named them.
     pub(crate) caller: Option<Caller>,
     /// Whether the engine has refused the visitor at the last attempt to connect.
@@ -102,6 +104,26 @@ impl Ui {
             });
             // No event announces a new engine.
             sleep(RECONNECT).await;
+        }
+    }
+
+    /// Notices an engine that hangs, because its connection stays open. Never returns.
+    pub(crate) async fn follow_pulse(&self) {
+        let set_silent = |is_silent| {
+            (self.model).send_if_modified(|model| {
+                std::mem::replace(&mut model.is_silent, is_silent) != is_silent
+            });
+        };
+        loop {
+            if let Ok(mut client) = self.client() {
+                let mut answer = std::pin::pin!(client.version());
+                if timeout(ENGINE_SILENCE, &mut answer).await.is_err() {
+                    set_silent(true);
+                    let _ = answer.await;
+                }
+            }
+            set_silent(false);
+            sleep(HEARTBEAT).await;
         }
     }
 

@@ -48,7 +48,9 @@ pub async fn serve_shared(host: &str, user_header: Option<&str>) -> Outcome {
         user_header: user_header.map(str::to_owned),
         sessions: Mutex::default(),
     });
-    let private = crate::page_routes("").route("/logout", post(log_out));
+    let private = crate::page_routes("")
+        .route("/logout", post(log_out))
+        .route("/session", get(StatusCode::NO_CONTENT));
     let public = Router::new().route(
         "/login",
         get(async || Html(sign_in::with_link())).post(log_in),
@@ -103,7 +105,7 @@ async fn authenticate(
     }
 }
 
-async fn log_in(State(shared): State<Arc<Shared>>, form: String) -> Response {
+async fn log_in(State(shared): State<Arc<Shared>>, headers: HeaderMap, form: String) -> Response {
     let sign_in = async {
         let site = shared.connect(Credential::Session(String::new())).await?;
         let mut client = site
@@ -113,7 +115,14 @@ async fn log_in(State(shared): State<Arc<Shared>>, form: String) -> Response {
         client.sign_in(Fields::parse(&form).get("token")).await
     };
     match sign_in.await {
-        Ok(token) => (set_cookie(&token, cluster::limits::SESSION_MS / 1_000), "").into_response(),
+        Ok(token) => {
+            // The new cookie replaces the old one, so nobody could end that session later. It may have ended already.
+            if let Some(old) = shared.credential(&headers) {
+                let _ =
+                    async { shared.connect(old).await?.connect().await?.sign_out().await }.await;
+            }
+            (set_cookie(&token, cluster::limits::SESSION_MS / 1_000), "").into_response()
+        }
         Err(failure) => (StatusCode::UNAUTHORIZED, failure.in_one_line()).into_response(),
     }
 }

@@ -88,6 +88,16 @@ impl Traces {
         self.begin(line, &line::plain(&line.line))
     }
 
+    /// Makes a placed line an entry of its own, which keeps its level.
+    pub(crate) fn set_apart(&mut self, placement: Placement) -> Placement {
+        self.count += 1;
+        Placement {
+            role: Role::Head,
+            entry: self.count,
+            ..placement
+        }
+    }
+
     fn begin(&mut self, line: &LogLine, text: &str) -> Placement {
         self.count += 1;
         let stage = first_stage(text);

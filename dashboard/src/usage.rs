@@ -101,7 +101,7 @@ impl Ui {
             tokio::select! {
                 biased;
                 () = unseen => self.model.send_modify(|model| model.usage = Usage::default()),
-                _ = async { tokio::join!(self.sample_all(), self.follow_leader()) } => {}
+                _ = async { tokio::join!(self.sample_all(), self.follow_leader(), self.follow_pulse()) } => {}
             }
         }
     }

@@ -55,6 +55,12 @@ impl LinePattern {
         })
     }
 
+    /// Returns the bytes of the first match in a text without escape codes.
+    #[must_use]
+    pub fn find(&self, text: &str) -> Option<std::ops::Range<usize>> {
+        self.regex.find(text).map(|found| found.range())
+    }
+
     /// Returns whether a whole line, without its line feed, matches the pattern.
     #[must_use]
     pub fn is_match(&self, line: &[u8]) -> bool {

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use super::View;
 use super::parts::{badge, loading, nothing, prose};
+use crate::limits::AUDIT_ENTRIES;
 use client::status::summary::Tone;
 
 impl View<'_> {
@@ -23,15 +24,15 @@ impl View<'_> {
         let (shown, pages) = self.page_of(entries);
         html! {
             div.card #audit {
-                table {
-                    thead { tr { th { "Time" } th { "User" } th { "Action" } th { "Stack" } th.wide { "Detail" } th { "Result" } } }
+                table.stacked {
+                    thead { tr { th { "Time" } th { "User" } th { "Action" } th { "Stack" } th { "Detail" } th { "Result" } } }
                     tbody { @for entry in shown { tr {
                         @let time = client::docker::rfc3339(entry.at);
                         td { time datetime=(time) title=(time) { (client::docker::ago(self.now, entry.at)) " ago" } }
                         th { (entry.user) }
                         td { (entry.action) }
                         td { @if let Some(stack) = &entry.stack { (stack) } }
-                        td.wide.long { (entry.detail) }
+                        td.long { (entry.detail) }
                         td {
                             (badge(tone(entry.result), &entry.result.to_string()))
                             @if entry.count > 1 { " " span.count { (entry.count) " times" } }
@@ -40,6 +41,7 @@ impl View<'_> {
                     } } }
                 }
                 (pages)
+                @if entries.len() == AUDIT_ENTRIES { p.pages { (prose("`orc access log` lists the older entries.")) } }
             }
         }
     }

@@ -3,7 +3,7 @@
 use client::ops::restore;
 use client::status::task_text::span;
 use cluster::ServiceKey;
-use cluster::jobs::{JobKey, Overview, RESTORE, Snapshot};
+use cluster::jobs::{JobKey, RESTORE, Snapshot};
 use cluster::view::StackView;
 use maud::{Markup, html};
 
@@ -14,6 +14,12 @@ use super::parts::{loading, nothing, size};
 impl View<'_> {
     pub(super) fn backups(&self, stack: &StackView) -> Markup {
         let key = ServiceKey::new(&stack.name, self.place.service());
+        if !self.has_role(cluster::access::Role::Operate, Some(&stack.name)) {
+            return nothing(
+                "Cannot list the backups",
+                "You need the role `operate` on this stack.",
+            );
+        }
         let Some((listing, overview)) = self.details.backups.as_ref().zip(self.model.jobs.as_ref())
         else {
             return loading();
@@ -35,15 +41,15 @@ impl View<'_> {
             section #jobs { @if let Some(view) = restores { (self.job(view, true)) } }
             section #backups { div.card {
                 header { h2 { "Backups of " (key.service) } }
-                table {
+                table.stacked {
                     thead { tr { th { "Backup" } th { "Created" } th { "Size" } th.wide { "Revision" } th { "Notes" } td {} } }
                     tbody { @for snapshot in shown { tr {
                         th { code { (snapshot.short_id()) } }
-                        td.short { (created(snapshot)) " " span.muted.wide { (span(self.now, snapshot.at)) " ago" } }
+                        td.short { (restore::time_of(snapshot)) " " span.muted.wide { (span(self.now, snapshot.at)) " ago" } }
                         td.short { (size(snapshot.bytes as f64)) }
                         td.wide { "r" (snapshot.revision) }
                         td { (restore::notes(snapshot, overview)) }
-                        td.actions { @if !is_restoring { (self.restore_button(&key, snapshot, overview)) } }
+                        td.actions { @if !is_restoring { (self.restore_button(&key, snapshot)) } }
                     } } }
                 }
                 (pages)
@@ -51,32 +57,14 @@ impl View<'_> {
         }
     }
 
-    fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot, overview: &Overview) -> Markup {
-        let mut effect = format!(
-            "Replaces the data of `{}` with the backup from {}. Services that use the data are stopped meanwhile, and the replaced data stays for at least a week, unless the disk fills up.",
-            key.service,
-            created(snapshot)
-        );
-        let notes = restore::notes(snapshot, overview);
-        if !notes.is_empty() {
-            effect += &format!(" About this backup: {notes}.");
-        }
-        for warning in restore::warnings(self.model.stacks.get(&key.stack), key, snapshot) {
-            effect += &format!(" Warning: {warning}.");
-        }
+    fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot) -> Markup {
         self.button(&Action {
             kind: "restore",
             label: "Restore",
             stack: &key.stack.0,
             name: &format!("{}/{}", key.service, snapshot.id),
             object: Some(&format!("backup {}", snapshot.short_id())),
-            effect: &effect,
             replicas: None,
         })
     }
-}
-
-/// Returns the time of a backup in whole seconds, as `orc backup ls` prints it.
-fn created(snapshot: &Snapshot) -> String {
-    client::docker::rfc3339(cluster::Timestamp(snapshot.at.0 / 1_000 * 1_000))
 }

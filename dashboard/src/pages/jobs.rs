@@ -5,7 +5,8 @@ use cluster::jobs::{JobView, Run, Verdict};
 use maud::{Markup, html};
 
 use super::parts::{badge, loading, nothing, prose};
-use super::{View, encode};
+use super::{Tab, View, encode};
+use crate::details::RunOutput;
 use client::status::summary::Tone;
 
 fn tone(run: &Run) -> Tone {
@@ -17,12 +18,44 @@ fn tone(run: &Run) -> Tone {
     }
 }
 
-/// Returns the query of the page with the output of a run.
-pub(super) fn run_query(view: &JobView, run: &Run) -> String {
-    format!("?job={}&run={}", encode(&view.key.to_string()), run.number)
-}
-
 impl View<'_> {
+    /// Returns the page with the output of a run. That of a running container is in its log.
+    pub(super) fn output_link(&self, view: &JobView, run: &Run) -> String {
+        let container = view.key.container(run.number);
+        let stack = self.model.stacks.get(&container.stack);
+        if run.end.is_none()
+            && stack.is_some_and(|stack| stack.services.contains_key(&container.service))
+        {
+            return self.link(&container.stack, Tab::Logs, &container.service);
+        }
+        let page = match &self.place.stack {
+            Some(stack) => self.link(stack, Tab::Jobs, ""),
+            None => format!("{}/jobs", self.ui.root),
+        };
+        format!(
+            "{page}?job={}&run={}",
+            encode(&view.key.to_string()),
+            run.number
+        )
+    }
+
+    fn output(&self, output: &RunOutput) -> Markup {
+        let query = &self.place.query;
+        let download = format!(
+            "?job={}&run={}&download",
+            encode(query.get("job")),
+            encode(query.get("run"))
+        );
+        html! {
+            header.heading {
+                h2 { "Output of run " (query.get("run")) }
+                @if output.earlier_lines > 0 { span.muted #cut { (output.earlier_lines) " earlier lines are only in the download." } }
+                div.actions { a.button href=(download) download { "Download" } }
+            }
+            pre.card #output { (if output.text.is_empty() { "This run has produced no output." } else { &output.text }) }
+        }
+    }
+
     pub(super) fn jobs(&self) -> Markup {
         let Some(all) = &self.model.jobs else {
             return loading();
@@ -41,10 +74,7 @@ impl View<'_> {
                 @if own.is_empty() { (nothing("No jobs", "Add `x-jobs` to a service to run a command on a schedule, or `x-backup` to back up its data.")) }
                 @for view in shown { (self.job(view, !only.is_empty())) }
                 (pages)
-                @if let Some(output) = &self.details.output {
-                    h2 { "Output of run " (self.place.query.get("run")) }
-                    pre.card #output { (if output.is_empty() { "This run produced no output." } else { output }) }
-                }
+                @if let Some(output) = &self.details.output { (self.output(output)) }
             }
         }
     }
@@ -61,7 +91,7 @@ impl View<'_> {
                         @if view.next.is_some() { " next " (view.next_text(self.now)) }
                         @if let Some(target) = &view.target { " · to " (target) }
                     }
-                    div.actions { (self.job_button(view)) }
+                    div.actions { (self.backups_link(view)) (self.job_button(view)) }
                 }
                 @if runs().next().is_some() {
                     details.more open[is_open] {
@@ -74,7 +104,7 @@ impl View<'_> {
                                 td.short { (span(self.now, run.began_at)) " ago" }
                                 td.wide { (span(run.end.map_or(self.now, |(_, at)| at), run.began_at)) }
                                 td.wide { (run.cause) }
-                                td.actions { @if run.end.is_some() && run.place.is_some() { a href=(run_query(view, run)) { "Output" } } }
+                                td.actions { @if run.place.is_some() { a href=(self.output_link(view, run)) { "Output" } } }
                             } } }
                         }
                     }

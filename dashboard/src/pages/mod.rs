@@ -20,6 +20,7 @@ mod routes;
 mod services;
 pub(crate) mod sign_in;
 mod stack;
+mod trash;
 mod volumes;
 
 use cluster::access::{Rights, Role};
@@ -101,6 +102,8 @@ impl<'a> View<'a> {
             div {
                 @if let Some(reason) = &self.model.lost {
                     p.banner role="alert" { strong { "The connection to the engine is lost. " } "This page shows the last known state while it reconnects: " (reason) }
+                } @else if self.model.is_silent {
+                    p.banner role="alert" { strong { "The engine does not respond. " } "This page shows the last known state." }
                 }
             }
             @match self.place.stack.as_ref().map(|name| (name, self.model.stacks.get(name))) {
@@ -117,6 +120,7 @@ impl<'a> View<'a> {
                     }
                 }
                 Some((_, Some(stack))) => (self.stack(stack)),
+                Some((name, None)) if self.details.history.is_some() || self.has_trash() => (self.removed_stack(name)),
                 Some((name, None)) => div.empty {
                     h1 { "There is no stack " code { (name) } }
                     p { "It appears here when " code { "orc up" } " starts it. " a href={ (self.ui.root) "/" } { "Show all stacks" } }
@@ -126,9 +130,14 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether the visitor has a role on a stack, or with `None` on any.
-    fn can(&self, role: Role, stack: Option<&StackName>) -> bool {
+    fn has_role(&self, role: Role, stack: Option<&StackName>) -> bool {
         let mut caller = self.model.caller.iter();
-        !self.ui.is_read_only() && caller.all(|caller| caller.can(role, stack))
+        caller.all(|caller| caller.can(role, stack))
+    }
+
+    /// Returns whether the visitor can change what that role allows.
+    fn can(&self, role: Role, stack: Option<&StackName>) -> bool {
+        !self.ui.is_read_only() && self.has_role(role, stack)
     }
 
     fn tabs(&self) -> Markup {

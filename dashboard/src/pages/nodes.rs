@@ -137,19 +137,11 @@ impl View<'_> {
     }
 
     fn node_button(&self, node: &Node) -> Markup {
-        let (kind, label, effect) = match node.member.availability {
-            Availability::Active => (
-                "drain",
-                "Drain",
-                "The node's tasks move to other nodes, and it accepts no new tasks. Tasks with data on this node stay.",
-            ),
-            _ => (
-                "activate",
-                "Activate",
-                "The node accepts new tasks again. Running tasks stay where they are.",
-            ),
+        let (kind, label) = match node.member.availability {
+            Availability::Active => ("drain", "Drain"),
+            _ => ("activate", "Activate"),
         };
-        html! { @if self.model.cluster.is_some() { (self.button(&Action { kind, label, name: node.name(), effect, ..Action::default() })) } }
+        html! { @if self.model.cluster.is_some() { (self.button(&Action { kind, label, name: node.name(), ..Action::default() })) } }
     }
 }
 

@@ -20,8 +20,6 @@ pub(super) struct Action<'a> {
     pub(super) name: &'a str,
     /// The object as the question names it, if that is not `name`.
     pub(super) object: Option<&'a str>,
-    /// The effect, for the confirmation.
-    pub(super) effect: &'a str,
     /// The first value of the field for a number of replicas, if the action has one.
     pub(super) replicas: Option<u32>,
 }
@@ -31,18 +29,22 @@ impl Action<'_> {
     fn role(&self) -> Role {
         match self.kind {
             "record" | "drain" | "activate" => Role::Admin,
-            "rollback" | "restore" => Role::Deploy,
+            "rollback" | "restore" | "undelete" => Role::Deploy,
             _ => Role::Operate,
         }
     }
 }
 
+fn is_paused(service: &ServiceView) -> bool {
+    let mut containers = service
+        .tasks
+        .values()
+        .filter_map(|view| view.task.container());
+    containers.any(|container| container.state == ContainerState::Paused)
+}
+
 fn can_start(stack: &StackView, service: &ServiceView) -> bool {
-    let tasks = || service.tasks.values().map(|view| &view.task);
-    let is_paused = tasks()
-        .filter_map(|task| task.container())
-        .any(|own| own.state == ContainerState::Paused);
-    !is_paused
+    !is_paused(service)
         && service.tasks.values().any(|view| {
             let has_failed = || {
                 StackHealth::of(stack)
@@ -69,7 +71,7 @@ impl View<'_> {
             .all(|own| own.group.check_quorum().is_ok());
         html! {
             @if self.can(action.role(), Some(&StackName(action.stack.to_owned()))) {
-                button data-action=(action.kind) data-stack=(action.stack) data-name=(action.name) data-effect=(action.effect)
+                button data-action=(action.kind) data-stack=(action.stack) data-name=(action.name)
                     data-replicas=[action.replicas] aria-label={ (action.label) " " (action.object.unwrap_or(action.name)) }
                     disabled[self.model.client.is_none() || !has_quorum] { (action.label) }
             }
@@ -89,14 +91,13 @@ impl View<'_> {
 
     pub(super) fn stack_buttons(&self, stack: &StackView) -> Markup {
         let (name, object) = (&stack.name.0, &format!("stack {}", stack.name));
-        let button = |kind, label, effect| {
+        let button = |kind, label| {
             self.button(&Action {
                 kind,
                 label,
                 stack: name,
                 name,
                 object: Some(object),
-                effect,
                 replicas: None,
             })
         };
@@ -107,9 +108,9 @@ impl View<'_> {
                 .filter(|db| db.spec.one_off.is_none() && !db.removing)
         };
         html! {
-            @if services().any(|service| can_start(stack, service)) { (button("start-stack", "Start", "Starts all stopped containers in the stack, dependencies first.")) }
+            @if services().any(|service| can_start(stack, service)) { (button("start-stack", "Start")) }
             @if services().any(can_stop) && self.allows(stack, ManualCommand::Stop) {
-                (button("stop-stack", "Stop", "Stops all services in the stack until you start them again. Containers and data are kept."))
+                (button("stop-stack", "Stop"))
             }
         }
     }
@@ -120,14 +121,13 @@ impl View<'_> {
         name: &str,
         service: &ServiceView,
     ) -> Markup {
-        let button = |kind, label, effect: &str, replicas| {
+        let button = |kind, label, replicas| {
             self.button(&Action {
                 kind,
                 label,
                 stack: &stack.name.0,
                 name,
                 object: None,
-                effect,
                 replicas,
             })
         };
@@ -142,15 +142,16 @@ impl View<'_> {
         let can_scale = !spec.is_global() && (!is_single || service.size() != 1);
         html! {
             @if !service.removing {
-                @if can_start(stack, service) { (button("start", "Start", "Starts the service's stopped containers, after their dependencies.", None)) }
+                @if is_paused(service) { (button("unpause", "Resume", None)) }
+                @if can_start(stack, service) { (button("start", "Start", None)) }
                 @if can_stop(service) && service.tasks.values().any(|view| view.task.container().is_some()) {
-                    (button("restart", "Restart", "Restarts all of the service's containers at the same time.", None))
+                    (button("restart", "Restart", None))
                 }
                 @if can_stop(service) && self.allows(stack, ManualCommand::Stop) {
-                    (button("stop", "Stop", "Stops the service's containers until you start them again. Their data is kept.", None))
+                    (button("stop", "Stop", None))
                 }
                 @if can_scale && self.allows(stack, ManualCommand::Scale) {
-                    (button("scale", "Scale", &effect_of_scaling(name, service), Some(service.size())))
+                    (button("scale", "Scale", Some(service.size())))
                 }
             }
         }
@@ -158,39 +159,25 @@ impl View<'_> {
 
     pub(super) fn job_button(&self, view: &JobView) -> Markup {
         let (name, service) = (&view.key.to_string(), &view.key.service.to_string());
-        let (label, object, effect) = match view.is_backup() {
-            true => (
-                "Back up",
-                service,
-                "Starts a backup now. The service may be paused briefly.",
-            ),
-            false => (
-                "Run",
-                name,
-                "Runs the job now. The schedule does not change.",
-            ),
+        let (label, object) = match view.is_backup() {
+            true => ("Back up", service),
+            false => ("Run", name),
         };
-        let key = &view.key.service;
+        let stack = &view.key.service.stack.0;
         html! {
-            @if view.is_backup() && self.can(Role::Deploy, Some(&key.stack)) {
-                a.button href=(self.link(&key.stack, Tab::Backups, &key.service)) aria-label={ "Backups of " (key) } { "Restore…" } " "
-            }
             @if view.can_start {
-                (self.button(&Action { kind: "run", label, stack: &key.stack.0, name, object: Some(object), effect, ..Action::default() }))
+                (self.button(&Action { kind: "run", label, stack, name, object: Some(object), replicas: None }))
             }
         }
     }
-}
 
-/// Returns what the dashboard says before it scales a service.
-fn effect_of_scaling(name: &str, service: &ServiceView) -> String {
-    let duration = match service.spec.autoscale() {
-        Some(_) => "This service uses autoscaling, which will change the number of replicas again.",
-        None => "The new number of replicas applies until the next `orc up`.",
-    };
-    let warning = service.spec.warning_of_writers(name);
-    match warning.filter(|_| service.size() <= 1) {
-        Some(warning) => format!("With more than one replica, {warning}. {duration}"),
-        None => duration.to_owned(),
+    /// Returns the link to the backups that a job has made.
+    pub(super) fn backups_link(&self, view: &JobView) -> Markup {
+        let key = &view.key.service;
+        html! {
+            @if view.is_backup() && self.has_role(Role::Operate, Some(&key.stack)) {
+                a.button href=(self.link(&key.stack, Tab::Backups, &key.service)) aria-label={ "Backups of " (key) } { "Backups" } " "
+            }
+        }
     }
 }

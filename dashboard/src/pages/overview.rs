@@ -87,6 +87,13 @@ impl View<'_> {
     fn stack_row(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
         let (sum, source) = (Health::sum(services), self.model.source_of(&stack.name));
         let running = source.and_then(|source| source.stacks.get(&stack.name)?.running.as_ref());
+        let mut services = Vec::from_iter(services);
+        services.sort_by_key(|(_, health)| {
+            (
+                Reverse(health.tone >= Tone::Busy),
+                Reverse(health.tone == Tone::Bad),
+            )
+        });
         html! {
             tr {
                 th { a href=(self.link(&stack.name, Tab::Overview, "")) { (stack.name) } }

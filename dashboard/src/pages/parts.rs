@@ -10,8 +10,8 @@ pub(super) fn dialog() -> Markup {
         dialog aria-labelledby="question" {
             form {
                 h2 #question {}
-                p #effect {}
                 label #count { "Replicas" input name="replicas" type="number" min="0" max=(cluster::limits::REPLICAS) required; }
+                div #plan aria-live="polite" {}
                 p #refusal role="alert" {}
                 footer { button #cancel type="button" { "Cancel" } button.primary #confirm { "Confirm" } }
             }

@@ -78,12 +78,11 @@ impl View<'_> {
     }
 
     pub(super) fn recording_note(&self) -> Markup {
-        let effect = "Each node samples CPU and memory usage every 10 s, and keeps the last hour in memory. To stop recording, run `orc engine record off`.";
         html! {
             @if !self.model.usage.unrecorded.is_empty() && self.can(cluster::access::Role::Admin, None) {
                 p.aside {
                     "Charts start when you open the dashboard. Turn on recording to keep up to an hour of history."
-                    (self.button(&Action { kind: "record", label: "Record", name: "usage", effect, ..Action::default() }))
+                    (self.button(&Action { kind: "record", label: "Record", name: "usage", ..Action::default() }))
                 }
             }
         }

@@ -63,6 +63,13 @@ impl<'a> View<'a> {
         let is_busy = stacks
             .iter()
             .any(|(_, services)| Health::sum(services).tone == Tone::Busy);
+        let services = stacks.iter().flat_map(|(_, services)| services);
+        let summary = match services.filter(|(_, health)| health.is_stopped()).count() {
+            _ if is_busy => "A change is in progress.".to_owned(),
+            0 => "Everything is running as configured.".to_owned(),
+            1 => "1 service is stopped.".to_owned(),
+            count => format!("{count} services are stopped."),
+        };
         html! {
             section #problems {
                 @if !all.is_empty() {
@@ -80,7 +87,7 @@ impl<'a> View<'a> {
                 } @else if is_overview && self.model.problems.is_none() {
                     (loading())
                 } @else if is_overview {
-                    p.calm { (badge(Tone::Good, "No problems")) (if is_busy { "A change is in progress." } else { "Everything is running as configured." }) }
+                    p.calm { (badge(Tone::Good, "No problems")) (summary) }
                 }
             }
         }
@@ -120,6 +127,9 @@ impl<'a> View<'a> {
                 }
                 div.actions {
                     @if let Some(log) = log { a.button data-name="log" href=(log) { "Log" } }
+                    @if let (Some((stack, _)), Tone::Bad) = (service, tone) {
+                        a.button data-name="revisions" href=(self.link(&stack.name, Tab::Revisions, "")) { "Revisions" }
+                    }
                     a.button href=(self.page_about(&problem.subject)) { "Details" }
                 }
             }
@@ -132,8 +142,7 @@ impl<'a> View<'a> {
             Subject::Job { key } => {
                 let view = self.model.jobs.as_ref()?.job(key)?;
                 let run = view.job.failure().filter(|run| run.place.is_some())?;
-                let query = super::jobs::run_query(view, run);
-                Some(format!("{}/jobs{query}", self.ui.root))
+                Some(self.output_link(view, run))
             }
             // A service does not log why its certificate is missing.
             Subject::Certificate { .. } => None,
@@ -189,6 +198,7 @@ impl<'a> View<'a> {
                     @if let Some(last) = lines.and_then(|lines| lines.last()) { samp.brief { (last) } }
                 }
                 (stages(replica))
+                @if !problem.hint.is_empty() { small { (prose(&problem.hint)) } }
                 @if let Some(lines) = lines { pre { (lines.join("\n")) } }
             }
         }
@@ -203,6 +213,9 @@ fn failing_service<'s>(
     let Subject::Service { key } = &problem.subject else {
         return None;
     };
+    if !problem.kind.is_state_of_replicas() {
+        return None;
+    }
     let (stack, services) = stacks.iter().find(|(stack, _)| stack.name == key.stack)?;
     let (_, health) = services.iter().find(|(name, _)| **name == key.service)?;
     (!health.troubles.is_empty()).then_some((*stack, health))

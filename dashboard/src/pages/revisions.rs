@@ -1,9 +1,10 @@
-//! The revisions of a stack, each with its difference to the one before.
+//! The revisions of a stack, each with its difference to the one before and to the running one.
+
+use std::collections::BTreeMap;
 
 use client::history::{self, ServiceChange};
 use client::status::task_text::span;
-use cluster::view::StackView;
-use cluster::{History, Revision, Rollout};
+use cluster::{History, Revision, Rollout, StackName};
 use maud::{Markup, html};
 
 use super::offers::Action;
@@ -12,7 +13,7 @@ use super::{Tab, View};
 use client::status::summary::Tone;
 
 impl View<'_> {
-    pub(super) fn revisions(&self, stack: &StackView) -> Markup {
+    pub(super) fn revisions(&self, stack: &StackName) -> Markup {
         let Some(history) = &self.details.history else {
             return html! { div.card.empty { h2 { "The stack has no revisions" } } };
         };
@@ -25,7 +26,7 @@ impl View<'_> {
 
     fn revision(
         &self,
-        stack: &StackView,
+        stack: &StackName,
         history: &History,
         revision: &Revision,
         before: Option<&Revision>,
@@ -46,7 +47,10 @@ impl View<'_> {
         let changes = old
             .map(|old| history::compare(&old, &history::services_of(history, revision)))
             .unwrap_or_default();
-        let effect = "Rolls the stack back to this revision, including its images. Volumes, external secrets and backup rules stay as they are.";
+        let is_current = history.removed_at.is_none()
+            && (history.newest()).is_some_and(|newest| newest.number == revision.number);
+        let running = history::running_services(Some(history));
+        let from_running = history::compare(&running, &history::services_of(history, revision));
         html! {
             article.card.revision data-revision=(name) {
                 header {
@@ -55,24 +59,37 @@ impl View<'_> {
                     strong { (if revision.note.message.is_empty() { &revision.change } else { &revision.note.message }) }
                     span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
                     div.actions {
-                        @if history.newest().is_some_and(|newest| newest.number == revision.number) { span.tag { "current" } } @else {
-                            (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.name.0, name: &name, effect, ..Action::default() }))
+                        @if is_current { span.tag { "current" } } @else {
+                            (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.0, name: &name, ..Action::default() }))
                         }
-                        a.button href={ (self.link(&stack.name, Tab::Logs, "")) "?containers=" (name) } aria-label={ "Logs of " (name) } { "Logs" }
+                        a.button href={ (self.link(stack, Tab::Logs, "")) "?containers=" (name) } aria-label={ "Logs of " (name) } { "Logs" }
                     }
                 }
                 p.note { (prose(reason)) }
-                @if !changes.is_empty() {
-                    table.diff { tbody { @for (service, change) in &changes { tr {
-                        th { (service) }
-                        td { @match change {
-                            ServiceChange::Added => ins { "added" },
-                            ServiceChange::Removed => del { "removed" },
-                            ServiceChange::Changed(all) => dl { @for difference in all { dt { (difference.attribute) } dd { (difference.text) } } },
-                        } }
-                    } } } }
+                (differences(&changes))
+                @if !is_current && history.removed_at.is_none() {
+                    details.more.compare {
+                        summary { "Compare with the running revision" }
+                        @if from_running.is_empty() { p.note { "Its services are the same." } }
+                        (differences(&from_running))
+                    }
                 }
             }
+        }
+    }
+}
+
+fn differences(changes: &BTreeMap<String, ServiceChange>) -> Markup {
+    html! {
+        @if !changes.is_empty() {
+            table.diff { tbody { @for (service, change) in changes { tr {
+                th { (service) }
+                td { @match change {
+                    ServiceChange::Added => ins { "added" },
+                    ServiceChange::Removed => del { "removed" },
+                    ServiceChange::Changed(all) => dl { @for difference in all { dt { (difference.attribute) } dd { (difference.text) } } },
+                } }
+            } } } }
         }
     }
 }

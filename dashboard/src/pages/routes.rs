@@ -22,21 +22,20 @@ impl View<'_> {
             @if !own.is_empty() {
                 div.card {
                     @for text in &all.problems { p.problem.bad { (prose(text)) } }
-                    table {
-                        thead { tr { th { "Route" } @if is_own_page { th { "Stack" } } th.wide { "To" } th { "Requests" } th { "5xx" } th { "Certificate" } } }
+                    table.stacked {
+                        thead { tr { th { "Route" } @if is_own_page { th { "Stack" } } th { "To" } th { "Requests" } th { "5xx" } th { "Certificate" } } }
                         tbody { @for (id, route) in shown { tr {
                             th.long {
                                 a href=(route.url) rel="noreferrer" target="_blank" { (id) }
-                                @for problem in all.problems_of(id, route, self.now) { p.fault.bad { (prose(&problem)) } }
-                                @if route.targets.iter().any(|view| view.ready == 0 && view.wanted > 0) { p.fault.bad { "no replica is ready" } }
+                                @for fault in all.faults_of(id, route, self.now) { p.fault.bad { (prose(&fault)) } }
                             }
-                            @if is_own_page { td {
+                            @if is_own_page { td data-label="Stack" {
                                 @if route.owner.stack.is_system() { "dashboard" } @else { a href=(self.link(&route.owner.stack, Tab::Overview, "")) { (route.owner.stack) } }
                             } }
-                            td.wide { (Routes::targets_text(route)) }
-                            td { (all.traffic(id).requests) }
-                            td.ansi1[all.traffic(id).errors > 0] { (all.traffic(id).errors) }
-                            td { (all.certificate_text(&route.host, self.now)) }
+                            td data-label="To" { (Routes::targets_text(route)) }
+                            td data-label="Requests" { (all.traffic(id).requests) }
+                            td.ansi1[all.traffic(id).errors > 0] data-label="5xx" { (all.traffic(id).errors) }
+                            td data-label="Certificate" { (all.certificate_text(&route.host, self.now)) }
                         } } }
                     }
                     (pages)

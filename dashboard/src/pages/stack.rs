@@ -1,12 +1,13 @@
 //! The frame of a stack's pages, and its overview.
 
 use client::status::task_text::span;
+use cluster::jobs::RESTORE;
 use cluster::view::StackView;
-use cluster::{ServiceKey, SourceView, short_commit};
+use cluster::{ServiceKey, SourceView, StackName, short_commit};
 use maud::{Markup, html};
 
 use super::offers::Action;
-use super::parts::{badge, prose};
+use super::parts::{badge, nothing, prose};
 use super::plot::Plotted;
 use super::{Tab, View};
 use crate::limits::LOG_TASKS;
@@ -41,11 +42,11 @@ impl View<'_> {
             div { @if let Some(source) = self.model.source_of(&stack.name) { (self.commit(stack, source)) } }
             (self.tabs())
             @match self.place.tab {
-                Tab::Overview => { (self.problems(&stacks)) (self.stack_overview(stack, &stacks[0].1)) }
+                Tab::Overview => { (self.problems(&stacks)) (self.running_restores(&stack.name)) (self.stack_overview(stack, &stacks[0].1)) }
                 Tab::Jobs => (self.jobs()),
                 Tab::Volumes => (self.volumes()),
                 Tab::Logs => @if is_crowded { p.muted { "Showing logs from " (LOG_TASKS) " containers. Select a service to see the others." } },
-                Tab::Revisions => (self.revisions(stack)),
+                Tab::Revisions => (self.revisions(&stack.name)),
                 Tab::Container => (self.container(stack)),
                 Tab::Backups => (self.backups(stack)),
                 Tab::Audit => (self.audit_log()),
@@ -54,12 +55,37 @@ impl View<'_> {
         }
     }
 
+    /// Returns the pages of a stack that is down, but still has a history or deleted volumes.
+    pub(super) fn removed_stack(&self, name: &StackName) -> Markup {
+        html! {
+            header.title { h1 { (name) } (badge(Tone::Idle, "down")) }
+            div {}
+            (self.tabs())
+            @match self.place.tab {
+                Tab::Volumes => (self.volumes()),
+                Tab::Revisions => (self.revisions(name)),
+                Tab::Audit => (self.audit_log()),
+                Tab::Logs => {}
+                _ => (nothing("The stack is down", "Start it with `orc up -d`, or restore one of its revisions.")),
+            }
+        }
+    }
+
+    fn running_restores(&self, stack: &StackName) -> Markup {
+        let jobs = self
+            .model
+            .jobs
+            .iter()
+            .flat_map(|overview| overview.of(stack));
+        let restores = jobs.filter(|view| view.key.name == RESTORE && view.job.running.is_some());
+        html! { section #restores { @for view in restores { (self.job(view, false)) } } }
+    }
+
     fn commit(&self, stack: &StackView, source: &SourceView) -> Markup {
         let Some((followed, commit)) = source.stacks.get(&stack.name).zip(source.commit.as_ref())
         else {
             return html! {};
         };
-        let effect = "Checks the source for new commits now. A commit that was rejected or rolled back is tried again.";
         html! {
             div.card.commit {
                 (badge(Tone::of_sync(followed.state), &followed.state.to_string()))
@@ -74,7 +100,7 @@ impl View<'_> {
                     (super::previews::failed_build(&stack.name, followed))
                     @if let Some(preview) = &source.preview { (self.preview_origin(source, preview)) }
                 }
-                (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, effect, ..Action::default() }))
+                (self.button(&Action { kind: "sync", label: "Sync", stack: &stack.name.0, name: &source.name, ..Action::default() }))
             }
         }
     }

@@ -50,13 +50,14 @@ impl View<'_> {
         html! {
             section #volumes {
                 @if rows.is_empty() { (nothing("No volumes", "Add `volumes` to a service to store persistent data.")) } @else {
-                    div.card { table {
-                        thead { tr { th { "Volume" } th.wide { "Used by" } th { "Node" } th { "Size" } th { "Last backup" } td.wide {} } }
+                    div.card { table.stacked {
+                        thead { tr { th { "Volume" } th.wide { "Used by" } th { "Node" } th { "Size" } th { "Last backup" } td {} } }
                         tbody { @for row in shown { (self.volume(row)) } }
                     } }
                     (pages)
                 }
             }
+            section #trash { (self.trash()) }
         }
     }
 
@@ -66,30 +67,27 @@ impl View<'_> {
             .nodes
             .iter()
             .filter_map(|id| self.disk_of(*id)?.0.each_volume.get(&row.name));
-        let jobs = self.model.jobs.iter().flat_map(|own| &own.jobs);
-        let backups = jobs.filter(|view| {
-            view.saves
-                .iter()
-                .any(|own| *own == row.name || own.split('/').next() == Some(&row.name))
-        });
-        let backup =
-            backups.max_by_key(|view| view.job.last_success.as_ref().map(|run| run.began_at));
+        let job = (self.model.jobs.as_ref()).and_then(|overview| overview.backup_job_of(&row.name));
+        let backup = job.and_then(|view| view.last_backup_of(&row.name));
         html! {
             tr {
                 th.long { (row.name) }
                 td.wide { @for key in &row.users { a href=(self.link(&key.stack, Tab::Overview, &key.service)) { (key) } " " } }
-                td { @for node in &nodes { div { (node.name()) @if node.state.is_down() { " " (badge(Tone::Bad, "down")) } } } }
-                td.short { (sizes.copied().reduce(u64::saturating_add).map_or("–".to_owned(), |bytes| size(bytes as f64))) }
-                td {
-                    @match backup.map(|view| (&view.job.last_success, view.job.failure())) {
-                        None => span.muted { @if self.model.jobs.is_some() { "no backups" } },
-                        Some((last, failure)) => {
-                            @if let Some(run) = last { (span(self.now, run.began_at)) " ago " } @else { "none yet " }
-                            @if failure.is_some() { (badge(Tone::Bad, "failing")) }
-                        }
+                td data-label="Node" { @for node in &nodes { div { (node.name()) @if node.state.is_down() { " " (badge(Tone::Bad, "down")) } } } }
+                td.short data-label="Size" { (sizes.copied().reduce(u64::saturating_add).map_or("–".to_owned(), |bytes| size(bytes as f64))) }
+                td data-label="Last backup" {
+                    @match (job, backup) {
+                        (None, _) => span.muted { @if self.model.jobs.is_some() { "no backups" } },
+                        (_, None) => "none yet ",
+                        (_, Some(run)) => { (span(self.now, run.began_at)) " ago " }
                     }
+                    @if job.is_some_and(|view| view.job.failure().is_some()) { (badge(Tone::Bad, "failing")) }
                 }
-                td.actions.wide { @if let Some(view) = backup { (self.job_button(view)) } }
+                td.actions { @if let Some(view) = job {
+                    // A new machine has no record of the backups that its target holds.
+                    @if backup.is_some() || view.job.last_success.is_none() { (self.backups_link(view)) }
+                    (self.job_button(view))
+                } }
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Backups on one machine, with their faults.
 
 use super::{add_directory, has, leaves_nothing, put, store};
-use crate::support::{Machine, eventually};
+use crate::support::{Dashboard, Machine, eventually};
 
 #[test]
 fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
@@ -180,6 +180,16 @@ services:
     }
     remote("rollback --with-data --yes").ok();
     assert_eq!(remote("exec box cat /data/a").ok(), "old");
+
+    remote("exec box rm /data/a").ok();
+    let backup = remote("backup ls box --format json").json().remove(0);
+    let dashboard = Dashboard::start(laptop, &["-H", "ssh://git@n1", "ui"]);
+    let form = format!(
+        "action=restore&stack=shop&name=box/{}",
+        backup["ID"].as_str().unwrap()
+    );
+    dashboard.post("actions", &form).unwrap();
+    remote("exec box cat /data/a").ok();
 }
 
 #[test]

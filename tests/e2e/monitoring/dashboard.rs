@@ -68,7 +68,8 @@ fn actions_need_a_confirmation() {
     browser.click("[aria-label='Restart db']");
     browser.click("#cancel");
     assert_eq!(machine.pids_of("demo sleep"), before);
-    browser.click("[aria-label='Restart db']");
+    browser.ask("Restart db");
+    browser.shows("#plan", "restart db-1");
     browser.click("#confirm");
     eventually("only it restarts", || {
         let now = machine.pids_of("demo sleep");
@@ -77,7 +78,9 @@ fn actions_need_a_confirmation() {
             && browser.text("dialog[open]").is_empty()
     });
     browser.press("[aria-label='Scale web']", "\n");
-    browser.press("#count input", "\u{e003}3\n");
+    browser.press("#count input", "\u{e003}3");
+    browser.shows("#plan", "from 1 to 3");
+    browser.press("#count input", "\n");
     browser.shows("[data-service=web] .service", "3 of 3");
     assert_eq!(running(&machine), 4);
     browser.click(".tabs a[href$=revisions]");
@@ -90,7 +93,7 @@ fn actions_need_a_confirmation() {
             .to_string()
             .contains("CANARY")
     );
-    browser.perform("Restore r1", "Rolling back to r1");
+    browser.perform("Restore r1", "r3 restores r1");
     browser.shows("[data-revision=r3]", "succeeded");
     assert_eq!(machine.run("exec -T db demo env PASSWORD").ok(), "CANARY");
     browser.click(".tabs a");
@@ -108,8 +111,10 @@ fn actions_need_a_confirmation() {
     }
     // The result also arrives if the dialog has stopped waiting for it.
     let engine = machine.engine().unwrap();
+    browser.ask("Stop db");
     machine.kill(engine, "STOP");
-    browser.perform("Stop db", "Stop db…");
+    browser.click("#confirm");
+    browser.shows("#toast", "Stop db…");
     machine.kill(engine, "CONT");
     browser.shows("#toast", "db has stopped");
     browser.has_no_errors();
@@ -241,6 +246,7 @@ fn requests_need_the_token_and_the_own_origin() {
         (&format!("{wrong}shell"), &socket(own), 401),
         (&format!("{link}shell"), &socket("Origin:"), 403),
         (&actions, &[scale], 403),
+        (&format!("{link}plan"), &[scale], 403),
         (&actions, &["-H", "Origin: null", scale], 403),
         (
             &actions,

@@ -6,8 +6,11 @@ mod every_day;
 mod inspection;
 mod load;
 mod notify;
+mod output;
+mod parity;
 mod status;
 mod usability;
+mod verdicts;
 
 use crate::support::Machine;
 

@@ -75,6 +75,11 @@ fn no_page_has_a_serious_accessibility_problem() {
     let script = axe();
     let machine = Machine::new("dashboard-accessibility");
     start(&machine, 3);
+    machine.run("volume create old").ok();
+    machine
+        .run("run --rm -v old:/old web demo write /old/file x")
+        .ok();
+    machine.run("volume rm old").ok();
     let dashboard = Dashboard::start(&machine, &["ui"]);
     let browser = Browser::start(&machine);
     let check = format!(
@@ -99,21 +104,36 @@ fn no_page_has_a_serious_accessibility_problem() {
         "",
         "/logs",
         "/jobs",
+        "/volumes",
+        "/backups?service=web",
         "/revisions",
         "/container?service=web&slot=1",
         "/shell?service=web&slot=1",
     ]
     .map(|page| format!("stacks/shop{page}"));
     let mut found = Vec::new();
-    for scheme in ["light", "dark"] {
+    for (scheme, width) in [
+        ("light", 1280),
+        ("dark", 1280),
+        ("light", 390),
+        ("dark", 390),
+    ] {
         browser.prefer(scheme);
+        browser.emulate_width(width);
         for page in all_stacks.iter().chain(&one_stack) {
             browser.open(&format!("{}{page}", dashboard.link));
             browser.shows("#connection", "Live");
+            let overflow = "document.documentElement.scrollWidth > innerWidth";
+            assert_eq!(browser.eval(overflow), false, "/{page} at {width} pixels");
+            if page == "stacks/shop" {
+                browser.ask("Stop stack shop");
+            }
             let result = browser.eval(&check);
             assert!(result[0].as_u64() > Some(10), "too few rules ran: {result}");
             let violations = result[1].as_array().expect("a list").iter();
-            found.extend(violations.map(|violation| format!("{scheme} /{page}: {violation}")));
+            found.extend(
+                violations.map(|violation| format!("{scheme} {width} /{page}: {violation}")),
+            );
         }
     }
     assert!(found.is_empty(), "{found:#?}");

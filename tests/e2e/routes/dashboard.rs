@@ -1,7 +1,7 @@
 //! The shared dashboard behind an authentication service.
 
 use super::{ECHO, certify, curl, expect, needs_websockets};
-use crate::support::{Machine, eventually};
+use crate::support::{Browser, Machine, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -29,6 +29,16 @@ fn an_authentication_service_names_the_user_of_the_dashboard() {
     expect(&machine, &signed_in, &[" 403", "orc access grant reader"]);
     machine.run("access grant reader read shop").ok();
     expect(&machine, &signed_in, &[" 200", ">reader<", "!login"]);
+
+    // An open page ends with the cookie of the service.
+    let hosts = "--host-resolver-rules=MAP ops.shop.test 127.0.0.1";
+    let browser = Browser::with_flags(&machine, &[hosts, "--ignore-certificate-errors"]);
+    browser.set_cookie("https://ops.shop.test:8443", "session", "1");
+    browser.open("https://ops.shop.test:8443/");
+    browser.shows("#connection", "Live");
+    browser.eval("document.cookie = 'session=; max-age=0'");
+    eventually("the page is gone", || browser.text("#user").is_empty());
+    drop(browser);
 
     // Any process of the node can connect to the container.
     let pid = machine.pids_of("demo dashboard")[0];

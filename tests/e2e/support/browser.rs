@@ -42,6 +42,30 @@ impl<'a> Dashboard<'a> {
             .ok()
             .to_owned()
     }
+
+    /// Returns the body of a page below the link.
+    pub(crate) fn page(&self, path: &str) -> String {
+        let url = format!("{}{path}", self.link);
+        self.machine
+            .program(Path::new("curl"), &["-sSf", &url])
+            .ok()
+            .to_owned()
+    }
+
+    /// Sends a form to `plan` or `actions`, and returns the answer or the refusal.
+    pub(crate) fn post(&self, path: &str, form: &str) -> Result<Value, String> {
+        let host = self.link.split('/').nth(2).expect("a host");
+        let (origin, url) = (
+            format!("Origin: http://{host}"),
+            format!("{}{path}", self.link),
+        );
+        let flags = ["-s", "--fail-with-body", "-H", &origin, "-d", form, &url];
+        let answer = self.machine.program(Path::new("curl"), &flags);
+        match answer.code {
+            0 => Ok(answer.json().remove(0)),
+            _ => Err(answer.stdout),
+        }
+    }
 }
 
 impl Drop for Dashboard<'_> {
@@ -202,6 +226,22 @@ impl<'a> Browser<'a> {
             .expect("the window changes");
     }
 
+    /// Makes pages narrower than a window can be.
+    pub(crate) fn emulate_width(&self, width: u32) {
+        let screen =
+            json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+        let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": screen});
+        self.call("/goog/cdp/execute", &command)
+            .expect("the width changes");
+    }
+
+    pub(crate) fn set_cookie(&self, url: &str, name: &str, value: &str) {
+        let cookie = json!({"url": url, "name": name, "value": value});
+        let command = json!({"cmd": "Network.setCookie", "params": cookie});
+        self.call("/goog/cdp/execute", &command)
+            .expect("the cookie is set");
+    }
+
     /// Makes pages use the color scheme `light` or `dark`.
     pub(crate) fn prefer(&self, scheme: &str) {
         let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
@@ -211,14 +251,26 @@ impl<'a> Browser<'a> {
             .expect("the scheme changes");
     }
 
-    /// Confirms the action of the button with this label, and waits for its result.
-    pub(crate) fn perform(&self, label: &str, result: &str) {
+    /// Presses the button with this label, and waits for the plan of its action.
+    pub(crate) fn ask(&self, label: &str) {
         // An update of the page can replace a button just before its key.
         eventually(&format!("the page asks `{label}?`"), || {
             self.eval("document.querySelector('dialog').close()");
             self.press(&format!("button[aria-label='{label}']"), "\n");
             self.text("dialog[open]").contains(&format!("{label}?"))
         });
+        self.awaits_confirmation();
+    }
+
+    pub(crate) fn awaits_confirmation(&self) {
+        eventually("the dialog has a plan", || {
+            !self.text("#confirm:enabled").is_empty()
+        });
+    }
+
+    /// Confirms the action of the button with this label, and waits for its result.
+    pub(crate) fn perform(&self, label: &str, result: &str) {
+        self.ask(label);
         self.click("#confirm");
         self.shows("#toast, #refusal", result);
     }

@@ -124,3 +124,61 @@ fn each_user_of_the_shared_dashboard_gets_exactly_their_role() {
         assert!(log.iter().any(|found| found == entry), "{entry}: {log:#?}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_new_login_ends_the_old_session_and_an_idle_page_writes_no_audit_entries() {
+    let server = Machine::new("dashboard-sessions");
+    start_stacks(&server);
+    server
+        .run("ui enable ops.example.org --certificate certificate")
+        .ok();
+    server.run("access grant alice operate blog").ok();
+    let hosts = "--host-resolver-rules=MAP *.example.org 127.0.0.1";
+    let browser = Browser::with_flags(&server, &[hosts, "--ignore-certificate-errors"]);
+    let link = || server.run("ui login --as alice").ok().to_owned();
+    browser.open(&link());
+    browser.shows("#user", "alice");
+    browser.open(&format!("{URL}/routes"));
+    browser.shows("#routes [data-label=Certificate]", "d left");
+
+    let log = || server.run("access log --format json").ok().to_owned();
+    let before = log();
+    let own =
+        ["", "/volumes", "/backups?service=web", "/audit"].map(|page| format!("stacks/blog{page}"));
+    let other = ["", "/logs", "/volumes", "/backups?service=web", "/audit"]
+        .map(|page| format!("stacks/shop{page}"));
+    for page in own
+        .iter()
+        .chain(&other)
+        .map(String::as_str)
+        .chain(["", "nodes", "volumes"])
+    {
+        browser.open(&format!("{URL}/{page}"));
+        // The second heartbeat comes after several rounds of the page's requests.
+        browser.eval(
+            "new Promise(end => { let count = 0; const url = new URL(location); url.searchParams.set('live', ''); \
+             new EventSource(url).addEventListener('heartbeat', () => ++count == 2 && end(0)); })",
+        );
+        assert_eq!(log(), before, "/{page}");
+    }
+
+    // This stream keeps the first session, like a page in another tab.
+    browser.eval("new Promise(end => (window.first = new EventSource('/?live')).addEventListener('content', () => end(0)))");
+    browser.eval("first.addEventListener('error', () => (window.hasEnded = true))");
+    let token = link().split_once('#').expect("a token").1.to_owned();
+    let login = format!(
+        "fetch('/login', {{method: 'POST', body: 'token={token}'}}).then(answer => answer.ok)"
+    );
+    assert_eq!(browser.eval(&login), true);
+    let log = entries(&server.run("access log --format json"));
+    assert!(
+        log.iter().any(|entry| entry == "alice sign out  accepted"),
+        "{log:#?}"
+    );
+    eventually("the first session's stream ends", || {
+        browser.eval("window.hasEnded ?? !window.first") == true
+    });
+    browser.open(URL);
+    browser.shows("#user", "alice");
+}
