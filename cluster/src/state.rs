@@ -120,6 +120,8 @@ pub struct Touched {
 pub(crate) struct EarlierDataRules {
     /// Takes the place of [`State::check_data`].
     pub(crate) check: fn(&State, &crate::ChangeKind) -> Result<(), crate::Refusal>,
+    /// Returns whether the mount at a path has a database. Their agents did not report that.
+    pub(crate) has_database_at: fn(&crate::ServiceSpec, &str) -> bool,
     pub(crate) guesses: crate::data::comparison::Guesses,
 }
 

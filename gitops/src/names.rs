@@ -45,16 +45,14 @@ impl Data {
 
     /// Returns whether a new service of another stack would look for this data.
     fn is_expected_by(&self, name: &str, new: &ServiceSpec) -> bool {
-        let (old, has_same_name) = (&self.spec.compose, name == self.key.service);
-        // The name of a built image begins with the name of its stack.
-        let has_same_image = old.image == new.compose.image
-            || has_same_name && old.build.is_some() && new.compose.build.is_some();
-        let has_same_path = match &self.target {
-            Some(old) => places(new)
-                .any(|(new, _)| Path::new(new).starts_with(old) || Path::new(old).starts_with(new)),
-            None => has_same_name && self.is_database,
-        };
-        (has_same_name || self.is_database) && (has_same_image || has_same_path)
+        let has_same_name = name == self.key.service;
+        if new.has_version_of_image(&self.spec) {
+            return has_same_name || self.is_database;
+        }
+        // A moved directory changes the build context, and a fork of a database has another repository.
+        let are_built = self.spec.compose.build.is_some() && new.compose.build.is_some();
+        let has_same_path = places(new).any(|(target, _)| Some(target) == self.target.as_ref());
+        has_same_name && (are_built || self.is_database && has_same_path)
     }
 }
 

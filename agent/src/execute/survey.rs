@@ -82,6 +82,7 @@ impl HostDisk {
             is_untouched: survey.modified_at_ms < since_ms,
             names: survey.contents.names,
             changed_at_ms: survey.contents.changed_at_ms,
+            modified_at_ms: survey.modified_at_ms,
             identity: format!(
                 "{:?}",
                 (directory.inode, directory.created_ns, directory.disk_id)

@@ -355,11 +355,8 @@ pub(super) fn images(audience: &Audience, bytes: &Bytes) -> Filtered {
         }
         // The configuration of an image has its variables, and the arguments of its build.
         for image in &mut reply.images {
-            if !image
-                .references
-                .iter()
-                .any(|name| visible.deploys_image(name))
-            {
+            let mut names = image.references.iter().chain([&image.id]);
+            if !names.any(|name| visible.deploys_image(name)) {
                 image.config_json.clear();
             }
         }

@@ -1115,6 +1115,9 @@ pub struct VolumeWrittenReply {
     /// equal for two paths that lead to one directory
     #[prost(string, tag = "5")]
     pub identity: ::prost::alloc::string::String,
+    /// the newest modification time, which `cp -a` and `rsync -a` keep
+    #[prost(uint64, tag = "6")]
+    pub modified_at_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrashRequest {

@@ -75,6 +75,8 @@ impl Caller {
     /// Prepares the history of such a stack.
     pub fn filter_history(&self, stack: &StackName, history: &mut History) {
         if !self.sees_secrets(stack) {
+            // The command of an image can hold a password.
+            history.images.clear();
             history
                 .specs
                 .values_mut()

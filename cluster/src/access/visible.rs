@@ -23,7 +23,7 @@ pub struct Visible {
     skipped_previews: BTreeMap<StackName, Vec<String>>,
     /// The repositories and ids of their images.
     images: BTreeSet<String>,
-    /// The repositories of those in the stacks that the caller deploys.
+    /// Those of the images in the stacks that the caller deploys.
     deployed_images: BTreeSet<String>,
     /// The repositories of the images that others build.
     foreign_images: BTreeSet<String>,
@@ -49,7 +49,7 @@ impl Visible {
     /// Returns whether the image with this name belongs to a stack that the caller deploys.
     #[must_use]
     pub fn deploys_image(&self, name: &str) -> bool {
-        self.deployed_images.contains(&repository(name))
+        self.deployed_images.contains(name) || self.deployed_images.contains(&repository(name))
     }
 
     /// Returns whether another stack builds the image with this name.
@@ -137,6 +137,8 @@ impl State {
             let names = BTreeSet::from_iter(names.map(repository));
             if caller.can(Role::Deploy, Some(stack)) {
                 visible.deployed_images.extend(names.iter().cloned());
+                let ids = self.known_image_ids(stack).into_iter();
+                visible.deployed_images.extend(ids.map(str::to_owned));
             }
             visible.images.extend(names);
             visible

@@ -79,11 +79,14 @@ impl<'a> Comparison<'a> {
             && images.is_none_or(|(old, new)| old == new)
     }
 
+    /// Returns whether a new service runs another version of an old one's image, or the same database server.
     fn may_succeed(&self, old: ServiceVersion<'_>, new: ServiceVersion<'_>) -> bool {
-        match self.guesses {
-            Some(guesses) => (guesses.may_succeed)(old.spec, new.spec),
-            None => self.storage(new, old).may_succeed(&self.storage(old, new)),
+        if let Some(guesses) = self.guesses {
+            return (guesses.may_succeed)(old.spec, new.spec);
         }
+        let server = |service| self.storage(service, service).server_name();
+        new.spec.has_version_of_image(old.spec)
+            || server(old).is_some_and(|name| Some(name) == server(new))
     }
 
     /// Returns the services that a new one may be the new name of, or else its own last version.
@@ -117,7 +120,7 @@ impl<'a> Comparison<'a> {
             let place = &moved.from.place;
             let mut left = self.history.left_places.iter();
             let is_written = self.request.written_paths.contains(place)
-                || self.guesses.is_none() && left.any(|left| left.leads_to(place));
+                || moved.knows_image && left.any(|left| left.leads_to(place));
             moved.may_be_code &= !is_written;
         }
         moves

@@ -192,15 +192,12 @@ impl Process {
         }
     }
 
-    /// Returns the name of its program. The forks of a database server have the same one.
-    pub(crate) fn program(&self) -> Option<String> {
-        if let Some(server) = self.known_server() {
-            return Some(server.program);
-        }
-        let line = self.lines.first()?.join(" ");
-        let words = Vec::from_iter(line.split_whitespace());
-        let program = without_launchers(&words).first()?;
-        program.rsplit('/').next().map(str::to_owned)
+    /// Returns the name of the database server that it starts, or that its image is made for. Forks have the same one.
+    pub(crate) fn server_name(&self) -> Option<String> {
+        let of_image = || Some((*self.wrapped?.programs.first()?).to_owned());
+        self.known_server()
+            .map(|server| server.program)
+            .or_else(of_image)
     }
 
     /// Returns the directories in which it may keep a database, the most likely one first.

@@ -47,6 +47,8 @@ pub struct DataMove {
     pub(crate) spec: String,
     /// Whether this is a host path to which no container is known to have written. A rollback must restore such code.
     pub may_be_code: bool,
+    /// Whether a node has described an image of the service. Otherwise, only the spec has chosen the directories.
+    pub(crate) knows_image: bool,
     /// Whether a source has chosen one of the two mounts. Homes protect those.
     is_of_source: bool,
 }
@@ -67,6 +69,15 @@ impl DataMove {
     #[must_use]
     pub fn is_remembered(&self) -> bool {
         !self.may_be_code && !self.is_of_source
+    }
+
+    /// Returns the widest place under which the history may know a directory. It has only the mount if the image was
+    /// unknown at the time.
+    pub(crate) fn recorded_as<'a>(&self, directory: &'a DataDirectory) -> &'a Place {
+        match self.knows_image {
+            true => &directory.mount,
+            false => &directory.place,
+        }
     }
 
     /// Returns whether other lasting files take the place of a whole mount.
@@ -92,6 +103,27 @@ impl ServiceSpec {
             && self.volumes == other.volumes
             && self.postgres_directory() == other.postgres_directory()
             && self.compose.command == other.compose.command
+    }
+
+    /// Returns whether two services run versions of one image: from the same repository, or the same build context.
+    #[must_use]
+    pub fn has_version_of_image(&self, other: &Self) -> bool {
+        let [repository, other_repository] = [self, other].map(|spec| {
+            spec.compose
+                .image
+                .as_deref()
+                .map(crate::access::trust::repository)
+        });
+        let builds = self
+            .compose
+            .build
+            .as_ref()
+            .zip(other.compose.build.as_ref());
+        repository.is_some() && repository == other_repository
+            || builds.is_some_and(|(own, other)| {
+                (&own.context, &own.dockerfile, &own.target)
+                    == (&other.context, &other.dockerfile, &other.target)
+            })
     }
 
     fn runs_same_program(&self, other: &Self) -> bool {
@@ -170,18 +202,8 @@ impl<'a> Storage<'a> {
         mounts.map(|mount| &mount.target).chain(of_image)
     }
 
-    /// Returns whether this service may be another one under a new name: it has the same image, or it runs the same
-    /// program and expects the same data.
-    pub(crate) fn may_succeed(&self, old: &Self) -> bool {
-        if self.spec.compose.image == old.spec.compose.image {
-            return true;
-        }
-        let is_written =
-            |path: &&String| old.spec.mount_at(path).is_none_or(|mount| !mount.read_only);
-        let mut old_paths = old.data_paths().filter(is_written);
-        let expects_same_data = self.database.is_some() && old.database.is_some()
-            || old_paths.any(|path| self.data_paths().any(|own| own == path));
-        expects_same_data && self.process().program() == old.process().program()
+    pub(crate) fn server_name(&self) -> Option<String> {
+        self.process().server_name()
     }
 
     pub(crate) fn anonymous_at(&self, target: &str) -> Option<Place> {
@@ -326,6 +348,7 @@ impl<'a> Storage<'a> {
             changes_image: self.spec.compose.image != new.spec.compose.image
                 || self.image != new.image,
             spec: self.spec.hash.clone(),
+            knows_image: self.image.is_some(),
             may_be_code: !is_database && from.mount.is_on_host(),
             is_of_source: is_of_source && !keeps_mount,
             is_written: old_mount.is_none_or(|mount| !mount.read_only),

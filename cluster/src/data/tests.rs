@@ -218,7 +218,7 @@ fn a_directory_moves_if_its_volume_or_its_path_in_the_volume_changes() {
 }
 
 #[test]
-fn a_new_service_is_a_renamed_one_if_its_image_runs_the_same_program_on_the_same_path() {
+fn a_new_service_is_a_renamed_one_if_it_has_the_same_repository_or_database_server() {
     for (old, new, expect) in [
         ("17 old:PG", "17-fork new:PG", "old > new"),
         ("17 old:PG", "17-fork", "old > nothing"),
@@ -230,7 +230,12 @@ fn a_new_service_is_a_renamed_one_if_its_image_runs_the_same_program_on_the_same
         ),
         ("cache old:/data", "cache-fork new:/data", "old > new"),
         ("cache old:/data", "objects new:/data", ""),
-        ("app:1 old:/uploads", "other-app new:/uploads", "old > new"),
+        ("app:1 old:/uploads", "other-app new:/uploads", ""),
+        (
+            "app:1 old:/uploads",
+            "docker.io/library/app:2 new:/uploads",
+            "old > new",
+        ),
         ("app:1 old:/uploads", "app:1", "old > nothing"),
         ("app:1 old:/uploads", "worker", ""),
         ("app:1 old:/uploads", "worker new:/queue", ""),

@@ -1,9 +1,11 @@
 //! Up to release 0.5, an update went ahead without its backup if no container could make that. Release 0.5 recorded a
 //! skipped run then, and later entries of its log count on the run numbers.
 
-use crate::apply::Step;
-use crate::jobs::{Cause, JobKey, NoBackup, WaitingUpdate};
-use crate::{ApplyStack, ClusterVersion, RevisionOrigin};
+use crate::apply::{Step, conflict};
+use crate::jobs::{Action, Cause, JobKey, NoBackup, WaitingUpdate};
+use crate::{
+    ApplyStack, ChangeKind, ClusterVersion, Refusal, ResourceAction, RevisionOrigin, State,
+};
 
 impl Step<'_> {
     /// Returns whether a replayed request begins its update without a backup.
@@ -58,21 +60,15 @@ impl Step<'_> {
     }
 }
 
-impl crate::State {
+impl State {
     /// A restore was refused while a backup of its service was running, instead of waiting for it.
-    pub(super) fn check_no_backup(
-        &self,
-        action: &crate::jobs::Action,
-    ) -> Result<(), crate::Refusal> {
-        match action {
-            crate::jobs::Action::Start(key, crate::jobs::Cause::Restore(..))
-                if self.is_being_saved(&key.service) =>
-            {
-                Err(crate::apply::conflict(
-                    "a backup of the service is running".to_owned(),
-                ))
-            }
-            _ => Ok(()),
+    pub(super) fn check_no_backup(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        if let ChangeKind::SetResource(ResourceAction::Jobs(action)) = kind
+            && let Action::Start(key, Cause::Restore(..)) = &**action
+            && self.is_being_saved(&key.service)
+        {
+            return Err(conflict("a backup of the service is running".to_owned()));
         }
+        Ok(())
     }
 }

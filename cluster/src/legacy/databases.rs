@@ -15,7 +15,11 @@ const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mo
 const IMAGES: &str = "redis redis-stack redis-stack-server valkey keydb dragonfly neo4j";
 
 pub(super) static RULES: EarlierDataRules = EarlierDataRules {
-    check: State::check_writers,
+    check: |state, kind| {
+        state.check_no_backup(kind)?;
+        state.check_writers(kind)
+    },
+    has_database_at: ServiceSpec::had_database_at,
     guesses: Guesses {
         may_succeed: |old, new| old.image_name().is_some() && old.image_name() == new.image_name(),
         database_directory,

@@ -7,8 +7,8 @@ use compose_spec::Mount;
 use super::renamed_server::RenamedServer;
 use crate::stack::rules::run::{may_run, needs_container};
 use crate::{
-    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, FIRST_SLOT, Refusal, ResourceAction,
-    RevisionOrigin, Service, ServiceKey, ServiceSpec, State, Task, Templates, has_template,
+    ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, FIRST_SLOT, Refusal, RevisionOrigin,
+    Service, ServiceKey, ServiceSpec, State, Task, Templates, has_template,
 };
 
 impl State {
@@ -46,7 +46,6 @@ impl State {
                 .iter()
                 .try_for_each(|(key, _)| self.check_start(key, &[])),
             ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
-            ChangeKind::SetResource(ResourceAction::Jobs(action)) => self.check_no_backup(action),
             _ => Ok(()),
         }
     }

@@ -185,15 +185,16 @@ fn a_rollback_stays_on_a_copy_of_written_files_and_returns_to_code() {
         let mounts = format!("volumes: ['./code{version}:/app', './uploads{version}:/uploads']");
         machine.compose(&stack(&[("web", &mounts)])).run("up -d")
     };
-    machine.file("code1/main", "1").file("code2/main", "2");
+    machine.file("code1/main", "0");
     deploy(1).ok();
     demo(&machine, "web", "write /uploads/a x").ok();
-    machine.run("stop").ok();
+    machine.file("code1/main", "1").run("stop").ok();
     machine.shell("cp -a uploads1 uploads2").ok();
+    machine.file("code2/main", "2");
     deploy(2).exits(0).never_says("has its data");
     demo(&machine, "web", "write /uploads/b x").ok();
 
-    machine.run("rollback").exits(0).says("`web` keeps");
+    machine.run("rollback r1").exits(0).says("`web` keeps");
     assert_eq!(files(&machine, "web", "/uploads"), "a b");
     assert_eq!(demo(&machine, "web", "cat /app/main").ok(), "1");
 }

@@ -187,7 +187,7 @@ fn a_tag_that_moves_to_an_image_with_another_directory_leaves_no_data_silently()
     deploy("sql:18")
         .exits(0)
         .says("has its data in `shop_data`");
-    machine.run("rollback").ok();
+    machine.run("rollback r2").ok();
     assert_eq!(files(&machine, "db", &format!("{HOME}/data")), "row");
 }
 
@@ -209,11 +209,7 @@ fn a_commit_that_renames_a_service_is_held_by_what_its_image_runs() {
         .run("git sync")
         .exits(1)
         .says("has its data in `shop_data`, but `store` would start on");
-    push(
-        "files",
-        "image: orc/demo, command: [sleep, infinity]",
-        "more",
-    );
+    push("files", "image: orc/demo, command: [demo, sleep]", "more");
     machine.run("git sync").exits(0).never_says("has its data");
 }
 

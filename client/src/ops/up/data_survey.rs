@@ -19,6 +19,10 @@ pub(super) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
+    pub(super) fn is_rollback(&self) -> bool {
+        self.put.note.origin == cluster::RevisionOrigin::Rollback
+    }
+
     pub(super) fn volume(&self, place: &Place) -> Option<&Volume> {
         let (Place::Volume(name) | Place::Checkout(name, _)) = place else {
             return None;
@@ -133,7 +137,7 @@ impl Nodes<'_> {
     }
 
     /// Describes the old and new images of the services with data that a request changes. With `pulls`, it pulls the new
-    /// image of a service that may be renamed, or whose old image says where its data is.
+    /// image if the old one says where its data is. A rollback has pulled its images already.
     pub(super) async fn images(
         &self,
         history: &History,
@@ -162,7 +166,8 @@ impl Nodes<'_> {
                 }
             }
             let compose = &new.spec.compose;
-            let may_pull = compose.build.is_none()
+            let may_pull = !self.is_rollback()
+                && compose.build.is_none()
                 && !matches!(compose.effective_pull_policy(), Ok(PullPolicy::Never));
             let has_paths = found.get(old.image()).is_some_and(|paths| {
                 let process = Process::of(&old.spec.compose, paths);
@@ -170,7 +175,7 @@ impl Nodes<'_> {
             });
             if let Some(output) = pulls
                 && may_pull
-                && (has_paths || is_renamed)
+                && has_paths
                 && !found.contains_key(new.image())
             {
                 // The node reports a failure when it tries again.

@@ -187,14 +187,8 @@ impl Check<'_> {
             put,
         };
         let images = nodes.images(&history, self.before, pulls).await;
-        let mut moves =
+        let moves =
             Comparison::new(&history, put, &images, &|key| nodes.anonymous_volumes(key)).moves();
-        // An image that is yet to be pulled or built may show that a new service is not the renamed one.
-        moves.retain(|moved| {
-            let image = put.spec.services[&moved.new_service].main_images().next();
-            let is_known = image.is_some_and(|image| images.contains_key(image));
-            moved.service == moved.new_service || pulls.is_some() || is_known
-        });
         self.data.images = images;
         // The engine adapts a rollback to these, or reports them.
         let mut settled = Vec::new();
@@ -292,12 +286,16 @@ impl Check<'_> {
         // A missing disk has no identity, and a node of the previous release reports none.
         let is_known = !old.identity.is_empty() && !new.identity.is_empty();
         let is_same = old.identity == new.identity;
+        // Newer files in a host path may be the next version of the code, which a rollback must leave.
+        let may_stay = !moved.may_be_code || old.modified_at_ms == new.modified_at_ms;
         let [old, new] = [old, new].map(|found| Contents {
             names: found.names,
             changed_at_ms: found.changed_at_ms,
         });
         if is_known && (is_same || !is_live && new.is_copy_of(&old)) {
-            self.data.copied.push(from.clone());
+            if may_stay {
+                self.data.copied.push(from.clone());
+            }
             return Ok(None);
         }
         Ok(Some(
@@ -346,10 +344,6 @@ impl Risk {
 }
 
 impl Nodes<'_> {
-    fn is_rollback(&self) -> bool {
-        self.put.note.origin == RevisionOrigin::Rollback
-    }
-
     /// Says how a service keeps its data. It stops first, because a copy would otherwise miss its last writes.
     fn remedy(&self, moved: &DataMove, content: &Content, is_database: bool) -> String {
         let dump = match is_database && moved.changes_image {

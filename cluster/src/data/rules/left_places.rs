@@ -124,15 +124,16 @@ impl State {
     fn must_stay(&self, history: &History, moved: &DataMove) -> bool {
         let is_copied_here = |old: &Place| {
             let newest = history.newest_copy(old);
-            newest != old && (moved.from.place.contains(newest) || moved.from.mount == *newest)
+            newest != old
+                && (moved.from.place.contains(newest) || moved.recorded_as(&moved.from) == newest)
         };
         match &moved.to {
-            // The history has only the mount if the image was unknown at the time.
-            Some(to) if is_copied_here(&to.place) || is_copied_here(&to.mount) => true,
+            Some(to) if is_copied_here(&to.place) || is_copied_here(moved.recorded_as(to)) => true,
             _ if !moved.is_remembered() || !self.may_have_data(&moved.from.mount) => false,
             Some(to) => self.is_deleted(&to.mount),
-            None => (history.left_places.iter())
-                .any(|left| left.leads_to(&moved.from.mount) && self.is_deleted(&left.place)),
+            None => (history.left_places.iter()).any(|left| {
+                left.leads_to(moved.recorded_as(&moved.from)) && self.is_deleted(&left.place)
+            }),
         }
     }
 
@@ -173,7 +174,7 @@ impl State {
         for moved in replacements(comparison.moves_between(current, target)) {
             let place = &moved.from.place;
             if self.is_restored(key, &moved)
-                || self.has_never_started(history, old_key, &moved.from.mount)
+                || self.has_never_started(history, old_key, moved.recorded_as(&moved.from))
             {
                 continue;
             }
@@ -184,13 +185,19 @@ impl State {
                 Arc::make_mut(restored).keep_directory(current.spec, &moved);
                 let adapted = comparison.storage(ServiceVersion::new(name, restored), current);
                 let is_elsewhere = moved.is_database
-                    && comparison.guesses.is_none()
+                    && moved.knows_image
                     && (adapted.database_files()).is_none_or(|files| files.place != *place);
                 let keeps_image = is_elsewhere || self.needs_new_image(old_key, &moved);
                 if keeps_image {
                     Arc::make_mut(restored).keep_server(current.spec, is_elsewhere);
                 }
-                let image = if keeps_image { "its image and " } else { "" };
+                let image = match keeps_image {
+                    true if restored.compose.command != original.compose.command => {
+                        "its image, its command and "
+                    }
+                    true => "its image and ",
+                    false => "",
+                };
                 let note = format!("`{name}` keeps {image}`{place}`, which has its current data");
                 outcome.notes.push(note);
                 outcome.kept = Some(moved);

@@ -186,8 +186,7 @@ impl ServiceSpec {
         let is_assumed = server
             .database()
             .is_some_and(|database| database.is_assumed);
-        let has_same_id = self.image_id.is_some() && self.image_id == server.spec.image_id;
-        (own.image == other.image || has_same_id)
+        self.has_version_of_image(&server.spec)
             && (&own.entrypoint, &own.command) == (&other.entrypoint, &other.command)
             && !(is_assumed
                 && self.one_off.is_some()

@@ -188,9 +188,12 @@ impl Step<'_> {
     /// Restarts a service that has loaded a dump, because `load` may have replaced files that its program has open or reads
     /// only at its start. A well-known database server receives the dump itself, and may not have written it to disk.
     pub(crate) fn restart_after_load(&mut self, key: &ServiceKey, snapshot: &Snapshot) {
-        let is_served = |target: &str| {
+        let has_database = |spec: &crate::ServiceSpec, target: &str| {
+            if let Some(earlier) = self.state.earlier_data_rules {
+                return (earlier.has_database_at)(spec, target);
+            }
             let mut databases = self.state.tasks_of(key).filter_map(crate::Task::database);
-            databases.any(|database| database.mount == target)
+            spec.is_database_path(target) || databases.any(|database| database.mount == target)
         };
         let needs_restart = |service: &Service| {
             let mut dumped = snapshot
@@ -199,9 +202,7 @@ impl Step<'_> {
                 .filter(|mount| snapshot.has_database_in(mount));
             service.run == RunState::Started
                 && snapshot.recipe().is_none()
-                && !dumped.any(|mount| {
-                    service.spec.is_database_path(&mount.target) || is_served(&mount.target)
-                })
+                && !dumped.any(|mount| has_database(&service.spec, &mount.target))
         };
         if !self.state.predates(ClusterVersion::V0_5)
             && snapshot.is_dump()
