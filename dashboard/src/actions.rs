@@ -3,7 +3,7 @@
 //! A plan is what the command prints with `--dry-run`. The page shows it, and sends its digest with the confirmation. An
 //! action whose plan has changed since is refused.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::Extension;
 use axum::http::StatusCode;
@@ -18,7 +18,7 @@ use client::project::Stack;
 use client::report::{Message, Messages, Report};
 use client::requests::membership::find_node;
 use client::status::nodes::Nodes;
-use cluster::jobs::{JobKey, RESTORE, Verdict};
+use cluster::jobs::{JobKey, RESTORE, Snapshot, Verdict};
 use cluster::{Availability, Retry, ServiceKey, StackName, StopOptions, VolumeName};
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ impl Transcript {
 
 /// Answers with the plan of an action.
 pub(crate) async fn plan(Extension(ui): Extension<Arc<Ui>>, form: String) -> Response {
-    let plan = plan_of(&ui, &Fields::parse(&form)).await;
+    let plan = plan_of(&ui, &Fields::parse(&form), &OnceLock::new()).await;
     answer(plan.map(|plan| {
         json!({"digest": plan.digest(), "steps": plan.steps, "notes": plan.notes, "warnings": plan.warnings})
     }))
@@ -66,13 +66,16 @@ pub(crate) async fn perform(Extension(ui): Extension<Arc<Ui>>, form: String) -> 
     // The action continues if the page is closed.
     let running = tokio::spawn(async move {
         let (form, output) = (Fields::parse(&form), Messages::default());
-        let plan = plan_of(&ui, &form).await?;
-        if form.has("plan") && form.get("plan") != plan.digest() {
+        let backup = OnceLock::new();
+        let plan = plan_of(&ui, &form, &backup).await?;
+        if form.get("plan") != plan.digest() {
             return Err(Failure::new(
                 "the plan has changed meanwhile; review it again",
             ));
         }
-        let text = Action::new(&ui, &form, false, &output)?.run().await?;
+        let text = Action::new(&ui, &form, false, &output)?
+            .run(&backup)
+            .await?;
         let mut warnings = Transcript::of(&output).warnings;
         warnings.retain(|warning| !plan.warnings.contains(warning));
         Ok(json!({"text": text, "warnings": warnings}))
@@ -94,9 +97,9 @@ fn answer(result: Outcome<Value>) -> Response {
     }
 }
 
-async fn plan_of(ui: &Ui, form: &Fields) -> Outcome<Transcript> {
+async fn plan_of(ui: &Ui, form: &Fields, backup: &OnceLock<Snapshot>) -> Outcome<Transcript> {
     let output = Messages::default();
-    Action::new(ui, form, true, &output)?.run().await?;
+    Action::new(ui, form, true, &output)?.run(backup).await?;
     Ok(Transcript::of(&output))
 }
 
@@ -128,7 +131,8 @@ impl<'a> Action<'a> {
         })
     }
 
-    async fn run(self) -> Outcome<String> {
+    /// Listing backups takes seconds, so `backup` carries the chosen one from a plan to its restore.
+    async fn run(self, backup: &OnceLock<Snapshot>) -> Outcome<String> {
         let name = self.name;
         match self.form.get("action") {
             verb @ ("start" | "stop" | "restart" | "unpause") => {
@@ -139,7 +143,7 @@ impl<'a> Action<'a> {
             "scale" => self.scale().await,
             "rollback" => self.roll_back().await,
             "run" => self.run_job().await,
-            "restore" => self.restore_backup().await,
+            "restore" => self.restore_backup(backup).await,
             "undelete" => self.restore_trash().await,
             "sync" => self.sync().await,
             "drain" => self.drain().await,
@@ -154,6 +158,7 @@ impl<'a> Action<'a> {
         let (site, output) = (&self.ui.site, self.output);
         let mut target =
             Target::find(site, self.stack, names, OneOffs::Excluded, self.dry_run).await?;
+        let before = target.watch.view().cloned();
         let done = match verb {
             "stop" => {
                 target.stop(StopOptions::default(), output).await?;
@@ -175,7 +180,7 @@ impl<'a> Action<'a> {
             }
         };
         if !self.dry_run
-            && let Some(reason) = target.early_failure().await
+            && let Some(reason) = target.early_failure(before.as_ref()).await
         {
             return Err(Failure::new(format!("{subject} was {done}, but {reason}")));
         }
@@ -234,17 +239,17 @@ impl<'a> Action<'a> {
     }
 
     /// The name has the form `SERVICE/BACKUP_ID`.
-    async fn restore_backup(mut self) -> Outcome<String> {
+    async fn restore_backup(mut self, planned: &OnceLock<Snapshot>) -> Outcome<String> {
         let (client, output) = (&mut self.client, self.output);
         let (service, id) = self.name.rsplit_once('/').unwrap_or((self.name, ""));
         let key = ServiceKey::new(&StackName(self.stack.name), service);
-        let mut snapshots = restore::list(client, &key).await?.into_iter();
-        let snapshot = snapshots.find(|snapshot| snapshot.id == id);
-        let snapshot = snapshot.ok_or_else(|| Failure::new("this backup no longer exists"))?;
-        if self.dry_run {
-            restore::plan(client, &key, &snapshot, output).await?;
+        let Some(snapshot) = planned.get().cloned() else {
+            let mut snapshots = restore::list(client, &key).await?.into_iter();
+            let snapshot = snapshots.find(|snapshot| snapshot.id == id);
+            let snapshot = snapshot.ok_or_else(|| Failure::new("this backup no longer exists"))?;
+            restore::plan(client, &key, planned.get_or_init(|| snapshot), output).await?;
             return Ok(String::new());
-        }
+        };
         let number = restore::start(client, &key, snapshot, None).await?;
         let job = JobKey::new(&key, RESTORE);
         let run = client.follow_run(&job, number, service, output).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::Client;
-use client::failure::Failure;
+use client::failure::{Failure, Outcome};
 use client::logs::{Lines, Query};
 use client::ops::{restore, trash};
 use client::status::nodes::Nodes;
@@ -69,7 +69,7 @@ pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
             details.send_modify(|details| details.history = history);
         }
         // Its deleted volumes may be all that is left of it.
-        if is_down && place.tab != Tab::Volumes {
+        if is_down && place.tab == Tab::Overview {
             read_trash(&mut client, place, details).await;
         }
     }
@@ -81,6 +81,8 @@ pub(crate) async fn read(ui: &Ui, place: &Place, details: &Shared) -> Option<()>
         }
         Tab::Jobs if !(details.borrow().output.as_ref()).is_some_and(|output| output.has_ended) => {
             let (output, has_ended) = run_output(&mut client, place).await?;
+            let has_ended = has_ended && output.is_ok();
+            let output = output.unwrap_or_else(|failure| failure.in_one_line().into());
             let lines = Vec::from_iter(output.split_inclusive(|byte| *byte == b'\n'));
             let earlier_lines = lines.len().saturating_sub(OUTPUT_LINES);
             let shown = lines[earlier_lines..].iter().map(|line| line::plain(line));
@@ -126,7 +128,10 @@ async fn read_trash(client: &mut Client, place: &Place, details: &Shared) {
 }
 
 /// Returns the output of the run that a page names, and whether that run has ended.
-pub(crate) async fn run_output(client: &mut Client, place: &Place) -> Option<(Vec<u8>, bool)> {
+pub(crate) async fn run_output(
+    client: &mut Client,
+    place: &Place,
+) -> Option<(Outcome<Vec<u8>>, bool)> {
     let (job, number) = (
         place.query.get("job"),
         place.query.get("run").parse::<u64>().ok()?,
@@ -135,11 +140,7 @@ pub(crate) async fn run_output(client: &mut Client, place: &Place) -> Option<(Ve
     let view = jobs.iter().find(|view| view.key.to_string() == job)?;
     let mut runs = view.job.history.iter().chain(&view.job.running);
     let run = runs.find(|run| run.number == number)?;
-    let output = client.run_output(&view.key, run).await;
-    Some((
-        output.unwrap_or_else(|failure| failure.in_one_line().into()),
-        run.end.is_some(),
-    ))
+    Some((client.run_output(&view.key, run).await, run.end.is_some()))
 }
 
 async fn read_backups(ui: &Ui, place: &Place, details: &Shared) -> Option<()> {
@@ -199,6 +200,7 @@ pub(crate) async fn follow(ui: &Ui, place: &Place, details: &Shared) {
                 Tab::Volumes | Tab::Nodes => {
                     ui.wants_disks.notify_one();
                     sleep(DISK_PAUSE).await;
+                    read(ui, place, details).await;
                 }
                 Tab::Audit | Tab::Jobs => {
                     sleep(POLL_PAUSE).await;

@@ -16,9 +16,10 @@ pub(crate) const SHELL_MESSAGE_BYTES: usize = 16 << 10;
 pub(crate) const SHELL_INPUTS: usize = 1_024;
 /// The messages of a shell that its page may have yet to draw.
 pub(crate) const SHELL_BACKLOG: usize = 16;
-/// After Ctrl-C, a shell's output counts as ended after this pause, or at the latest after the second time.
-pub(crate) const SHELL_FLUSH: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(2));
+/// After Ctrl-C, a shell's output counts as ended after this pause.
+pub(crate) const SHELL_QUIET: Duration = Duration::from_millis(100);
+/// The longest time for which that output is discarded.
+pub(crate) const SHELL_FLUSH: Duration = Duration::from_secs(2);
 
 /// The shortest time between two updates of a page.
 pub(crate) const PUSH_PAUSE: Duration = Duration::from_millis(150);

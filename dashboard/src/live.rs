@@ -94,10 +94,10 @@ pub(crate) async fn page(
 async fn download_output(ui: &Ui, place: &Place) -> Response {
     let output = async { details::run_output(&mut ui.client().ok()?, place).await };
     match output.await {
-        Some((output, _)) => {
+        Some((Ok(output), _)) => {
             (as_file(&format!("run-{}", place.query.get("run"))), output).into_response()
         }
-        None => (StatusCode::NOT_FOUND, "This run is no longer kept.\n").into_response(),
+        Some((Err(failure), _)) => (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
     }
 }
 

@@ -19,7 +19,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::limits::{SHELL_BACKLOG, SHELL_FLUSH, SHELL_INPUTS, SHELL_MESSAGE_BYTES, SHELLS};
+use crate::limits::{
+    SHELL_BACKLOG, SHELL_FLUSH, SHELL_INPUTS, SHELL_MESSAGE_BYTES, SHELL_QUIET, SHELLS,
+};
 use crate::{Fields, Ui};
 
 /// The byte of Ctrl-C.
@@ -152,10 +154,9 @@ async fn interrupt<E>(
     outputs: &mut (impl Stream<Item = Result<ExecOutput, E>> + Unpin),
 ) -> Option<ExecOutput> {
     inputs.try_send(Input::Stdin(vec![INTERRUPT])).ok()?;
-    let (pause, longest) = SHELL_FLUSH;
-    let (end, mut last) = (Instant::now() + longest, None);
+    let (end, mut last) = (Instant::now() + SHELL_FLUSH, None);
     while Instant::now() < end
-        && let Ok(Some(Ok(output))) = timeout(pause, outputs.next()).await
+        && let Ok(Some(Ok(output))) = timeout(SHELL_QUIET, outputs.next()).await
     {
         last = Some(output);
     }

@@ -82,6 +82,15 @@ pub async fn plan(
     for warning in warnings(client.stack(&key.stack.0).await?.as_ref(), key, snapshot) {
         output.warning(&warning);
     }
+    if !client
+        .version()
+        .await?
+        .program
+        .starts_with(&cluster::ClusterVersion::CURRENT.to_string())
+    {
+        // An engine of the previous release cannot plan a restore.
+        return Ok(());
+    }
     let call = Call::PlanRestore {
         service: key.clone(),
         snapshot: Box::new(snapshot.clone()),
@@ -93,7 +102,7 @@ pub async fn plan(
     output.note(&match places.is_empty() {
         true => format!("backup {id} from {time} is loaded into `{service}`, while the services that depend on it are stopped"),
         false => format!(
-            "backup {id} from {time} replaces the files in `{}`, while the services that use them are stopped; the current files are kept for a week",
+            "backup {id} from {time} replaces the files in `{}`, while the services that use them are stopped; a volume's current files go to the trash",
             places.join("`, `")
         ),
     });

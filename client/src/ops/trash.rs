@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::node::{TrashEntry, TrashReply, TrashRequest};
+use cluster::jobs::JobView;
 use cluster::view::{Resources, TaskView, VolumeView};
 use cluster::{DataAction, NodeId, StackName, Undeleted, VolumeName};
 
@@ -110,6 +111,14 @@ pub async fn plan_restore(
         let Some(view) = find_volume(&resources, name) else {
             continue;
         };
+        let is_busy = |job: &JobView| {
+            job.job.running.is_some()
+                && job.target.is_some()
+                && view.users.contains(&job.key.service)
+        };
+        if client.jobs().await?.jobs.iter().any(is_busy) {
+            output.warning(&format!("a backup or restore of `{name}` must end first; nothing happens if this command or session ends before that"));
+        }
         let users = view
             .users
             .iter()

@@ -8,7 +8,7 @@ pub mod container_events;
 mod convergence_tests;
 pub mod host_check;
 mod leader_loss;
-mod mounts;
+pub(crate) mod mounts;
 pub mod moves;
 pub mod nodes;
 mod problems;

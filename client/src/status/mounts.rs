@@ -172,7 +172,7 @@ fn checked_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&str, Option<&str
 }
 
 /// Returns whether the last start of a service's container is already in an earlier view.
-fn had_started(before: Option<&StackView>, service: &str, view: &TaskView) -> bool {
+pub(crate) fn had_started(before: Option<&StackView>, service: &str, view: &TaskView) -> bool {
     let started_at = |view: &TaskView| view.task.container()?.started_at;
     let old = before.and_then(|stack| stack.services.get(service)?.tasks.get(&view.task.id));
     old.and_then(started_at)

@@ -89,9 +89,7 @@ impl crate::State {
                     .jobs
                     .get(&crate::jobs::JobKey::new(&key, crate::jobs::BACKUP));
                 let saved = job.and_then(|job| job.saved_places.as_ref());
-                self.last_backup(&key).is_some()
-                    && saved
-                        .is_none_or(|saved| saved.contains(&place) || crate::has_template(&place))
+                self.last_backup(&key).is_some() && saved.is_none_or(|saved| saved.contains(&place))
             };
             homes
                 .iter()

@@ -49,7 +49,7 @@ impl View<'_> {
         html! {
             header.heading {
                 h2 { "Output of run " (query.get("run")) }
-                @if output.earlier_lines > 0 { span.muted #cut { (output.earlier_lines) " earlier lines are only in the download." } }
+                @if output.earlier_lines > 0 { span.muted #cut { (output.earlier_lines) " earlier lines are not shown." } }
                 div.actions { a.button href=(download) download { "Download" } }
             }
             pre.card #output { (if output.text.is_empty() { "This run has produced no output." } else { &output.text }) }

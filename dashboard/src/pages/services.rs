@@ -66,16 +66,8 @@ impl View<'_> {
     /// Returns whether each word of the page's filter occurs in the name, the image or the state of a service.
     pub(super) fn passes_filter(&self, name: &str, service: &ServiceView, health: &Health) -> bool {
         let image = service.spec.compose.image.as_deref().unwrap_or_default();
-        let trouble = health
-            .troubles
-            .first()
-            .map_or("", |replica| replica.summary());
-        // `running` must not find a replica that `is not running`.
-        let trouble = if trouble.contains(" not ") {
-            ""
-        } else {
-            trouble
-        };
+        let failure = health.failure().unwrap_or_default();
+        let (trouble, _) = failure.split_once(':').unwrap_or_default();
         let text = format!("{name} {image} {} {trouble}", health.word).to_lowercase();
         let filter = self.place.query.get("filter").to_lowercase();
         filter.split_whitespace().all(|word| text.contains(word))

@@ -188,7 +188,7 @@ services:
         "action=restore&stack=shop&name=box/{}",
         backup["ID"].as_str().unwrap()
     );
-    dashboard.post("actions", &form).unwrap();
+    dashboard.act(&form).unwrap();
     remote("exec box cat /data/a").ok();
 }
 

@@ -29,7 +29,7 @@ const STATES: [(&str, &str, &str, &str); 6] = [
         "unpause web; stop web",
         "web",
         "stopped",
-        "web-1 is not requested to run",
+        "web is not requested to run",
     ),
     (
         "up -d --no-deps broken",
@@ -146,7 +146,10 @@ fn assert_same_plan(
             [texts("steps"), messages].concat().join("\n")
         }
         Err(refusal) => {
-            let message = printed.exits(1).stderr.replace("\nhint:", ";");
+            let message = match printed.exits(1).stderr.trim_end().split_once("\nhint: ") {
+                Some((error, hint)) => format!("{error} ({hint})"),
+                None => printed.stderr.clone(),
+            };
             assert_eq!(words(&message), format!("error: {refusal}"), "{command}");
             refusal
         }
@@ -220,9 +223,9 @@ fn drains_and_the_rules_of_a_source_are_the_same_as_on_the_command_line() {
         assert_same_plan(n1, &dashboard, command, form, text);
     }
     let refusal = dashboard
-        .post("actions", "action=stop&stack=shop&name=web")
+        .act("action=stop&stack=shop&name=web")
         .unwrap_err();
-    let (reason, _) = refusal.split_once(';').unwrap_or((&refusal, ""));
+    let (reason, _) = refusal.split_once(" (").unwrap_or((&refusal, ""));
     n1.run("-p shop stop web").exits(1).says(reason);
 }
 

@@ -186,7 +186,7 @@ services:
     browser.open(&format!("{}?filter=unhealthy", dashboard.link));
     browser.shows("#stacks tbody", "sick shop failing");
     browser.open(&dashboard.link);
-    browser.shows(".chips", "broken hungry sick api");
+    browser.shows(".chip", "broken hungry sick api");
     browser.has_no_errors();
 }
 

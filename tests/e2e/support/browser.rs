@@ -52,6 +52,15 @@ impl<'a> Dashboard<'a> {
             .to_owned()
     }
 
+    /// Confirms the plan of an action, and returns its result or its refusal.
+    pub(crate) fn act(&self, form: &str) -> Result<Value, String> {
+        let digest = self.post("plan", form)?["digest"].take();
+        self.post(
+            "actions",
+            &format!("{form}&plan={}", digest.as_str().expect("a digest")),
+        )
+    }
+
     /// Sends a form to `plan` or `actions`, and returns the answer or the refusal.
     pub(crate) fn post(&self, path: &str, form: &str) -> Result<Value, String> {
         let host = self.link.split('/').nth(2).expect("a host");

@@ -76,8 +76,10 @@ fn each_user_of_the_shared_dashboard_gets_exactly_their_role() {
             body: new URLSearchParams('action=stop&name=web&stack={stack}')}}).then(answer => answer.text(), () => '')"
         )
     };
+    let planned_stop = "fetch('/plan', {method: 'POST', body: 'action=stop&name=web&stack=blog'}).then(answer => answer.json())\
+        .then(({digest}) => fetch('/actions', {method: 'POST', body: `action=stop&name=web&stack=blog&plan=${digest}`})).then(answer => answer.text())";
     assert!(
-        bob.eval(&stop("blog"))
+        bob.eval(planned_stop)
             .to_string()
             .contains("needs the role `operate`")
     );

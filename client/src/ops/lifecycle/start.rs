@@ -14,6 +14,7 @@ use crate::ops::wait::{self, WaitCondition};
 use crate::ops::wait_dependencies::with_dependencies;
 use crate::pick;
 use crate::report::Report;
+use crate::status::mounts::had_started;
 use crate::status::summary::Health;
 
 /// The services of a command, each with its dependencies among them.
@@ -80,14 +81,22 @@ impl Target {
         Ok(())
     }
 
-    /// Watches the services for a moment after their start, and returns why one of them is failing.
-    pub async fn early_failure(&mut self) -> Option<String> {
+    /// Watches the services for a moment after their start, and returns why one of them is failing. Those with no
+    /// new start since the view `before` do not count.
+    pub async fn early_failure(&mut self, before: Option<&StackView>) -> Option<String> {
         let watch = async {
             loop {
                 let (view, now) = (self.watch.view()?, api::now());
-                let failure = self.views().find_map(|(name, service)| {
+                let mut started = self.views().filter(|(name, service)| {
+                    service
+                        .tasks
+                        .values()
+                        .any(|task| !had_started(before, name, task))
+                });
+                let failure = started.find_map(|(name, service)| {
                     Health::of(view, name, service, &[], now).failure()
                 });
+                drop(started);
                 if failure.is_some() {
                     return failure;
                 }

@@ -155,7 +155,9 @@ impl Step<'_> {
         // The backup before an update reads the mounts of the old container.
         let task = run.place.and_then(|(task, _)| self.state.tasks.get(&task));
         let places = self.state.service(&key.service).map(|service| {
-            let spec = task.map_or(&service.spec, |task| &task.spec);
+            // The current spec names its places with templates, as listings do.
+            let old = task.filter(|task| task.spec.hash != service.spec.hash);
+            let spec = old.map_or(&service.spec, |task| &task.spec);
             self.state.places_in_backup(&key.service, service, spec)
         });
         if let Some(job) = self.state.jobs.get_mut(key) {

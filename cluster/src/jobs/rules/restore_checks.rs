@@ -2,10 +2,11 @@
 
 use crate::apply::{conflict, conflict_with_hint};
 use crate::jobs::{Cause, JobKey, RESTORE, RepositoryName, RestorePhase, Run, Snapshot};
-use crate::{ClusterVersion, Refusal, RunState, ServiceKey, StackName, State, Task};
+use crate::{ClusterVersion, NodeId, Refusal, RunState, ServiceKey, StackName, State, Task};
 
 impl State {
-    /// Returns the names of the volumes and paths whose files the restore of a backup would replace.
+    /// Returns the names of the volumes and paths whose files the restore of a backup would replace. There are none if
+    /// it loads a dump into the running service.
     ///
     /// # Errors
     /// The restore would be refused.
@@ -15,6 +16,16 @@ impl State {
         snapshot: &Snapshot,
     ) -> Result<Vec<String>, Refusal> {
         self.check_restore_source(key, snapshot)?;
+        let (job, cause) = (
+            JobKey::new(key, RESTORE),
+            Cause::Restore(Box::new(snapshot.clone()), NodeId::EACH),
+        );
+        if let Some(reason) = self
+            .work_of(&job)
+            .and_then(|work| self.obstacle(&job, &work, &cause))
+        {
+            return Err(conflict(format!("job `{job}` cannot start: {reason}")));
+        }
         if self.restores_in_place(key, snapshot)? {
             return Ok(Vec::new());
         }

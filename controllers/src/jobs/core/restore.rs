@@ -25,10 +25,6 @@ impl Runner<'_> {
         if self.run.restore.phase >= RestorePhase::Reverting {
             return Err(self.run.detail.clone().into());
         }
-        if self.state.restore_awaits_backup(self.job) {
-            self.memory.waiting_for = Some(cluster::jobs::AWAITS_BACKUP.to_owned());
-            return Err(Halt::Pending);
-        }
         let summary = match self.memory.restored.clone() {
             Some(summary) => summary,
             None => {

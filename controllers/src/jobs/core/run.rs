@@ -49,6 +49,8 @@ pub(super) struct RunMemory {
     pub(super) is_copy_open: bool,
     /// The summary of a restore whose service has worked.
     pub(super) restored: Option<String>,
+    /// Whether a restore has been waiting for a backup. Its time limit begins afterwards.
+    is_queued: bool,
     /// Set once only the cleanup is left.
     result: Option<Result<String, RunError>>,
     /// For the progress line of a waiting command.
@@ -89,6 +91,7 @@ impl RunMemory {
             answers: BTreeMap::new(),
             is_copy_open: false,
             restored: None,
+            is_queued: false,
             result: None,
             waiting_for: None,
         })
@@ -124,6 +127,11 @@ impl<'a> Runner<'a> {
     }
 
     fn work(&mut self) -> Flow<String> {
+        let is_queued = self.state.restore_awaits_backup(self.job);
+        if std::mem::replace(&mut self.memory.is_queued, is_queued) {
+            self.memory.deadline =
+                (self.input.uptime_ms).saturating_add(self.memory.work.timeout_ms());
+        }
         let is_late = self.input.uptime_ms >= self.memory.deadline;
         // Nothing was tested, and nothing has failed.
         if self.run.options.opened_backup.is_some()
@@ -150,6 +158,10 @@ impl<'a> Runner<'a> {
             Work::Command(job) if job.is_exec => self.exec(job.command),
             Work::Command(_) => self.follow_container(),
             Work::Backup(rule) => self.back_up(rule),
+            Work::Restore(_) if is_queued => {
+                self.memory.waiting_for = Some(cluster::jobs::AWAITS_BACKUP.to_owned());
+                Err(Halt::Pending)
+            }
             Work::Restore(rule) => self.restore(&rule),
             Work::Verify(_) => self.verify(),
             Work::Check => {
@@ -327,6 +339,7 @@ impl<'a> Runner<'a> {
         let comes_first = |holder: &Holder<'_>| match holder {
             Holder::Move => true,
             Holder::Backup(other) if other.name == job.name => false,
+            Holder::Restore(other) if state.restore_awaits_backup(other) => false,
             Holder::Backup(other) | Holder::Restore(other) => turn(other) < turn(job),
         };
         let mut volumes = state.tasks_of(&job.service).flat_map(Task::volumes);

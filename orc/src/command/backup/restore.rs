@@ -72,7 +72,7 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
     let stack_view = client.stack(&stack.0).await?;
     let stack_view = stack_view.as_ref();
-    // The restore reports a refusal itself, and an engine of the previous release has no plan.
+    // A real restore records its refusal in the history of its job.
     let plan = restore::plan(&mut client, key, &snapshot, output).await;
     if args.node.is_some()
         && let Ok(cluster) = client.cluster().await
