@@ -98,6 +98,7 @@ async fn download_output(ui: &Ui, place: &Place) -> Response {
             (as_file(&format!("run-{}", place.query.get("run"))), output).into_response()
         }
         Some((Err(failure), _)) => (StatusCode::CONFLICT, failure.in_one_line()).into_response(),
+        None => (StatusCode::NOT_FOUND, "There is no such run.").into_response(),
     }
 }
 

@@ -91,9 +91,9 @@ fn listing(id: &str, headings: &[&str], rows: Vec<Vec<String>>) -> Markup {
     html! {
         section id=(id) {
             @if !rows.is_empty() {
-                div.card { table {
+                div.card { table.stacked {
                     thead { tr { @for heading in headings { th { (heading) } } } }
-                    tbody { @for row in rows { tr { @for cell in row { td.long { (cell) } } } } }
+                    tbody { @for row in rows { tr { @for (heading, cell) in headings.iter().zip(row) { td.long data-label=(heading) { (cell) } } } } }
                 } }
             }
         }

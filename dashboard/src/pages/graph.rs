@@ -66,6 +66,19 @@ fn arrange<'a>(needs: &BTreeMap<&'a str, Vec<&'a str>>) -> BTreeMap<&'a str, (us
     places
 }
 
+/// Returns a name that fits in a box. Long names often differ only at the end, so the middle is left out.
+fn shortened(name: &str) -> String {
+    let chars = Vec::from_iter(name.chars());
+    if chars.len() <= NAME_CHARS {
+        return name.to_owned();
+    }
+    let (start, end) = (
+        &chars[..NAME_CHARS / 2],
+        &chars[chars.len() + 1 - NAME_CHARS / 2..],
+    );
+    String::from_iter(start.iter().chain(&['…']).chain(end))
+}
+
 impl View<'_> {
     pub(super) fn graph(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
         if services.is_empty() || services.len() > GRAPH_SERVICES {
@@ -120,7 +133,7 @@ impl View<'_> {
                             title { (name) @if !needs[name.as_str()].is_empty() { " needs " (needs[name.as_str()].join(", ")) } }
                             rect x=(x) y=(y) width=(BOX.0) height=(BOX.1) rx="8" {}
                             circle cx=(x + 16) cy=(y + 18) r="4" {}
-                            text.name x=(x + 28) y=(y + 22) { (String::from_iter(name.chars().take(NAME_CHARS))) @if name.len() > NAME_CHARS { "…" } }
+                            text.name x=(x + 28) y=(y + 22) { (shortened(name)) }
                             text x=(x + 28) y=(y + 40) { (health.ready) "/" (health.wanted) " " (health.word) }
                         }
                     }

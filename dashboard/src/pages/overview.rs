@@ -103,7 +103,7 @@ impl View<'_> {
                     @for (name, health) in services.iter().take(8) { a.chip.(health.tone.name()) href=(self.link(&stack.name, Tab::Overview, name)) title=(health.word) { (name) } }
                     @if services.len() > 8 { span.muted { "+" (services.len() - 8) } }
                 }
-                td.wide.muted {
+                td.wide.muted.short {
                     (source.map_or("orc up", |source| &source.name))
                     @if let Some((commit, _)) = running { " " code { (short_commit(commit)) } }
                 }

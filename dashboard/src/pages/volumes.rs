@@ -77,7 +77,7 @@ impl View<'_> {
                 td.short data-label="Size" { (sizes.copied().reduce(u64::saturating_add).map_or("–".to_owned(), |bytes| size(bytes as f64))) }
                 td data-label="Last backup" {
                     @match (job, backup) {
-                        (None, _) => span.muted { @if self.model.jobs.is_some() { "no backups" } },
+                        (None, _) => span.muted { @if self.model.jobs.is_some() { "not set up" } },
                         (_, None) => "none yet ",
                         (_, Some(run)) => { (span(self.now, run.began_at)) " ago " }
                     }

@@ -156,7 +156,7 @@ services:
     browser.shows("#volumes tbody tr:first-child", " MiB none yet");
     browser.perform("Back up shop/web", "has started");
     browser.shows("#volumes tbody tr:first-child", "ago");
-    browser.shows("#volumes tbody tr:last-child", "no backups");
+    browser.shows("#volumes tbody tr:last-child", "not set up");
     browser.click(".tabs a[href$=nodes]");
     browser.shows(".disk", "volumes 3.0");
     drop(dashboard);
