@@ -3,6 +3,7 @@
 
 mod api_socket;
 mod data_disk;
+mod descriptors;
 mod failures;
 mod hidden_files;
 mod routes;
@@ -70,6 +71,9 @@ pub(crate) struct Executor {
     tools: Arc<Tools>,
     heavy: Arc<Semaphore>,
     probes: Arc<Semaphore>,
+    name_servers: Arc<Semaphore>,
+    /// While descriptors are scarce, the actions that need more take turns, so that each one sees what is left.
+    scarce: Arc<Semaphore>,
 }
 
 impl Executor {
@@ -79,6 +83,8 @@ impl Executor {
             tools: Arc::new(tools),
             heavy: Arc::new(Semaphore::new(HEAVY_ACTIONS)),
             probes: Arc::new(Semaphore::new(PROBES)),
+            name_servers: Arc::new(Semaphore::new(HEAVY_ACTIONS)),
+            scarce: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -101,9 +107,11 @@ impl Executor {
             Action::Check(..) | Action::CheckData(_) | Action::RunCheck(..) | Action::Probe(..) => {
                 Some(&self.probes)
             }
+            Action::ServeDns(_) => Some(&self.name_servers),
             _ => None,
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());
+        let scarce = self.scarce.clone();
         host_ops::task::spawn(async move {
             let _moving = match &action {
                 Action::RunCheck(task, _) | Action::Probe(task, _) => {
@@ -111,12 +119,20 @@ impl Executor {
                 }
                 _ => None,
             };
-            let work = tools.perform(id, action);
             let result = match turn {
-                None => work.await,
+                None => tools.perform(id, action).await,
                 Some(turns) => {
                     // The semaphores are never closed.
                     let turn = turns.acquire_owned().await.ok();
+                    let reserve = descriptors::scarce_reserve(&action);
+                    let scarce_turn = match reserve {
+                        Some(_) => scarce.acquire_owned().await.ok(),
+                        None => None,
+                    };
+                    let work = async {
+                        reserve.map_or(Ok(()), descriptors::require_free)?;
+                        tools.perform(id, action).await
+                    };
                     tokio::pin!(work);
                     match tokio::time::timeout(Duration::from_millis(SLOW_ACTION_MS), &mut work)
                         .await
@@ -124,7 +140,7 @@ impl Executor {
                         Ok(result) => result,
                         Err(_) => {
                             // Other actions must not wait for one that hangs.
-                            drop(turn);
+                            drop((turn, scarce_turn));
                             let _ = tools.events.send(Event::Slow(id)).await;
                             work.await
                         }

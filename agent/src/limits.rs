@@ -75,6 +75,10 @@ pub const EVENTS: usize = 1_024;
 pub const EVENTS_AT_ONCE: usize = 256;
 /// How many containers are created, started or removed at a time.
 pub const HEAVY_ACTIONS: usize = 16;
+/// File descriptors that containers leave free, for stopping them and for requests.
+pub(crate) const RESERVED_DESCRIPTORS: u64 = 32;
+/// With this many free descriptors, the actions that run at the same time cannot use them up.
+pub(crate) const PLENTY_OF_DESCRIPTORS: u64 = 384;
 /// How many health checks run at a time.
 pub const PROBES: usize = 32;
 /// How long a starting agent waits for a manager before it starts containers from stored

@@ -320,6 +320,24 @@ fn install_without_a_service_manager_prints_the_command_to_run() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn containers_leave_the_engine_enough_files_to_remove_them() {
+    let machine = Machine::new("few-files");
+    machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
+    machine.run("up -d").ok();
+    let engine = machine.engine().expect("an engine runs");
+    machine
+        .shell(&format!("prlimit --pid {engine} --nofile=160"))
+        .ok();
+    machine.run("up -d --scale web=40");
+    eventually("a replica says why it waits", || {
+        machine.run("why").stdout.contains("160 open files")
+    });
+    machine.run("down").ok();
+    assert_eq!(machine.run("ps -aq").ok(), "");
+}
+
+#[test]
 fn the_engine_opens_many_files_and_containers_keep_the_usual_limit() {
     let machine = Machine::new("open-files");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
