@@ -22,15 +22,17 @@ use crate::replaced_mounts::MountPoints;
 
 /// The number of containers whose mounts are checked at once.
 const MOUNT_CHECKS: usize = 4;
-/// How long that may delay the other facts about a container.
-const MOUNT_RESPONSE: Duration = Duration::from_secs(1);
+/// How long that may take. Clients wait a little longer.
+const MOUNT_RESPONSE: Duration = Duration::from_secs(2);
 
 /// Returns the targets of the mounts whose host paths now lead to other files, unless a disk does not respond.
 async fn replaced_targets(pid: Option<u32>, mounts: Vec<Mount>) -> Option<Vec<String>> {
     /// A file server that is down must block only a few threads.
     static TURNS: Semaphore = Semaphore::const_new(MOUNT_CHECKS);
 
-    let pid = pid.filter(|_| !mounts.is_empty())?;
+    let Some(pid) = pid.filter(|_| !mounts.is_empty()) else {
+        return Some(Vec::new());
+    };
     let check = async {
         let turn = TURNS.acquire().await.ok()?;
         let compare = move || {
@@ -69,7 +71,8 @@ impl NodeService {
                 matches!(mount.source, MountSource::Volume { .. })
                     || spec.host_mounts().any(|(target, _)| target == mount.target)
             });
-            replaced_mounts = replaced_targets(pid, mounts).await.unwrap_or_default();
+            let late = || Status::deadline_exceeded("a mounted file system does not respond");
+            replaced_mounts = replaced_targets(pid, mounts).await.ok_or_else(late)?;
         }
         Ok(Response::new(InspectReply {
             replaced_mounts,

@@ -22,7 +22,7 @@ use crate::{Client, Reply, now_ms};
 pub struct NodeProblem {
     /// The name of the node.
     pub node: String,
-    /// Whether the problem is its clock. Otherwise it is the network.
+    /// Whether the problem is its clock.
     pub is_clock: bool,
     /// The problem and its remedy.
     pub text: String,
@@ -30,6 +30,11 @@ pub struct NodeProblem {
 }
 
 impl NodeProblem {
+    /// Returns whether a connection to or from the node is known to fail.
+    pub(crate) fn is_blocked_link(&self) -> bool {
+        self.typed.kind == Kind::NodeUnreachable
+    }
+
     fn new(kind: Kind, node: &Node, message: String, hint: &str) -> Self {
         let name = node.name().to_owned();
         let typed = Problem::new(
@@ -62,6 +67,8 @@ enum Checked {
     Answered(CheckPathsReply, Option<i64>),
     /// It refuses connections because of its clock.
     WrongClock,
+    /// It has not answered in time.
+    Late,
 }
 
 impl Client {
@@ -87,10 +94,10 @@ impl Client {
             _ => NODE_ANSWER,
         };
         let request = self.request(Done {});
-        let checked = match timeout(patience, self.node.check_paths(request))
-            .await
-            .ok()?
-        {
+        let Ok(reply) = timeout(patience, self.node.check_paths(request)).await else {
+            return Some((node.id, Checked::Late));
+        };
+        let checked = match reply {
             Ok(reply) => {
                 let reply = reply.into_inner();
                 let ahead_ms = reply.now_ms.checked_signed_diff(now_ms());
@@ -159,7 +166,7 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
     let replies = || {
         nodes().filter_map(|node| match checked.get(&node.id)? {
             Checked::Answered(reply, ahead_ms) => Some((node, reply, *ahead_ms)),
-            Checked::WrongClock => None,
+            Checked::WrongClock | Checked::Late => None,
         })
     };
     // The right time is the one that most nodes have, or else that of the leader.
@@ -202,7 +209,7 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
                     );
                 }
             }
-            None => {}
+            Some(Checked::Late) | None => {}
         }
         let others = replies().filter(|(_, reply, _)| reply.silent_nodes.contains(&node.id.0));
         let others = cluster::node_names(others.map(|(other, ..)| other));
@@ -219,6 +226,13 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
                     udp.saturating_add(1)
                 ),
             );
+        } else if node.state == NodeState::Ready
+            && matches!(checked.get(&node.id), Some(Checked::Late))
+        {
+            let message = format!(
+                "the clock and the connections of {name} were not checked, because it did not answer in time"
+            );
+            add(Kind::CheckIncomplete, message, "");
         }
     }
     problems

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use api::node::{HostFileRequest, InspectRequest};
+use api::node::{HostFileRequest, InspectReply, InspectRequest};
 use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::{StackView, TaskView};
 use cluster::{ServiceKey, ServiceSpec, Task};
@@ -30,33 +30,30 @@ impl Client {
     }
 
     /// Asks the nodes which running containers have other files than those at their host paths. Returns one problem for
-    /// each such service. A node that does not answer has none.
+    /// each such service, and one for all containers that could not be checked.
     pub async fn replaced_mounts(&self, mut tasks: Vec<Task>) -> Vec<Problem> {
         tasks.retain(Self::checks_mounts_of);
-        let end = Instant::now() + CHECK_ANSWER;
-        let requests = tasks.into_iter().map(|task| {
-            let client = self.on(task.node);
-            timeout_at(end, client.replaced_mount(task))
-        });
-        let mut answers =
-            futures_util::stream::iter(Vec::from_iter(requests)).buffer_unordered(INSPECTED_TASKS);
-        let mut problems = BTreeMap::<ServiceKey, Problem>::new();
-        while let Some(Ok(answer)) = answers.next().await {
-            if let Some((task, problem)) = answer {
-                let problem = problems.entry(task.service).or_insert(problem);
-                problem.tasks.push(task.id);
-            }
-        }
-        problems.into_values().collect()
+        let requests = tasks
+            .into_iter()
+            .map(|task| self.on(task.node).inspect_mounts(task));
+        collect_problems(Vec::from_iter(requests)).await
     }
 
-    async fn replaced_mount(mut self, task: Task) -> Option<(Task, Problem)> {
+    async fn inspect_mounts(mut self, task: Task) -> Answer {
         let request = self.request(InspectRequest {
             task: task.id.to_string(),
             with_mounts: true,
             ..InspectRequest::default()
         });
-        let reply = self.node.inspect(request).await.ok()?.into_inner();
+        match self.node.inspect(request).await {
+            Ok(reply) => Ok(Self::replaced_mount(task, reply.get_ref())),
+            // The task has just been removed.
+            Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    fn replaced_mount(task: Task, reply: &InspectReply) -> Option<(Task, Problem)> {
         let is_replaced = |(target, _): &(&str, Option<&str>)| {
             let mut replaced = reply.replaced_mounts.iter();
             replaced.any(|replaced| Path::new(replaced) == Path::new(target))
@@ -161,6 +158,40 @@ impl Target {
     }
 }
 
+/// The problem of a task's mounts, if it has one.
+type Answer = Result<Option<(Task, Problem)>, tonic::Status>;
+
+/// Runs the requests for as long as answers keep arriving.
+async fn collect_problems(requests: Vec<impl Future<Output = Answer>>) -> Vec<Problem> {
+    let total = requests.len();
+    let mut unchecked = total;
+    let mut reason = format!("no answer within {} seconds", CHECK_ANSWER.as_secs());
+    let mut answers = futures_util::stream::iter(requests).buffer_unordered(INSPECTED_TASKS);
+    let mut problems = BTreeMap::<ServiceKey, Problem>::new();
+    let mut end = Instant::now() + CHECK_ANSWER;
+    while let Ok(Some(answer)) = timeout_at(end, answers.next()).await {
+        match answer {
+            Ok(found) => {
+                unchecked -= 1;
+                end = Instant::now() + CHECK_ANSWER;
+                if let Some((task, problem)) = found {
+                    let problem = problems.entry(task.service).or_insert(problem);
+                    problem.tasks.push(task.id);
+                }
+            }
+            Err(status) => status.message().clone_into(&mut reason),
+        }
+    }
+    let mut problems = Vec::from_iter(problems.into_values());
+    if unchecked > 0 {
+        let message =
+            format!("the mounts of {unchecked} of {total} containers were not checked: {reason}");
+        let problem = Problem::new(Kind::CheckIncomplete, Subject::Cluster, api::now(), message);
+        problems.push(problem.hint("run `orc status` to check again"));
+    }
+    problems
+}
+
 /// Returns the target of each mount that nodes compare with the host, and its host path unless it is a volume.
 fn checked_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&str, Option<&str>)> {
     let mounts = spec.compose.volumes.iter();
@@ -177,4 +208,23 @@ pub(crate) fn had_started(before: Option<&StackView>, service: &str, view: &Task
     let old = before.and_then(|stack| stack.services.get(service)?.tasks.get(&view.task.id));
     old.and_then(started_at)
         .is_some_and(|at| started_at(view) == Some(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn containers_that_could_not_be_checked_are_a_problem() {
+        let messages = async |answers: Vec<Answer>| {
+            let requests = Vec::from_iter(answers.into_iter().map(std::future::ready));
+            let problems = collect_problems(requests).await.into_iter();
+            Vec::from_iter(problems.map(|problem| problem.message))
+        };
+        assert!(messages(vec![Ok(None), Ok(None)]).await.is_empty());
+        assert_eq!(
+            messages(vec![Err(tonic::Status::unavailable("it hangs")), Ok(None)]).await,
+            ["the mounts of 1 of 2 containers were not checked: it hangs"]
+        );
+    }
 }

@@ -13,10 +13,14 @@ use crate::limits::NODE_ANSWER;
 
 /// The published ports of each task that only its own container can reach.
 #[derive(Debug, Default)]
-pub struct Unreachable(BTreeMap<TaskId, Vec<u32>>);
+pub struct Unreachable {
+    ports: BTreeMap<TaskId, Vec<u32>>,
+    /// The number of containers whose nodes have not answered in time.
+    pub unchecked: usize,
+}
 
 impl Unreachable {
-    /// Asks the nodes of a stack's tasks. A node that does not answer has no such port.
+    /// Asks the nodes of a stack's tasks.
     pub async fn find(client: &Client, view: &StackView) -> Self {
         let tasks = view.services.values().flat_map(|own| own.tasks.values());
         let mut asked = JoinSet::new();
@@ -36,20 +40,16 @@ impl Unreachable {
                 Some((id, ports))
             }));
         }
-        Self(
-            asked
-                .join_all()
-                .await
-                .into_iter()
-                .flatten()
-                .flatten()
-                .collect(),
-        )
+        let answers = asked.join_all().await;
+        Self {
+            unchecked: answers.iter().filter(|answer| answer.is_err()).count(),
+            ports: answers.into_iter().flatten().flatten().collect(),
+        }
     }
 
     /// Adds the ports of a replica to its explanation.
     pub fn explain(&self, replica: &mut Explanation) {
-        let ports = replica.log.and_then(|task| self.0.get(&task));
+        let ports = replica.log.and_then(|task| self.ports.get(&task));
         replica.stages.extend(ports.into_iter().flatten().map(|port| {
             let text = format!(
                 "the server on port {port} listens only on localhost inside its container, so the published port cannot reach it; configure it to listen on 0.0.0.0"

@@ -60,6 +60,7 @@ pub enum Kind {
     CommitWarning,
     PreviewSkipped,
     ReceiverFailing,
+    CheckIncomplete,
     /// A problem that only a later release knows.
     #[serde(other)]
     Other,
@@ -124,6 +125,7 @@ impl Kind {
             | Self::SyncSuspended
             | Self::CommitWarning
             | Self::ReceiverFailing
+            | Self::CheckIncomplete
             | Self::Other => Severity::Warning,
             _ => Severity::Error,
         }
@@ -183,6 +185,8 @@ impl Kind {
             Self::LogsNotForwarded => return None,
             // It is only looked for on request. If a backup is affected, its job fails.
             Self::MountReplaced => return None,
+            // It describes the list itself. A node that stays silent is reported as such.
+            Self::CheckIncomplete => return None,
             // The events about the service or the commit report the effects of these.
             Self::ImageMissing | Self::SyncFailed | Self::Other => return None,
         };

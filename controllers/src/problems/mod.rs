@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::Client;
-use cluster::problems::{Observations, Problem};
+use cluster::problems::{Kind, Observations, Problem, Subject};
 use cluster::routes::ProxyStatus;
 use cluster::{NodeId, State, Timestamp, Version};
 use manager::Group;
@@ -81,7 +81,8 @@ impl Problems {
 
     /// Returns the problems as of now, because a command expects to see the effect of the one before it.
     pub(crate) async fn current(&self, is_polling: bool) -> Result<Vec<Problem>, Status> {
-        tokio::try_join!(self.check(is_polling), self.check_mounts(is_polling))?;
+        let (unanswered, ()) =
+            tokio::try_join!(self.check(is_polling), self.check_mounts(is_polling))?;
         let mut observed = self.observations();
         let mounts = self.checked.borrow().mounts.clone();
         observed.node_checks.extend(mounts);
@@ -89,12 +90,15 @@ impl Problems {
         self.context
             .state
             .read_with_waits(move |state, waits| {
-                previous.next(state, waits, &observed, api::now()).problems
+                let mut problems = previous.next(state, waits, &observed, api::now()).problems;
+                note_unanswered(&mut problems, state, &unanswered);
+                problems
             })
             .await
     }
 
-    async fn check(&self, accepts_recent: bool) -> Result<(), Status> {
+    /// Returns the nodes that have not reported on their ports and routes.
+    async fn check(&self, accepts_recent: bool) -> Result<Vec<NodeId>, Status> {
         let plan = |state: &State| (state.nodes_with_listeners(), core::check_pause_ms(state));
         let (proxies, max_age_ms) = self.context.state.read(plan).await?;
         let checked_at = self.checked.borrow().nodes_checked_at;
@@ -110,6 +114,8 @@ impl Problems {
         };
         let ask_proxies = proxy_client.proxy_statuses(proxies.iter().copied(), Version::default());
         let (nodes, statuses) = tokio::join!(check_nodes, ask_proxies);
+        let unanswered = proxies.iter().filter(|node| !statuses.contains_key(node));
+        let unanswered = Vec::from_iter(unanswered.copied());
         self.checked.send_modify(|checked| {
             // A proxy that misses one request keeps its last report, so that its problems do not seem to end.
             checked.proxies.retain(|node, _| proxies.contains(node));
@@ -119,7 +125,7 @@ impl Problems {
                 checked.nodes_checked_at = Some(Instant::now());
             }
         });
-        Ok(())
+        Ok(unanswered)
     }
 
     async fn check_mounts(&self, accepts_recent: bool) -> Result<(), Status> {
@@ -178,8 +184,8 @@ impl Problems {
 impl Executor<ProblemController> for Problems {
     async fn perform(&self, work: Work) -> Result<(), Status> {
         match work {
-            Work::Check => self.check(false).await,
-            Work::CheckProxies => self.check(true).await,
+            Work::Check => self.check(false).await.map(drop),
+            Work::CheckProxies => self.check(true).await.map(drop),
             Work::Record(changes) => {
                 for change in changes {
                     self.context.state.submit(change).await?;
@@ -213,6 +219,30 @@ impl Executor<ProblemController> for Problems {
     fn after_decision(&self, controller: &ProblemController) {
         let previous = self.list.send_replace(Some(controller.list.clone()));
         log_changes(&previous.unwrap_or_default(), &controller.list);
+    }
+}
+
+/// Adds a problem for each of these nodes, unless it has one that explains its silence.
+fn note_unanswered(problems: &mut Vec<Problem>, state: &State, nodes: &[NodeId]) {
+    use Kind::{CheckIncomplete, NodeDown, NodeSilent, NodeUnreachable};
+    for name in nodes.iter().filter_map(|node| state.name_of_node(*node)) {
+        let subject = Subject::Node {
+            name: name.to_owned(),
+        };
+        let is_explained = problems.iter().any(|problem| {
+            problem.subject == subject
+                && matches!(
+                    problem.kind,
+                    CheckIncomplete | NodeDown | NodeSilent | NodeUnreachable
+                )
+        });
+        if !is_explained {
+            let message = format!(
+                "the ports and routes of {name} were not checked, because it did not answer"
+            );
+            let problem = Problem::new(CheckIncomplete, subject, api::now(), message);
+            problems.push(problem.hint("run `orc status` to check again"));
+        }
     }
 }
 

@@ -73,6 +73,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     let sources = async { global.site()?.sources().await?.list().await };
     let sources = tokio::time::timeout(patience, sources).await;
+    if sources.is_err() {
+        output
+            .warning("suspended stacks are not marked, because the leader did not answer in time");
+    }
     for source in sources.ok().and_then(Result::ok).unwrap_or_default() {
         for (name, _) in source.stacks.iter().filter(|(_, stack)| stack.is_owned) {
             let stack = stacks.iter_mut().find(|stack| stack.name == name.0);

@@ -114,7 +114,7 @@ impl Client {
     /// Does the same for all nodes of a small cluster.
     pub async fn blocked_links_of_all(&mut self) -> Outcome<Vec<String>> {
         let problems = self.node_problems().await?.into_iter();
-        let links = problems.filter(|problem| !problem.is_clock);
+        let links = problems.filter(|problem| problem.is_blocked_link());
         Ok(links.map(|problem| problem.text).collect())
     }
 
