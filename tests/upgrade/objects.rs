@@ -88,6 +88,17 @@ fn objects(rows: &TextRows) -> BTreeMap<&str, Value> {
             objects.insert(key.as_str(), object);
         }
     }
+    // Releases up to 0.5 stored the stacks of a source in its row.
+    for (key, stack) in Vec::from_iter(objects.extract_if(.., |key, _| table_of(key) == "followed"))
+    {
+        let key: Value = serde_json::from_str(key).expect("JSON");
+        let (source, name) = (
+            &key["followed"][0],
+            key["followed"][1].as_str().expect("a name"),
+        );
+        let source = objects.get_mut(format!(r#"{{"source":{source}}}"#).as_str());
+        source.expect("a source")["stacks"][name] = stack;
+    }
     objects
 }
 

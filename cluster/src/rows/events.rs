@@ -18,6 +18,7 @@ impl Reader<'_> {
                 Event::Stack(name.clone())
             }
             Key::VolumeIds(name) | Key::VolumeMarks(name) => Event::Volume(name.clone()),
+            Key::Followed(source, _) => Event::Source(source.clone()),
             Key::Store(id) => Event::Store(*id),
             Key::Cluster | Key::TokenLabels(_) | Key::Detection => Event::Membership,
             Key::Job(_) | Key::RestoredSite => Event::Jobs,

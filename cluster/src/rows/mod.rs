@@ -125,7 +125,9 @@ enum Key {
     Stack(StackName),
     Service(ServiceKey),
     History(StackName),
+    /// A source without its stacks. The rows of releases up to 0.5 include them.
     Source(String),
+    Followed(String, StackName),
     Task(TaskId),
     Node(NodeId),
     Network(NetworkName),

@@ -7,8 +7,8 @@ use serde_json::from_slice;
 
 use super::{Counters, HasSpecs, Key, KnownRow, KnownRows, KnownSpec, Rows, Table, checksum};
 use crate::{
-    Event, NewerVersion, Service, ServiceKey, ServiceSpec, SpecId, Stack, StackName, State, Task,
-    TaskId, Touched, json,
+    Event, NewerVersion, Service, ServiceKey, ServiceSpec, Source, SpecId, Stack, StackName, State,
+    Task, TaskId, Touched, json,
 };
 
 /// The reason why rows do not form a state.
@@ -107,8 +107,8 @@ impl KnownRows {
 /// Orders rows so that each one finds those that it refers to.
 fn position(key: &Key, row: &Row<'_>) -> u8 {
     match key {
-        Key::Spec(_) | Key::Stack(_) if row.value.is_empty() => 4,
-        Key::Spec(_) | Key::Stack(_) => 0,
+        Key::Spec(_) | Key::Stack(_) | Key::Source(_) if row.value.is_empty() => 4,
+        Key::Spec(_) | Key::Stack(_) | Key::Source(_) => 0,
         Key::Service(_) => 1,
         Key::Task(_) => 2,
         _ => 3,
@@ -169,10 +169,8 @@ impl Reader<'_> {
             Key::Login(hash) => state.logins.read(hash, value)?,
             Key::AuditEntry(number) => state.audit_log.read(number, value)?,
             Key::Facts(id) => state.facts.read(id, value)?,
-            Key::Source(name) => {
-                let old = state.sources.load(name.clone(), parse(value)?);
-                self.announce_source(name, old);
-            }
+            Key::Source(name) => self.read_source(name, value)?,
+            Key::Followed(source, stack) => self.read_followed(&source, stack, value)?,
             Key::Network(name) => {
                 let old = state.networks.load(name.clone(), parse(value)?);
                 self.announce_network(name, old);
@@ -218,6 +216,33 @@ impl Reader<'_> {
         }
         self.state.stacks.load(name.clone(), new);
         self.announce_stack(name, old);
+        Ok(())
+    }
+
+    fn read_source(&mut self, name: String, value: &[u8]) -> serde_json::Result<()> {
+        let mut new: Option<Source> = parse(value)?;
+        let mut old = self.state.sources.load(name.clone(), None);
+        if let Some((new, old)) = new.as_mut().zip(old.as_mut()) {
+            new.stacks.append(&mut old.stacks);
+        }
+        self.state.sources.load(name.clone(), new);
+        self.announce_source(name, old);
+        Ok(())
+    }
+
+    fn read_followed(
+        &mut self,
+        source: &str,
+        stack: StackName,
+        value: &[u8],
+    ) -> serde_json::Result<()> {
+        let missing = || Error::custom(format!("stack {stack} has no source"));
+        let found = self.state.sources.unrecorded().get_mut(source);
+        let stacks = &mut found.ok_or_else(missing)?.stacks;
+        match parse(value)? {
+            Some(followed) => stacks.insert(stack, followed),
+            None => stacks.remove(&stack),
+        };
         Ok(())
     }
 

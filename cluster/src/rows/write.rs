@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{Counters, HasSpecs, Key, KnownRows, Rows, Table, checksum};
-use crate::{ClusterVersion, ServiceKey, ServiceSpec, SpecId, Stack, StackName, State, json};
+use crate::{
+    ClusterVersion, ServiceKey, ServiceSpec, Source, SpecId, Stack, StackName, State, json,
+};
 
 impl State {
     /// Returns all rows of the state.
@@ -93,7 +95,6 @@ impl<'a> Writer<'a> {
         self.write_table(&mut new.jobs, Key::Job);
         self.write_table(&mut new.targets, Key::Target);
         self.write_table(&mut new.rollbacks, Key::Rollback);
-        self.write_table(&mut new.sources, Key::Source);
         self.write_table(&mut new.nodes, Key::Node);
         self.write_table(&mut new.stores, Key::Store);
         self.write_table(&mut new.networks, Key::Network);
@@ -109,6 +110,9 @@ impl<'a> Writer<'a> {
         self.write_table(&mut new.homes, Key::Homes);
 
         let all = self.writes_all();
+        new.sources.take_changes(all, |name, source| {
+            self.write_source(base.sources.get(&name), name, source);
+        });
         new.stacks.take_changes(all, |name, stack| {
             self.write_stack(base.stacks.get(&name), name, stack);
         });
@@ -162,6 +166,31 @@ impl<'a> Writer<'a> {
         self.write(&Key::Stack(name), new.as_deref(), Vec::new());
         if let Some(stack) = new {
             stack.services = services;
+        }
+    }
+
+    fn write_source(&mut self, old: Option<&Source>, name: String, mut new: Option<&mut Source>) {
+        let stacks = new
+            .as_mut()
+            .map(|source| std::mem::take(&mut source.stacks))
+            .unwrap_or_default();
+        let key = |stack: &StackName| Key::Followed(name.clone(), stack.clone());
+        // Rules replace whole sources, so only a comparison finds the stacks that have changed.
+        let mut old_stacks = old.iter().flat_map(|old| &old.stacks).peekable();
+        for (stack, followed) in &stacks {
+            while let Some((removed, _)) = old_stacks.next_if(|(other, _)| *other < stack) {
+                self.write(&key(removed), None::<()>, Vec::new());
+            }
+            if old_stacks.next_if(|(other, _)| *other == stack) != Some((stack, followed)) {
+                self.write(&key(stack), Some(followed), Vec::new());
+            }
+        }
+        for (removed, _) in old_stacks {
+            self.write(&key(removed), None::<()>, Vec::new());
+        }
+        self.write(&Key::Source(name), new.as_deref(), Vec::new());
+        if let Some(source) = new {
+            source.stacks = stacks;
         }
     }
 

@@ -380,3 +380,23 @@ fn a_new_cluster_version_applies_the_commit_again() {
         .unwrap();
     assert_eq!(bench.converge(), "+a");
 }
+
+#[test]
+fn only_the_changed_stacks_of_a_source_are_written() {
+    let mut bench = Bench::new("a1 b1 c1 d1");
+    let (mut stored, mut known) = State::from_rows(&bench.state.clone().into_rows()).unwrap();
+    bench.state = stored.clone();
+    let mut written = |bench: &mut Bench| {
+        let rows = known.changes(&stored, &mut bench.state).unwrap();
+        known.read_changes(&mut stored, &rows).unwrap();
+        assert_eq!(stored.sources, bench.state.sources);
+        let keys = rows.iter().map(|(key, _)| String::from_utf8_lossy(key));
+        keys.filter(|key| key.contains("followed")).count()
+    };
+    bench.push("a1 b2 c1 d1 e1");
+    assert_eq!(written(&mut bench), 2);
+    bench.push("a1 b2 c1 d1");
+    assert_eq!(written(&mut bench), 1);
+    bench.act(SourceAction::Rename("other".into()));
+    assert_eq!(written(&mut bench), 8);
+}
