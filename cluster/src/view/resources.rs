@@ -1,12 +1,12 @@
 //! Networks and volumes as `orc network` and `orc volume` show them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Addresses, Home, Network, NetworkName, NodeId, Service, ServiceKey, StackName, State,
-    StoredFile, TaskId, Volume,
+    StoredFile, TaskId, Volume, VolumeName,
 };
 
 /// All networks and volumes, by name, with the services that use them.
@@ -101,6 +101,13 @@ impl State {
             containers: self.members(name),
         };
         let volumes = self.volumes.iter();
+        // One search for each volume would visit all services again.
+        let mut users = BTreeMap::<VolumeName, BTreeSet<ServiceKey>>::new();
+        for (key, service) in self.services() {
+            for name in self.named_volumes_of(&key, service) {
+                users.entry(name.clone()).or_default().insert(key.clone());
+            }
+        }
         let nodes = self
             .volumes
             .values()
@@ -122,7 +129,10 @@ impl State {
             volumes: volumes
                 .map(|(name, volume)| VolumeView {
                     volume: volume.clone(),
-                    users: self.users_of_volume(name),
+                    users: match volume.tracking.owner {
+                        Some(_) => self.users_of_volume(name),
+                        None => users.remove(name).into_iter().flatten().collect(),
+                    },
                 })
                 .collect(),
             files: self

@@ -240,19 +240,32 @@ impl State {
             users.extend(self.borrowers(name, owner));
             return users;
         }
-        let mounts = |key: &ServiceKey, service: &Service| {
-            let mut names = service.specs().flat_map(|spec| spec.volumes.values());
-            let is_of_task = || {
-                self.tasks_of(key)
-                    .flat_map(|task| task.spec.volumes.values())
-                    .any(|used| used == name)
-            };
-            names.any(|used| used == name || crate::has_template(&used.0) && is_of_task())
-        };
         let users = self
             .services()
-            .filter(|(key, service)| !service.removing && mounts(key, service));
+            .filter(|(key, service)| self.named_volumes_of(key, service).any(|used| used == name));
         users.map(|(key, _)| key).collect()
+    }
+
+    /// Returns the named volumes that a service mounts, unless it is being removed. Names may repeat.
+    pub(crate) fn named_volumes_of<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+        service: &'a Service,
+    ) -> impl Iterator<Item = &'a VolumeName> {
+        let specs = (!service.removing).then(|| service.specs());
+        let declared = specs
+            .into_iter()
+            .flatten()
+            .flat_map(|spec| spec.volumes.values());
+        declared.flat_map(move |name| {
+            // Only the tasks have the names that a template expands to.
+            let tasks = crate::has_template(&name.0).then(|| self.tasks_of(key));
+            let expanded = tasks
+                .into_iter()
+                .flatten()
+                .flat_map(|task| task.spec.volumes.values());
+            std::iter::once(name).chain(expanded)
+        })
     }
 
     /// Returns whether a network is being removed. If its stack no longer exists, it stays as long as another stack
