@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Measures GitOps against real git servers on loopback. Needs `git`, `curl`, `openssl`, `python3`, and apt for sshd.
-# All parts together take about nine minutes.
+# All parts together take about ten minutes.
 #
-#   benches/gitops.sh [push] [previews] [stacks] [repositories]        ORC=target/.../release/orc  RUNS=20
+#   benches/gitops.sh [push] [previews] [stacks] [first] [repositories]        ORC=target/.../release/orc  RUNS=20
 #
 # STACKS=200, COMMITS=1000 and IDLE=60 (seconds) set the sizes.
 set -euo pipefail
@@ -168,6 +168,26 @@ measure_stacks() {
     result "more disk space after $commits commits" "$(calc "($(du -sk "$ORC_DATA_DIR" | cut -f 1) - $disk) / 1024") MiB"
 }
 
+# Measures the first sync of a tenth of the stacks and of all, and the minute in which their revisions are watched.
+measure_first() {
+    local size i before bytes took
+    sent() { awk '$1 == "wchar:" { print $2 }' "/proc/$pid/io"; }
+    for size in $((count / 10)) "$count"; do
+        repository "first$size"
+        echo 'discover: apps/*' >orc.yaml
+        for ((i = 0; i < size; i++)); do app "$i" 0; done
+        commit first
+        reset
+        quiet "$orc" git ls
+        pid=$(engine)
+        before=$(ticks "$pid") bytes=$(sent)
+        took=$(ms "$orc" git add "$http/first$size.git")
+        result "first sync of $size stacks" \
+            "$took ms, $((($(ticks "$pid") - before) * 10)) ms of CPU, $((($(sent) - bytes) / 1024)) KiB written"
+    done
+    result "$count watched stacks" "$(idle_load) %"
+}
+
 # follow_all PROTOCOL BASE_URL [FLAG...]
 follow_all() {
     for ((i = 0; i < count; i++)); do
@@ -192,7 +212,7 @@ measure_repositories() {
     follow_all ssh git@127.0.0.1: --key "$work/key" --host-key "$host_key"
 }
 
-[ $# != 0 ] || set -- push previews stacks repositories
+[ $# != 0 ] || set -- push previews stacks first repositories
 result MEASURED VALUE
 for part; do
     "measure_$part"

@@ -81,8 +81,8 @@ pub(crate) async fn drive<C: Controller>(
         executor.after_decision(&controller);
 
         // Decisions block the manager's main loop, so a large cluster gets fewer of them.
-        let pause = Duration::from_millis(C::PAUSE_MS).max(cost * PAUSE_PER_DECISION_TIME);
-        let pause_end = Instant::now() + pause;
+        let rest_end = Instant::now() + cost * PAUSE_PER_DECISION_TIME;
+        let pause_end = rest_end.max(Instant::now() + Duration::from_millis(C::PAUSE_MS));
         let changed = async {
             tokio::select! {
                 // If the manager has stopped, the next read ends the loop.
@@ -101,6 +101,10 @@ pub(crate) async fn drive<C: Controller>(
             () = alarm => {}
             () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => {}
             Some(ended) = work.tasks.join_next_with_id() => work.finish(ended, &mut controller),
+        }
+        // Much work that ends piece by piece would otherwise cause a decision each.
+        if work.tasks.len() > 1 {
+            sleep_until(rest_end).await;
         }
         while let Some(ended) = work.tasks.try_join_next_with_id() {
             work.finish(ended, &mut controller);

@@ -85,14 +85,14 @@ impl Follower {
         let result = async {
             self.restrict(name, &mut prepared, &mut up.client).await?;
             if !is_preview || prepared.built_images().next().is_none() {
-                return Self::finish(up, &mut prepared, is_first).await;
+                return self.finish(up, &mut prepared, is_first).await;
             }
             // Previews without a build must not wait for those with one.
             drop(permit);
             let _permit = self.0.preview_builds.acquire().await;
             let finish = tokio::time::timeout(
                 PREVIEW_BUILD_TIMEOUT,
-                Self::finish(up, &mut prepared, is_first),
+                self.finish(up, &mut prepared, is_first),
             );
             let minutes = PREVIEW_BUILD_TIMEOUT.as_secs() / 60;
             let late = |_| {
@@ -112,12 +112,24 @@ impl Follower {
     }
 
     async fn finish(
+        &self,
         mut up: Up,
         prepared: &mut Prepared,
         is_first: bool,
     ) -> Outcome<Option<EarlierNames>> {
         // The state of the stack shows the result of these steps.
         let hidden = Messages::default();
+        let stack = prepared.request.put.spec.name.clone();
+        let homes = self
+            .0
+            .sources
+            .read(move |state| state.homes.get(&stack).cloned());
+        let homes = homes
+            .await
+            .map_err(|status| Failure::new(status.message()))?;
+        prepared
+            .release_unchanged(&homes.unwrap_or_default(), &up.client)
+            .await?;
         prepared.provide(&mut up.client).await?;
         if is_first {
             let earlier = prepared.earlier_names(&mut up.client).await?;

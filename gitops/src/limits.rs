@@ -12,6 +12,8 @@ pub(crate) const PARALLEL_PREVIEWS: usize = 2;
 pub(crate) const PREVIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The shortest time between two messages about the progress of a sync.
 pub(crate) const SYNC_VIEW_PAUSE: Duration = Duration::from_millis(25);
+/// The longest such time, for each stack that is being deployed.
+pub(crate) const SYNC_VIEW_PAUSE_PER_STACK: Duration = Duration::from_millis(4);
 
 /// The longest time for listing the refs of a repository.
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(45);

@@ -155,14 +155,7 @@ impl CommitReader<'_> {
                     && old.definition.inputs == self.digest(name.as_ref(), &entry, &old.inputs)
             };
             if let Some((name, old)) = old.filter(|(_, old)| is_unchanged(old)) {
-                // Its request names the old commit.
-                known.insert(
-                    name,
-                    Known {
-                        prepared: None,
-                        ..old
-                    },
-                );
+                known.insert(name, old);
                 continue;
             }
             loaded += 1;

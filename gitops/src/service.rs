@@ -1,5 +1,7 @@
 //! The Sources service, see `api/proto/sources.proto`.
 
+use std::time::Instant;
+
 use api::convert::{from_json, to_json};
 use api::refusal;
 use api::sources::sources_server::Sources;
@@ -46,6 +48,7 @@ impl Follower {
     async fn send_views(
         &self,
         name: String,
+        began: Instant,
         sender: &mpsc::Sender<Result<SyncReply, Status>>,
     ) -> Result<(), Status> {
         let mut changes = self.0.sources.changes().await?;
@@ -56,8 +59,11 @@ impl Follower {
                     source_json: to_json(&view),
                 }))
                 .await;
-            // Hundreds of stacks change more often than a terminal can show.
-            tokio::time::sleep(limits::SYNC_VIEW_PAUSE).await;
+            // Each message has all stacks, so their number must not grow with the stacks that are deployed.
+            let busy = view.stacks.values().filter(|stack| stack.is_progressing);
+            let pause = limits::SYNC_VIEW_PAUSE_PER_STACK * busy.count() as u32;
+            let pause = pause.min(began.elapsed() / 3).max(limits::SYNC_VIEW_PAUSE);
+            tokio::time::sleep(pause).await;
             tokio::select! {
                 _ = changes.changed() => {}
                 () = sleep_until(view.stacks.values().filter_map(|stack| stack.look_again).min()) => {}
@@ -105,6 +111,7 @@ impl Sources for Follower {
         let (follower, (sender, views)) = (self.clone(), mpsc::channel(1));
         let checked = self.0.remotes.check(&name).await;
         checked.map_err(|failure| status_of(failure, "sync", &name))?;
+        let began = Instant::now();
         // A task of its own finishes the read, also if the client leaves.
         host_ops::task::spawn(async move {
             let result = async {
@@ -118,7 +125,7 @@ impl Sources for Follower {
                         .await?;
                 }
                 tokio::select! {
-                    result = follower.send_views(name, &sender) => result,
+                    result = follower.send_views(name, began, &sender) => result,
                     () = sender.closed() => Ok(()),
                 }
             };

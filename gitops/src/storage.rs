@@ -62,6 +62,7 @@ impl Storage {
 /// application, whereas stacks with files of their own share a path on purpose.
 pub(crate) fn shared_path_warning(stacks: &KnownStacks, name: &StackName) -> Option<String> {
     let own = stacks.get(name)?;
+    own.inputs.written().next()?;
     let mut twins = stacks.iter().filter(|(other_name, other)| {
         *other_name != name
             && other.entry.path == own.entry.path
@@ -85,6 +86,8 @@ pub(crate) fn warn_of_shared_paths(stacks: &mut KnownStacks) {
             .get_mut(&name)
             .and_then(|known| known.prepared.as_mut())
         {
+            // A request that is still due has been here before.
+            let warning = warning.filter(|warning| !prepared.warnings.contains(warning));
             prepared.warnings.extend(warning);
         }
     }

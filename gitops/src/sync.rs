@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use client::Client;
 use client::failure::{Failure, Outcome};
-use cluster::{ChangeKind, Refusal, RolloutStep, Source, StackName, State};
+use cluster::{ChangeKind, Refusal, RolloutStep, Source, StackName, State, Version};
 use tokio::sync::Mutex;
 use tonic::Status;
 
@@ -20,6 +20,8 @@ use crate::{ConcurrencyLimits, Follower, lock};
 #[derive(Default)]
 pub(crate) struct Cache {
     snapshot: Option<Snapshot>,
+    /// The version of the source's options at that time.
+    version: Version,
     stacks: KnownStacks,
 }
 
@@ -46,6 +48,11 @@ impl Follower {
             return Ok(());
         };
         let mut stacks = std::mem::take(&mut cache.stacks);
+        // A request names its commit. Without one, a stack that is still due must open the commit again.
+        let last_read = cache.snapshot.as_ref().map(Snapshot::identity);
+        if last_read != Some(snapshot.identity()) || cache.version != source.version {
+            stacks.values_mut().for_each(|stack| stack.prepared = None);
+        }
         // A submodule that was missing may be there now.
         let may_pass = retries || !snapshot.submodules.is_empty();
         stacks.retain(|_, stack| !may_pass || stack.definition.mistake.is_none());
@@ -65,6 +72,7 @@ impl Follower {
         self.renew_warnings(name, &source, &mut stacks).await;
         *cache = Cache {
             snapshot: Some(snapshot),
+            version: source.version,
             stacks,
         };
         self.0.sources.change(name, action).await?;

@@ -9,7 +9,7 @@ use client::failure::{Failure, Outcome};
 use client::limits::MOUNTED_BYTES;
 use client::{Client, Reply};
 use cluster::compose_spec::Files;
-use cluster::{Place, hidden_homes};
+use cluster::{Home, Place, hidden_homes};
 
 use super::Prepared;
 use crate::files::CommitFiles;
@@ -18,15 +18,8 @@ use crate::limits::HOST_FILE_TIMEOUT;
 impl Prepared {
     /// Allows the request to replace paths of a node at which no container has written anything. Refuses to
     /// replace read-only ones with uncommitted files.
-    pub(super) async fn release_unchanged(&mut self, client: &mut Client) -> Outcome {
-        if self.mounts.paths.is_empty() {
-            return Ok(());
-        }
-        let (resources, put) = (client.resources().await?, &mut self.request.put);
-        let homes = resources
-            .homes
-            .get(&put.spec.name)
-            .map_or(&[][..], Vec::as_slice);
+    pub(crate) async fn release_unchanged(&mut self, homes: &[Home], client: &Client) -> Outcome {
+        let put = &mut self.request.put;
         let hidden = Vec::from_iter(hidden_homes(homes, &put.spec));
         for home in homes {
             let mount = (home.service.clone(), home.target.clone());

@@ -143,7 +143,6 @@ impl Prepared {
 
     /// Gives the engine the images that the request refers to.
     pub(super) async fn provide(&mut self, client: &mut Client) -> Outcome {
-        self.release_unchanged(client).await?;
         self.mounts
             .check_missing(&self.request.put.spec.name.0, client)
             .await?;
