@@ -179,8 +179,14 @@ impl Control for ControlService {
             .map(NodeId);
         if request.dry_run {
             // A dry run does not need the contents of secrets and configs.
-            let kind = Box::new(ChangeKind::ApplyStack(Box::new(put)));
-            let plan = self.ask(|answer| Event::Plan { kind, answer }).await?;
+            let kind = ChangeKind::ApplyStack(Box::new(put));
+            let (state, at) = self.ask(|answer| Event::Copy { answer }).await?;
+            let change = cluster::Change { at, kind };
+            // A plan can take seconds, in which the main loop must serve other requests.
+            let plan = host_ops::task::spawn_blocking(move || scheduler::dry_run(&state, change));
+            let plan = plan
+                .await
+                .map_err(|error| Status::internal(error.to_string()))?;
             let plan = plan.map_err(|refused| refusal::to_status(&refused))?;
             return Ok(Response::new(ApplyStackReply {
                 version: 0,
@@ -390,7 +396,10 @@ pub(crate) fn failure_status(failure: &Failure) -> Status {
         }
         Failure::Overloaded => refusal::status(
             Code::ResourceExhausted,
-            "too many requests are queued",
+            &format!(
+                "{} requests are queued, which is the limit",
+                crate::limits::MAX_QUEUE
+            ),
             Some("try again later"),
         ),
         Failure::Unconfirmed => refusal::status(

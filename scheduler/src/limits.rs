@@ -21,8 +21,10 @@ pub const POOLS: [(Ipv4Addr, Ipv4Addr); 3] = [
 /// 6).
 pub const FREE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
-/// The number of rounds after which a dry run returns an incomplete plan.
-pub const PLANNED_ROUNDS: usize = 1_000;
+/// The number of rounds after which a dry run returns an incomplete plan. A rolling update takes about ten per group.
+pub const PLANNED_ROUNDS: usize = 5_000;
+/// The further rounds for each service of the planned stack, which may form one dependency chain.
+pub const PLANNED_ROUNDS_PER_SERVICE: usize = 20;
 
 /// The prefix length of the subnets that a full network gets.
 pub const FURTHER_PREFIX: u8 = 22;

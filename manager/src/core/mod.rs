@@ -27,7 +27,7 @@ mod stored;
 
 use cluster::rows::RowsError;
 use cluster::view::Waits;
-use cluster::{Change, ChangeKind, ClockOffset, Refusal, State, Timestamp};
+use cluster::{ChangeKind, ClockOffset, State, Timestamp};
 
 use self::batch::{Origin, Queue};
 use self::draft::InFlight;
@@ -201,15 +201,6 @@ impl ManagerCore {
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.is_leading
-    }
-
-    /// Simulates a change and returns its plan.
-    ///
-    /// # Errors
-    /// The change would be refused.
-    pub fn plan(&self, kind: ChangeKind, now: Timestamp) -> Result<scheduler::Plan, Refusal> {
-        let at = self.time_of_day(now);
-        scheduler::dry_run(&self.state, Change { at, kind })
     }
 
     fn queue_request(&mut self, id: RequestId, kind: ChangeKind, out: &mut Vec<Output>) {

@@ -1,7 +1,7 @@
 //! The events that the main loop handles.
 
 use cluster::view::{ClusterView, StackView};
-use cluster::{ChangeKind, History, NodeId, Refusal, StackName, Version};
+use cluster::{ChangeKind, History, NodeId, StackName, Version};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::core::{Applied, Failure, Input, ManagerCore, Report, SessionId};
@@ -22,10 +22,9 @@ pub(crate) enum Event {
     },
     /// An input for the core that needs no answer.
     Core(Box<Input>),
-    /// A client asks for the plan of a change.
-    Plan {
-        kind: Box<ChangeKind>,
-        answer: oneshot::Sender<Result<scheduler::Plan, Refusal>>,
+    /// A dry run needs a copy of the state, and the time of day.
+    Copy {
+        answer: oneshot::Sender<(Box<cluster::State>, cluster::Timestamp)>,
     },
     /// A client requests the current view of one stack or all stacks.
     List {

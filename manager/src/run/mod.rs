@@ -144,10 +144,10 @@ impl Loop {
             Event::Request { kind, answer } => return self.request(kind, answer),
             Event::Core(input) => *input,
             Event::Propose { kind, answer } => return self.propose(*kind, answer),
-            Event::Plan { kind, answer } => {
-                let now = self.clock.now();
+            Event::Copy { answer } => {
+                let now = self.core.time_of_day(self.clock.now());
                 // Sending fails only if the client has stopped waiting. The same applies below.
-                let _ = answer.send(self.core.plan(*kind, now));
+                let _ = answer.send((Box::new(self.core.state().clone()), now));
                 return;
             }
             Event::List { stack, answer } => return drop(answer.send(self.list(stack.as_ref()))),

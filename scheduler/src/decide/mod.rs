@@ -50,8 +50,28 @@ pub fn decide_touched(state: &State, touched: &Touched, now: Timestamp) -> Decis
     decide_round(state, touched, now, false)
 }
 
+/// Decides like [`decide_touched`], but judges no rollout, which would visit all services of its stack.
+pub(crate) fn decide_objects(state: &State, touched: &Touched, now: Timestamp) -> Decision {
+    let mut round = Round::new(state, now);
+    reconcile(&mut round, touched, false);
+    round.into_decision()
+}
+
 fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) -> Decision {
     let mut round = Round::new(state, now);
+    let mut stacks = reconcile(&mut round, touched, is_due);
+    stacks.extend(round.blocked.keys().map(|key| key.stack.clone()));
+    rollout::finish(&mut round, |stack| is_due || stacks.contains(stack));
+    round.into_decision()
+}
+
+/// Decides about services, networks and volumes. Returns the stacks that were examined.
+fn reconcile(
+    round: &mut Round<'_>,
+    touched: &Touched,
+    is_due: bool,
+) -> BTreeSet<cluster::StackName> {
+    let state = round.state;
     let mut stacks = touched.stacks.clone();
     let mut services = touched.services.clone();
     if touched.capacity_freed {
@@ -71,7 +91,7 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
                 .map(|(name, _)| name.clone()),
         );
         services.extend(state.global_services().cloned());
-        services.extend(crate::place::misplaced_services(&round));
+        services.extend(crate::place::misplaced_services(round));
     }
     if is_due || touched.capacity_freed {
         services.extend(state.services_updating().cloned());
@@ -83,14 +103,14 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
     }
     stacks.extend(stacks_with_due_networks(state, touched, &services));
     for stack in &stacks {
-        allocate::networks(&mut round, stack);
+        allocate::networks(round, stack);
     }
     for service in services {
-        replicas::reconcile_service(&mut round, service);
+        replicas::reconcile_service(round, service);
     }
-    reap::networks(&mut round, &touched.networks);
-    reap::volumes(&mut round, &touched.volumes);
-    reap::stacks(&mut round, &stacks);
+    reap::networks(round, &touched.networks);
+    reap::volumes(round, &touched.volumes);
+    reap::stacks(round, &stacks);
     if is_due
         || touched.nodes_changed
         || touched.volumes.iter().any(|name| {
@@ -100,15 +120,9 @@ fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) 
                 .is_some_and(|volume| volume.tracking.moving.is_some())
         })
     {
-        reap::moves(&mut round);
+        reap::moves(round);
     }
-    stacks.extend(round.blocked.keys().map(|key| key.stack.clone()));
-    rollout::finish(&mut round, |stack| is_due || stacks.contains(stack));
-    Decision {
-        changes: round.changes,
-        wake_at: round.wake_at,
-        blocked: round.blocked,
-    }
+    stacks
 }
 
 /// Returns the stacks that may create a network now: another stack's network of the same name is gone, or the last container
@@ -152,6 +166,14 @@ impl<'a> Round<'a> {
             grown: BTreeMap::new(),
             blocked: BTreeMap::new(),
             wake_at: None,
+        }
+    }
+
+    fn into_decision(self) -> Decision {
+        Decision {
+            changes: self.changes,
+            wake_at: self.wake_at,
+            blocked: self.blocked,
         }
     }
 

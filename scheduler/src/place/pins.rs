@@ -40,6 +40,10 @@ pub(crate) fn group<'a>(
     service: &'a Service,
 ) -> Vec<(ServiceKey, &'a Service)> {
     let mut group = vec![(key.clone(), service)];
+    // The search visits all services of the stack, and cannot change the choice among one node.
+    if state.nodes.len() == 1 {
+        return group;
+    }
     let stack = state.stacks.get(&key.stack);
     let services = || stack.into_iter().flat_map(|stack| &stack.services);
     let mut next = 0;

@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use cluster::{
-    Change, ChangeKind, DesiredState, Forgotten, Gate, Refusal, Service, ServiceKey, StackName,
-    State, Task, TaskId, Timestamp,
+    Change, ChangeKind, DesiredState, Event, Forgotten, Gate, Refusal, Service, ServiceKey,
+    StackName, State, Task, TaskId, Timestamp, Touched,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::decide::{Decision, decide, decide_all};
-use crate::limits::PLANNED_ROUNDS;
+use crate::decide::{Decision, decide, decide_objects};
+use crate::limits::{PLANNED_ROUNDS, PLANNED_ROUNDS_PER_SERVICE};
 use crate::update;
 
 pub use simulate::simulated_reports;
@@ -37,6 +37,9 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// The services that lose their last ready container before a new one is ready.
     pub downtime: BTreeSet<String>,
+    /// Set if further steps are missing, because the simulation has reached this limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_after_rounds: Option<usize>,
 }
 
 /// One step of a plan, which prints as a line.
@@ -68,7 +71,16 @@ pub enum StepKind {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
+        self.steps
+            .iter()
+            .try_for_each(|step| writeln!(f, "{step}"))?;
+        match self.cut_after_rounds {
+            Some(rounds) => writeln!(
+                f,
+                "... further steps are not shown, because the plan has reached its limit of {rounds} scheduling rounds"
+            ),
+            None => Ok(()),
+        }
     }
 }
 
@@ -108,7 +120,7 @@ pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
 ///
 /// Returns the refusal if the change would be refused.
 pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal> {
-    let mut now = change.at;
+    let now = change.at;
     let stack = match &change.kind {
         ChangeKind::ApplyStack(request) => Some(request.spec.name.clone()),
         ChangeKind::RemoveStack { stack, .. } => Some(stack.clone()),
@@ -119,6 +131,8 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
         stack: stack.clone(),
         plan: Plan::default(),
         replaced: BTreeMap::new(),
+        replaced_objects: BTreeSet::new(),
+        changed_tasks: BTreeSet::new(),
     };
     planner.state.touched = Default::default();
     let note = match &change.kind {
@@ -138,34 +152,7 @@ pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal>
         .plan
         .steps
         .extend(jobs::steps(state, &mut planner.state, stack.as_ref()));
-    for _ in 0..PLANNED_ROUNDS {
-        let touched = planner.state.take_touched();
-        let mut decision = decide(&planner.state, &touched, now);
-        // The plan shows why a service cannot start, not the rollback that follows.
-        decision.changes.retain(|kind| {
-            !matches!(
-                kind,
-                ChangeKind::FailRollout { .. } | ChangeKind::Supervise { .. }
-            )
-        });
-        let reports = simulated_reports(&planner.state, now);
-        if decision.changes.is_empty() && reports.is_empty() {
-            let updating = planner.state.services_updating().next().is_some();
-            if let Some(at) = decision.wake_at.filter(|_| updating) {
-                now = at;
-                continue;
-            }
-            let mut rest = decide_all(&planner.state, now);
-            rest.blocked
-                .retain(|key, _| stack.as_ref().is_none_or(|stack| key.stack == *stack));
-            planner.note_waits(&rest);
-            break;
-        }
-        planner.take(decision, now);
-        for kind in reports {
-            planner.apply(kind, now);
-        }
-    }
+    planner.run(now);
     planner
         .plan
         .steps
@@ -180,9 +167,65 @@ struct Planner {
     plan: Plan,
     /// Why the former tasks of slots were removed.
     replaced: BTreeMap<(ServiceKey, u32), String>,
+    /// The objects that have a [`StepKind::Replace`].
+    replaced_objects: BTreeSet<String>,
+    /// The tasks that have changed since the last reports.
+    changed_tasks: BTreeSet<TaskId>,
 }
 
 impl Planner {
+    /// Alternates decisions and reports until nothing changes.
+    fn run(&mut self, mut now: Timestamp) {
+        let stack = self
+            .stack
+            .as_ref()
+            .and_then(|name| self.state.stacks.get(name));
+        let services = stack.map_or(0, |stack| stack.services.len());
+        let rounds = PLANNED_ROUNDS + services * PLANNED_ROUNDS_PER_SERVICE;
+        // A dependency chain takes several rounds per service, so most rounds look only at what the last one has changed.
+        // Whatever they leave out waits for a round that looks at everything.
+        let mut deferred = Touched::default();
+        let mut is_full_round = true;
+        for _ in 0..rounds {
+            let mut touched = self.state.take_touched();
+            let changed_tasks = std::mem::take(&mut self.changed_tasks);
+            let (mut decision, reports) = if is_full_round {
+                touched.merge(std::mem::take(&mut deferred));
+                (
+                    decide(&self.state, &touched, now),
+                    simulated_reports(&self.state, now),
+                )
+            } else {
+                deferred.capacity_freed |= std::mem::take(&mut touched.capacity_freed);
+                (
+                    decide_objects(&self.state, &touched, now),
+                    simulate::reports_about(&self.state, &changed_tasks, now),
+                )
+            };
+            // The plan shows why a service cannot start, not the rollback that follows.
+            decision.changes.retain(|kind| {
+                !matches!(
+                    kind,
+                    ChangeKind::FailRollout { .. } | ChangeKind::Supervise { .. }
+                )
+            });
+            let is_idle = decision.changes.is_empty() && reports.is_empty();
+            if is_idle && is_full_round {
+                let is_updating = self.state.services_updating().next().is_some();
+                match decision.wake_at {
+                    Some(at) if is_updating => now = at,
+                    _ => return self.note_waits(now),
+                }
+            }
+            is_full_round = is_idle;
+            self.take(decision, now);
+            for kind in reports {
+                self.apply(kind, now);
+            }
+        }
+        self.plan.cut_after_rounds = Some(rounds);
+    }
+
     /// Adds steps for what the change itself did: it created volumes and requested starts.
     fn note_spec_changes(&mut self, before: &State) {
         let new: Vec<_> = self
@@ -221,7 +264,14 @@ impl Planner {
     }
 
     /// Adds what waits permanently, or for something outside this plan.
-    fn note_waits(&mut self, decision: &Decision) {
+    fn note_waits(&mut self, now: Timestamp) {
+        let is_planned =
+            |stack: &StackName| self.stack.as_ref().is_none_or(|planned| planned == stack);
+        let mut touched = Touched::everything(&self.state);
+        touched.services.retain(|key| is_planned(&key.stack));
+        touched.stacks.retain(is_planned);
+        let mut decision = decide_objects(&self.state, &touched, now);
+        decision.blocked.retain(|key, _| is_planned(&key.stack));
         let waits: BTreeSet<(String, String)> = decision
             .blocked
             .values()
@@ -275,12 +325,7 @@ impl Planner {
                 ..
             } => {
                 let object = format!("{}-{slot}", service.service);
-                if self
-                    .plan
-                    .steps
-                    .iter()
-                    .any(|step| step.kind == StepKind::Replace && step.object == object)
-                {
+                if self.replaced_objects.contains(&object) {
                     // This task was replaced before, so that its network could be recreated.
                     return;
                 }
@@ -389,10 +434,17 @@ impl Planner {
 
     /// Ignores refusals, because the next round decides again.
     fn apply(&mut self, kind: ChangeKind, at: Timestamp) {
-        let _ = self.state.apply(Change { at, kind });
+        for event in self.state.apply(Change { at, kind }).into_iter().flatten() {
+            if let Event::Task(id, _) = event {
+                self.changed_tasks.insert(id);
+            }
+        }
     }
 
     fn step(&mut self, kind: StepKind, object: String, cause: String) {
+        if kind == StepKind::Replace {
+            self.replaced_objects.insert(object.clone());
+        }
         self.plan.steps.push(Step {
             kind,
             object,

@@ -13,14 +13,7 @@ use cluster::{
 /// waits for that.
 #[must_use]
 pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
-    let mut news: BTreeMap<NodeId, (Vec<(TaskId, TaskStatus)>, RemovedResources)> = BTreeMap::new();
-    for task in state.tasks.values().filter(|task| state.is_up(task.node)) {
-        let mut status = outcome(state, task, now);
-        status.at = task.status.at;
-        if status != task.status {
-            news.entry(task.node).or_default().0.push((task.id, status));
-        }
-    }
+    let mut news = news_of(state, state.tasks.values(), now);
     for (name, network) in state
         .networks
         .iter()
@@ -39,14 +32,40 @@ pub fn simulated_reports(state: &State, now: Timestamp) -> Vec<ChangeKind> {
             news.entry(node).or_default().1.volumes.push(name.clone());
         }
     }
+    into_reports(news).chain(answers(state)).collect()
+}
+
+/// Returns only the reports about some tasks.
+pub(super) fn reports_about(
+    state: &State,
+    tasks: &BTreeSet<TaskId>,
+    now: Timestamp,
+) -> Vec<ChangeKind> {
+    let tasks = tasks.iter().filter_map(|id| state.tasks.get(id));
+    into_reports(news_of(state, tasks, now)).collect()
+}
+
+type News = BTreeMap<NodeId, (Vec<(TaskId, TaskStatus)>, RemovedResources)>;
+
+fn news_of<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>, now: Timestamp) -> News {
+    let mut news = News::new();
+    for task in tasks.filter(|task| state.is_up(task.node)) {
+        let mut status = outcome(state, task, now);
+        status.at = task.status.at;
+        if status != task.status {
+            news.entry(task.node).or_default().0.push((task.id, status));
+        }
+    }
+    news
+}
+
+fn into_reports(news: News) -> impl Iterator<Item = ChangeKind> {
     news.into_iter()
         .map(|(node, (statuses, ended))| ChangeKind::Report {
             node,
             statuses,
             ended,
         })
-        .chain(answers(state))
-        .collect()
 }
 
 /// Returns descriptions in which nodes have everything that they have not answered yet.

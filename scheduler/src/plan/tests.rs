@@ -150,3 +150,24 @@ fn routes_and_their_proxy_have_steps_of_their_own() {
         bench.converge();
     }
 }
+
+#[test]
+fn a_long_dependency_chain_is_planned_to_its_end() {
+    let chain = |image: &str| {
+        let mut services = json!({"s0": {"image": image, "network_mode": "none"}});
+        for number in 1..400 {
+            let needed = json!({format!("s{}", number - 1): {"condition": "service_started"}});
+            services[format!("s{number}")] =
+                json!({"image": image, "network_mode": "none", "depends_on": needed});
+        }
+        let kind = up(stack(json!({"name": "hello", "services": services})));
+        Change {
+            at: Bench::with_nodes(1).now,
+            kind,
+        }
+    };
+    let (_, running) = crate::simulate(&Bench::with_nodes(1).state, chain("old")).unwrap();
+    assert!(running.tasks.values().all(cluster::Task::is_running));
+    let plan = dry_run(&running, chain("new")).unwrap();
+    assert_eq!((plan.steps.len(), plan.cut_after_rounds), (400, None));
+}

@@ -159,7 +159,7 @@ fn describe(output: &Output) -> String {
         } => format!("reply {} changed={}", id.0, applied.changed),
         Output::Reply {
             id,
-            result: Err(Failure::Refused(Refusal::Stale { .. })),
+            result: Err(Failure::Refused(cluster::Refusal::Stale { .. })),
         } => {
             format!("reply {} stale", id.0)
         }
@@ -346,7 +346,7 @@ fn only_stale_requests_of_a_batch_are_refused() {
     assert_eq!(replies, [true, true, false, true]);
     assert!(matches!(
         bench.replies[2].1,
-        Err(Failure::Refused(Refusal::Stale { .. }))
+        Err(Failure::Refused(cluster::Refusal::Stale { .. }))
     ));
     let web = ServiceKey::new(&StackName("shop".into()), "web");
     let image = bench

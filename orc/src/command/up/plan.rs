@@ -74,6 +74,11 @@ pub(crate) async fn plan(args: PlanArgs, global: &Global, output: &Output) -> Ou
             })?;
             let steps = plan.get("steps").cloned().unwrap_or_default();
             let stack = &request.put.spec.name.0;
+            if let Some(rounds) = plan.get("cut_after_rounds") {
+                output.warning(&format!(
+                    "further steps are missing, because the plan has reached its limit of {rounds} scheduling rounds"
+                ));
+            }
             let plan = json!({"stack": stack, "changed": reply.changed, "steps": steps});
             format.objects(&[plan], output)?;
         }
