@@ -258,7 +258,10 @@ async fn each_line(
         > 0
     {
         if line.len() as u64 == LINE_BYTES {
-            return Err(Error::new("the output of `restic` is too long"));
+            return Err(Error::new(format!(
+                "a line in the output of `restic` reaches the limit of {} MiB",
+                LINE_BYTES >> 20
+            )));
         }
         read(&String::from_utf8_lossy(&line))?;
         line.clear();

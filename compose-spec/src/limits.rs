@@ -4,8 +4,9 @@
 pub(crate) const FILE_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of all files of one project together.
 pub(crate) const TOTAL_BYTES: usize = 64 * 1024 * 1024;
-/// Files of one project, each counted as often as it is read.
-pub(crate) const FILES: usize = 1_000;
+/// Uses of files in one project, which allows five for each service of the largest stack. Repeated uses count, because
+/// files that include each other twice multiply them.
+pub(crate) const FILE_USES: usize = 50_000;
 /// Values of one file, after aliases were expanded.
 pub(crate) const NODES: usize = 1_000_000;
 /// Values that the aliases of one file expand to.
@@ -14,6 +15,8 @@ pub(crate) const ALIASED: usize = 100_000;
 pub(crate) const ALIASED_AGAIN: usize = 10_000;
 /// Bytes of a project after aliases, `extends` and environment files have copied its values. See `Node::weight`.
 pub(crate) const EXPANDED_BYTES: usize = 48 * 1024 * 1024;
+/// A copy that takes time but does not stay in memory counts toward [`EXPANDED_BYTES`] with its size divided by this.
+pub(crate) const TEMPORARY_COPY_DIVISOR: usize = 16;
 /// Documents of one file, and mappings after one `<<`. Each is merged into all before it.
 pub(crate) const MERGED: usize = 100;
 /// Assignments of one environment file.

@@ -86,7 +86,13 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     // One more byte shows that the limit is exceeded.
     source.take(limit as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > limit {
-        Err(io::ErrorKind::FileTooLarge.into())
+        let limit = match limit {
+            0..1024 => format!("{limit} bytes"),
+            _ if limit.is_multiple_of(1 << 20) => format!("{} MiB", limit >> 20),
+            _ => format!("{} KiB", limit >> 10),
+        };
+        let message = format!("it is larger than the limit of {limit}");
+        Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
     } else {
         Ok(bytes)
     }

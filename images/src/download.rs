@@ -70,7 +70,10 @@ async fn receive(
     while let Some(chunk) = body.next().await? {
         bytes += chunk.len() as u64;
         if bytes > limits::BLOB_BYTES {
-            return Err(Failure::permanent("it is too large"));
+            return Err(Failure::permanent(format!(
+                "it is larger than the limit of {} GiB",
+                limits::BLOB_BYTES >> 30
+            )));
         }
         hasher.update(&chunk);
         file.write_all(&chunk).map_err(disk)?;

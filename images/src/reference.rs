@@ -120,7 +120,7 @@ fn parse(text: &str) -> Result<Reference, &'static str> {
         return Err("it is empty");
     }
     if text.len() > limits::REFERENCE_BYTES {
-        return Err("it is too long");
+        return Err("it is too long; the limit is 1024 bytes");
     }
     let (name, digest) = match text.split_once('@') {
         Some((name, digest)) => {

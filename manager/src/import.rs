@@ -55,7 +55,10 @@ pub(crate) async fn import(
 
 async fn store(blobs: &Blobs, content: Vec<u8>) -> Result<String, Status> {
     if content.len() > MAX_BLOB_BYTES {
-        return Err(Status::invalid_argument("a secret or config is too large"));
+        return Err(Status::invalid_argument(format!(
+            "a secret or config is larger than the limit of {} KiB",
+            MAX_BLOB_BYTES >> 10
+        )));
     }
     let blobs = blobs.clone();
     let stored = host_ops::task::spawn_blocking(move || blobs.put(&content)).await;

@@ -100,7 +100,10 @@ impl Build {
         let address = address.ok_or_else(|| {
             Diagnostic::error(
                 step.location,
-                "too many stages use the network at the same time",
+                format!(
+                    "{} stages use the network at the same time, which is the limit",
+                    addresses.len()
+                ),
             )
         })?;
         let id = self.builder.new_id();

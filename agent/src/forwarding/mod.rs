@@ -147,7 +147,9 @@ impl Forwarders {
             .count();
         let linked = match removed < FORWARDING_REMOVED_CONTAINERS {
             true => self.directory(id).link_log(&self.0.runtime, id).await,
-            false => Err("too many removed containers wait for a collector".to_owned()),
+            false => Err(format!(
+                "{FORWARDING_REMOVED_CONTAINERS} removed containers wait for a collector, which is the limit"
+            )),
         };
         if let Err(error) = linked {
             if let Ok(Some((job, cursor))) = self.directory(id).load() {

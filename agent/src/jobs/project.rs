@@ -25,7 +25,10 @@ impl Work {
         let (paths, large): (Vec<_>, Vec<_>) =
             block_in_place(|| existing.partition(|path| is_small(path.as_ref(), &project.written)));
         let mut note = String::from_iter(large.iter().map(|path| {
-            format!("; the read-only path `{path}` is too large to be saved as project files")
+            format!(
+                "; the read-only path `{path}` is too large to be saved as project files, whose limit is {} GB and {PROJECT_PATH_FILES} files",
+                PROJECT_PATH_BYTES / 1_000_000_000
+            )
         }));
         if paths.is_empty() {
             return Ok(note);

@@ -156,10 +156,17 @@ mod tests {
             read_at_most(&b"abcd"[..], 3).unwrap_err().kind(),
             io::ErrorKind::FileTooLarge
         );
-        assert_eq!(
-            read_at_most(io::repeat(b'x'), 3).unwrap_err().kind(),
-            io::ErrorKind::FileTooLarge
-        );
+        for (limit, text) in [
+            (3, "3 bytes"),
+            (1_000 << 10, "1000 KiB"),
+            (1 << 20, "1 MiB"),
+        ] {
+            let error = read_at_most(io::repeat(b'x'), limit).unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                format!("it is larger than the limit of {text}")
+            );
+        }
     }
 
     #[test]

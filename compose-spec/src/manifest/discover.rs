@@ -46,7 +46,10 @@ impl Repository<'_> {
                 report.error(
                     Code::Limit,
                     span,
-                    format!("`{pattern}` matches too many paths"),
+                    format!(
+                        "`{pattern}` reaches the limit of {} paths",
+                        limits::DISCOVERED_PATHS
+                    ),
                 );
                 return stacks;
             }

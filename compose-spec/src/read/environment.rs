@@ -38,6 +38,16 @@ impl Environment {
         Self { variables }
     }
 
+    /// Returns about how many bytes of memory a copy takes.
+    pub(crate) fn bytes(&self) -> usize {
+        let entries = self.variables.iter();
+        entries
+            .map(|(name, setting)| {
+                size_of::<(String, Setting)>() + name.len() + setting.value.len()
+            })
+            .sum()
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.variables
             .get(name)

@@ -121,6 +121,9 @@ impl Loader<'_> {
             Some(directory) => PathBuf::from(paths::join(&scope.base, directory)),
             None => paths::parent(&files.first()?.0),
         };
+        // Each included file gets a copy of the variables, but only while it is loaded.
+        let copy = || scope.environment.bytes() / limits::TEMPORARY_COPY_DIVISOR;
+        self.spend(copy, files.first()?.1)?;
         let environment = self.included_environment(include, &base, scope)?;
         let inner = Scope {
             base,

@@ -97,8 +97,11 @@ impl<'a> Loader<'a> {
 
     fn try_read(&mut self, path: &Path) -> Result<String, String> {
         self.reads += 1;
-        if self.reads > limits::FILES {
-            return Err(format!("more than {} files are read", limits::FILES));
+        if self.reads > limits::FILE_USES {
+            return Err(format!(
+                "the project uses files more than {} times, which is the limit",
+                limits::FILE_USES
+            ));
         }
         if self.files.is_dir(path) {
             return Err("it is a directory".to_owned());

@@ -28,6 +28,25 @@ fn aliases_may_be_used_often_but_have_a_limit() {
 }
 
 #[test]
+fn many_services_can_share_an_environment_file() {
+    let each = (0..1_200).map(|index| format!("  s{index}: {{image: a, env_file: shared.env}}\n"));
+    let services = String::from_iter(each);
+    let text = format!("--- compose.yaml\nservices:\n{services}--- shared.env\nA=1\n");
+    assert!(load_fixture(&text, |_| {}).project.is_some());
+}
+
+#[test]
+#[ignore = "slow"]
+fn includes_that_multiply_are_refused() {
+    let mut text = String::from("--- compose.yaml\ninclude: [0.yaml]\n--- 30.yaml\nservices: {}\n");
+    for level in 0..30 {
+        let next = level + 1;
+        text += &format!("--- {level}.yaml\ninclude: [{next}.yaml, ./{next}.yaml]\n");
+    }
+    refused(&text, "uses files more than 50000 times");
+}
+
+#[test]
 fn deep_nesting_is_refused() {
     refused(&format!("x-a: {}", "[".repeat(20_000)), "");
     let block: String = (0..2_000)

@@ -202,9 +202,10 @@ impl Repository {
         let tree = parse_tree(BufReader::new(output.take(host_ops::git::OUTPUT_BYTES)))?;
         match process.0.wait()?.success() {
             true => Ok(tree),
-            false => Err(io::Error::other(
-                "the commit has too many files, or its local copy is damaged",
-            )),
+            false => Err(io::Error::other(format!(
+                "the list of the commit's files is larger than {} MiB, or its local copy is damaged",
+                host_ops::git::OUTPUT_BYTES >> 20
+            ))),
         }
     }
 

@@ -152,7 +152,12 @@ impl Fetcher {
                 (result, _) => result,
             }
         };
-        let late = |_| Err(CheckError::new("the submodules take too long to fetch"));
+        let late = |_| {
+            let minutes = crate::limits::FETCH_TIMEOUT.as_secs() / 60;
+            Err(CheckError::new(format!(
+                "the submodules take more than {minutes} minutes to fetch"
+            )))
+        };
         let error = match timeout_at(budget.deadline, fetch)
             .await
             .unwrap_or_else(late)

@@ -128,7 +128,10 @@ impl Spool {
 fn normalize(dir: &str, name: &[u8]) -> Result<String> {
     let name = std::str::from_utf8(name).map_err(|_| bad("a file name is not valid UTF-8"))?;
     if name.len() > limits::PATH_BYTES {
-        return Err(bad("a file name is too long"));
+        return Err(bad(format!(
+            "a file name is longer than {} bytes",
+            limits::PATH_BYTES
+        )));
     }
     let mut parts: Vec<&str> = Vec::new();
     for part in dir.split('/').chain(name.split('/')) {

@@ -65,7 +65,7 @@ impl Extended {
             .sum::<usize>()
             > limits::XATTR_BYTES
         {
-            return Err("too many extended attributes");
+            return Err("too many extended attributes; the limit is 64 KiB");
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ impl LayerPath {
     /// builder writes it.
     pub(super) fn parse(raw: &[u8]) -> Result<LayerPath, &'static str> {
         if raw.len() > limits::PATH_BYTES {
-            return Err("the path is too long");
+            return Err("the path is too long; the limit is 4096 bytes");
         }
         if raw.contains(&0) {
             return Err("the path contains a zero byte");
@@ -106,7 +106,10 @@ mod tests {
             &"a".repeat(256),
             Err("a name in the path is longer than 255 bytes"),
         );
-        check(&"a/".repeat(3000), Err("the path is too long"));
+        check(
+            &"a/".repeat(3000),
+            Err("the path is too long; the limit is 4096 bytes"),
+        );
     }
 
     #[test]
