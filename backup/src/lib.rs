@@ -20,6 +20,7 @@ mod limits;
 mod listing;
 mod maintenance;
 mod program;
+mod quiet;
 mod retention;
 mod shrinkage;
 mod view;

@@ -38,3 +38,7 @@ pub(crate) const SMALLEST_COMPARED_FILES: u64 = 10;
 pub(crate) const LARGE_LOSS_FACTOR: u64 = 2;
 /// How long an expired backup can still be restored.
 pub(crate) const EXPIRED_LIFE_MS: u64 = 7 * 86_400_000;
+/// Files count as quiet after this many seconds. A second change could otherwise get the same rounded time.
+pub(crate) const QUIET_SECONDS: i64 = 2;
+/// Files below this many levels of directories never count as quiet.
+pub(crate) const QUIET_DEPTH: usize = 200;

@@ -1,5 +1,7 @@
 //! Saves files as they are at one instant, while their writers pause only briefly.
 //!
+//! Files that do not change during their upload need no pause at all. Otherwise:
+//!
 //! A first pass uploads the files while they change. A [`Mirror`] then copies those that have changed since, the last of
 //! them during the pause, and a second pass uploads that copy. If no copy can be made, the second pass reads the live
 //! files during the pause.
@@ -41,8 +43,42 @@ impl Work {
     ) -> Done<Upload> {
         let limit = Duration::from_millis(limit_ms);
         let began = SystemTime::now();
+        let digest = || block_in_place(|| data.view.quiet_digest(began));
+        let Some(before) = digest() else {
+            return self
+                .upload_with_pause(restic, data, parent, limit, began)
+                .await;
+        };
+        block_in_place(|| data.view.sync())?;
+        let written = restic.save(&data.view, &data.labels, parent).await?;
+        if digest() == Some(before) {
+            return Ok(Upload {
+                main: written,
+                note: ", not paused because no file changed during the upload".to_owned(),
+                ..Upload::default()
+            });
+        }
+        let parent = Parent::Snapshot { id: &written.id };
+        let mut upload = self
+            .upload_with_pause(restic, data, parent, limit, began)
+            .await?;
+        upload.earlier_bytes += written.sent_bytes;
+        upload.superseded.push(written.id);
+        Ok(upload)
+    }
+
+    /// `began` is the start of the first upload. The times of files that have changed since then prove nothing.
+    async fn upload_with_pause(
+        &self,
+        restic: &Restic,
+        data: &Data,
+        parent: Parent<'_>,
+        limit: Duration,
+        began: SystemTime,
+    ) -> Done<Upload> {
         let mirror = block_in_place(|| {
-            let mut mirror = self.node.volumes.mirror().map_err(io::Error::other)?;
+            let mirror = self.node.volumes.mirror().map_err(io::Error::other)?;
+            let mut mirror = mirror.with_changes_since(began);
             update(&mut mirror, &data.view, None).map(|_| mirror)
         });
         block_in_place(|| data.view.sync())?;
@@ -74,7 +110,7 @@ impl Work {
                     .upload_during_pause(restic, data, &first, limit)
                     .await?;
                 upload.main = written;
-                upload.superseded = Some(first.written.id);
+                upload.superseded.push(first.written.id);
                 upload.note = format!(
                     ", paused for {:.1}s including the upload, because no local copy was possible: {reason}",
                     pause.as_secs_f64()

@@ -20,8 +20,8 @@ pub(super) struct Upload {
     pub(super) files: Option<Written>,
     /// The bytes that earlier passes have sent.
     pub(super) earlier_bytes: u64,
-    /// An earlier pass that is of no further use.
-    pub(super) superseded: Option<String>,
+    /// The earlier passes that are of no further use.
+    pub(super) superseded: Vec<String>,
     /// The end of the summary.
     pub(super) note: String,
 }
@@ -287,7 +287,7 @@ impl Work {
         let old = &listing.snapshots;
         let expired = backup::removable(old, backup, order.keep);
         let expired = expired.iter().map(|snapshot| snapshot.id.as_str());
-        let ids = Vec::from_iter(expired.chain(upload.superseded.as_deref()));
+        let ids = Vec::from_iter(expired.chain(upload.superseded.iter().map(String::as_str)));
         let mut note = upload.note.clone();
         let removal = async {
             listing.require_whole()?;

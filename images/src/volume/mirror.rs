@@ -5,12 +5,16 @@
 //! not read it. All other files are real copies, whose time is one nanosecond late so that they never look unchanged.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustix::fs::{AtFlags, FileType, Stat};
 
 use super::Volumes;
 use super::send::{ROUNDED_SECONDS, Sum, parts_with_data, sum};
@@ -32,6 +36,8 @@ pub struct Mirror {
     /// their times when a directory above them is renamed.
     directories: HashMap<(Sum, u64), bool>,
     has_placeholders: bool,
+    /// The time from which changed files are copied, if that is before the first update.
+    changes_since: Option<SystemTime>,
 }
 
 impl Volumes {
@@ -45,6 +51,7 @@ impl Volumes {
             times: None,
             directories: HashMap::new(),
             has_placeholders: true,
+            changes_since: None,
         })
     }
 }
@@ -55,6 +62,15 @@ impl Mirror {
     pub fn without_placeholders(self) -> Self {
         Self {
             has_placeholders: false,
+            ..self
+        }
+    }
+
+    /// Makes a new mirror also copy the files that have changed since an earlier time.
+    #[must_use]
+    pub fn with_changes_since(self, time: SystemTime) -> Self {
+        Self {
+            changes_since: Some(time),
             ..self
         }
     }
@@ -77,7 +93,11 @@ impl Mirror {
         permit: Permit<'_>,
     ) -> io::Result<u64> {
         let start = (crate::now_ms() / 1_000).cast_signed() - ROUNDED_SECONDS;
-        let (began, since) = self.times.unwrap_or((start, start));
+        let earlier = self
+            .changes_since
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let began = earlier.map_or(start, |time| time.as_secs().cast_signed() - ROUNDED_SECONDS);
+        let (began, since) = self.times.unwrap_or((began.min(start), start));
         if start < since {
             return Err(io::Error::other("the clock was set back"));
         }
@@ -136,7 +156,7 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    fn visit(&mut self, source: &str, found: &Found, has_times: bool) -> io::Result<()> {
+    fn visit(&mut self, source: &str, found: &mut Found, has_times: bool) -> io::Result<()> {
         (self.permit)(0)?;
         let mut entry = found.entry.clone();
         // The paths of a walk begin with a dot.
@@ -155,7 +175,7 @@ impl Update<'_> {
             false => i64::MAX,
         };
         if entry.kind.is_dir() {
-            return self.visit_directory(&entry, found);
+            return self.visit_directory(&entry, found, has_times);
         }
         let has_content = entry.kind.is_file() || entry.kind.is_hard_link();
         let place = match self.parents.last() {
@@ -197,7 +217,7 @@ impl Update<'_> {
     }
 
     fn has_copy(&self, entry: &Entry, size: u64, (seconds, nanos): (i64, u32)) -> bool {
-        let copy = self.root.join(std::ffi::OsStr::from_bytes(&entry.path));
+        let copy = self.root.join(OsStr::from_bytes(&entry.path));
         copy.symlink_metadata().is_ok_and(|copy| {
             (copy.size(), copy.mtime(), copy.mtime_nsec()) == (size, seconds, nanos.into())
         })
@@ -219,13 +239,30 @@ impl Update<'_> {
         place
     }
 
-    fn visit_directory(&mut self, entry: &Entry, found: &Found) -> io::Result<()> {
+    fn visit_directory(
+        &mut self,
+        entry: &Entry,
+        found: &mut Found,
+        has_times: bool,
+    ) -> io::Result<()> {
         let directory = self.track(entry, found);
         self.parents.push((found.path().to_owned(), directory));
         self.create(entry)?;
         let copy = self.tree.existing(entry, true)?;
         let mut removed = names_in(&copy)?;
         removed.retain(|name| found.names.binary_search(name).is_err());
+        if let Some((began, original)) = self.began.zip(found.file.as_ref())
+            && has_times
+            && directory.is_original
+            && directory.is_mirrored
+        {
+            // Opening each unchanged file would make up most of the pause.
+            let count = found.names.len();
+            found
+                .names
+                .retain(|name| !has_placeholder(original, &copy, name, began));
+            self.placeholders += (count - found.names.len()) as u64;
+        }
         self.tree
             .remove(entry, &copy.into(), &removed)
             .map_err(io::Error::other)
@@ -268,6 +305,18 @@ impl Update<'_> {
             )),
         }
     }
+}
+
+/// Returns whether a name in a directory is a file that has not changed since `began`, and has its placeholder in the copy.
+fn has_placeholder(directory: &File, copy: &File, name: &OsStr, began: i64) -> bool {
+    let stat = |directory| rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
+    let looks = |file: Stat| (file.st_size, file.st_mtime, file.st_mtime_nsec);
+    stat(directory).is_ok_and(|file| {
+        FileType::from_raw_mode(file.st_mode).is_file()
+            && file.st_nlink == 1
+            && file.st_ctime < began
+            && stat(copy).map(looks) == Ok(looks(file))
+    })
 }
 
 fn one_nanosecond_later((seconds, nanos): (i64, u32)) -> (i64, u32) {

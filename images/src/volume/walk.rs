@@ -23,7 +23,7 @@ pub(super) struct Found {
     pub(super) stat: Statx,
     /// Open for regular files and directories.
     pub(super) file: Option<File>,
-    /// The names in a directory, sorted.
+    /// The names in a directory, sorted. The walk skips those that its visitor removes.
     pub(super) names: Vec<OsString>,
 }
 
@@ -37,13 +37,13 @@ struct Walk<'a> {
     /// The first name of each file that has several, by device and inode.
     links: HashMap<(u32, u32, u64), Vec<u8>>,
     digest: blake3::Hasher,
-    visit: &'a mut dyn FnMut(&Found) -> io::Result<()>,
+    visit: &'a mut dyn FnMut(&mut Found) -> io::Result<()>,
 }
 
 /// Visits each directory before its content. `top` has the path `.`. Returns a digest of all names and metadata.
 pub(super) fn walk(
     top: OwnedFd,
-    visit: &mut dyn FnMut(&Found) -> io::Result<()>,
+    visit: &mut dyn FnMut(&mut Found) -> io::Result<()>,
 ) -> io::Result<blake3::Hash> {
     let mut walk = Walk {
         links: HashMap::new(),
@@ -65,7 +65,7 @@ impl Walk<'_> {
                 limits::TREE_DEPTH
             ))));
         }
-        let Some(found) = self.read(at, path).map_err(named)? else {
+        let Some(mut found) = self.read(at, path).map_err(named)? else {
             return Ok(());
         };
         let Entry {
@@ -98,7 +98,7 @@ impl Walk<'_> {
             ),
         )?;
         self.digest.update(name);
-        (self.visit)(&found).map_err(named)?;
+        (self.visit)(&mut found).map_err(named)?;
         for name in &found.names {
             match rustix::fs::openat(
                 at,

@@ -1,6 +1,6 @@
 //! Backups on one machine, with their faults.
 
-use super::{add_directory, has, leaves_nothing, put, store};
+use super::{add_directory, has, in_box, leaves_nothing, put, start_box, store};
 use crate::support::{Dashboard, Machine, eventually};
 
 #[test]
@@ -332,4 +332,40 @@ fn a_rollback_with_a_dump_runs_a_changed_one_time_service() {
     }
     machine.run("rollback --with-data -y").ok();
     assert_eq!(machine.container("task")["State"], "exited");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_service_pauses_only_if_its_files_change_during_the_upload() {
+    let machine = Machine::new("backup-quiet");
+    add_directory(&machine, "vault");
+    start_box(&machine, "", "");
+    in_box(&machine, "echo old >/data/file; echo same >/data/other");
+    let back_up = || {
+        machine.run("job run box/backup").ok();
+        let history = machine.run("job history box/backup --format {{.Detail}}");
+        history.ok().lines().next().unwrap_or_default().to_owned()
+    };
+    eventually("the files count as quiet", || {
+        back_up().contains("not paused")
+    });
+
+    // The file changes after restic has read it.
+    let wrapper = r#"#!/bin/sh
+        "$0.real" "$@" || exit
+        case " $* " in *" backup "*) ;; *) exit ;; esac
+        grep -q old VOLUME/file && echo new >VOLUME/file; true"#;
+    let volume = machine.run("volume inspect shop_data -f {{.Mountpoint}}");
+    machine.file("wrapper", &wrapper.replace("VOLUME", volume.ok().trim()));
+    machine
+        .shell("install --backup --suffix .real wrapper /usr/local/sbin/restic")
+        .ok();
+    assert!(back_up().contains("paused for"));
+    in_box(&machine, "rm /data/file /data/other");
+    machine.run("backup restore box").ok();
+    assert_eq!(
+        in_box(&machine, "cat /data/file /data/other").trim(),
+        "new\nsame"
+    );
+    leaves_nothing(machine, "vault");
 }
