@@ -51,7 +51,7 @@ const ACTIONS: [(&str, &str, &str, &str); 17] = [
     ("", "stop", "stop-stack", "stop  db-1"),
     ("", "restart db", "restart&name=db", "restart  web-1"),
     ("", "start db", "start&name=db", "nothing to do"),
-    ("", "stop absent", "stop&name=absent", "`absent`"),
+    ("", "stop absent", "stop&name=absent", "no such service"),
     ("pause web", "start web", "start&name=web", "paused"),
     ("", "unpause web", "unpause&name=web", "unpause  web-1"),
     (
