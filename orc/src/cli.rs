@@ -17,7 +17,7 @@ use crate::command::{
 use crate::effect::{Description, Effect};
 use crate::global::Global;
 use crate::help;
-use crate::lazy::Lazy;
+use crate::lazy::{self, Lazy};
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
 const ASK_FIRST: [&str; 19] = [
@@ -52,35 +52,78 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+/// The commands of each group, which [`Lazy`] leaves out.
+const GROUPS: [(&str, lazy::Definition); 19] = [
+    ("access", access::Command::augment_subcommands),
+    ("backup", backup::Command::augment_subcommands),
+    ("cluster", cluster::Command::augment_subcommands),
+    ("context", context::Command::augment_subcommands),
+    ("docker", docker::Command::augment_subcommands),
+    ("engine", engine::Command::augment_subcommands),
+    ("git", git::Command::augment_subcommands),
+    ("image", image::Command::augment_subcommands),
+    ("import", import::Command::augment_subcommands),
+    ("job", job::Command::augment_subcommands),
+    ("network", network::Command::augment_subcommands),
+    ("node", node::Command::augment_subcommands),
+    ("notify", notify::Command::augment_subcommands),
+    ("registry", registry::Command::augment_subcommands),
+    ("route", route::Command::augment_subcommands),
+    ("server", server::Command::augment_subcommands),
+    ("trash", trash::Command::augment_subcommands),
+    ("trust", trust::Command::augment_subcommands),
+    ("volume", volume::Command::augment_subcommands),
+];
+
 /// Returns the definition of the command line.
 pub(crate) fn command() -> clap::Command {
-    let command = Cli::command();
-    let template = help::template(&command);
-    let described = Description::all();
-    let described = Vec::from_iter((described.iter()).map(|found| (found.name.as_str(), found)));
-    add_own_flags(command.help_template(template), &described)
+    define(&|_| true)
 }
 
-/// Calls [`with_own_flags`] for these subcommands, each of which has its name below `command`.
-fn add_own_flags(command: clap::Command, described: &[(&str, &Description)]) -> clap::Command {
-    command.mut_subcommands(|mut command| {
-        let mut below = Vec::new();
-        for &(name, description) in described {
-            match name.split_once(' ') {
-                Some((group, rest)) if group == command.get_name() => {
-                    below.push((rest, description))
-                }
-                None if name == command.get_name() => {
-                    command = with_own_flags(command, description)
-                }
-                _ => {}
+/// Returns a definition that is complete only for the commands that these words may name, which is much faster.
+pub(crate) fn command_for(words: &[OsString]) -> clap::Command {
+    define(&|command| is_among(command, words))
+}
+
+/// Returns whether one of the words is a name of this command.
+pub(crate) fn is_among(command: &clap::Command, words: &[OsString]) -> bool {
+    let mut names = command.get_all_aliases().chain([command.get_name()]);
+    names.any(|name| words.iter().any(|word| word == name))
+}
+
+fn define(is_needed: &dyn Fn(&clap::Command) -> bool) -> clap::Command {
+    let program = Cli::command();
+    let template = help::template(&program);
+    let described = Description::all();
+    let described = Vec::from_iter((described.iter()).map(|found| (found.name.as_str(), found)));
+    program
+        .help_template(template)
+        .mut_subcommands(|mut command| {
+            if !is_needed(&command) {
+                return command;
             }
+            if let Some((_, commands)) = GROUPS.iter().find(|(name, _)| *name == command.get_name())
+            {
+                command = lazy::complete(command, *commands);
+            }
+            add_own_flags(command, &described)
+        })
+}
+
+/// Calls [`with_own_flags`] for a command, or for its subcommands. The described names begin at its level.
+fn add_own_flags(mut command: clap::Command, described: &[(&str, &Description)]) -> clap::Command {
+    let mut below = Vec::new();
+    for &(name, description) in described {
+        match name.strip_prefix(command.get_name()) {
+            Some("") => command = with_own_flags(command, description),
+            Some(rest) => below.extend(rest.strip_prefix(' ').map(|rest| (rest, description))),
+            None => {}
         }
-        match below.is_empty() {
-            true => command,
-            false => add_own_flags(command, &below),
-        }
-    })
+    }
+    match below.is_empty() {
+        true => command,
+        false => command.mut_subcommands(|command| add_own_flags(command, &below)),
+    }
 }
 
 /// Adds flags that have the ID of a global flag. Each takes the place of that flag in this command, and sets its value.
@@ -122,7 +165,8 @@ fn with_own_flags(mut command: clap::Command, description: &Description) -> clap
 
 /// Reads a command line, the program's name first.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches_mut(&mut command().try_get_matches_from(words)?)
+    let words = Vec::from_iter(words);
+    Cli::from_arg_matches_mut(&mut command_for(&words).try_get_matches_from(words)?)
 }
 
 /// A command and its flags.
@@ -144,7 +188,7 @@ pub(crate) enum Command {
     Diff(Lazy<diff::Args>),
     /// Deploy stacks automatically from Git repositories
     #[command(subcommand)]
-    Git(git::Command),
+    Git(Lazy<git::Command>),
     /// List the revisions of the stack
     History(Lazy<history::Args>),
     /// Roll the stack back to an earlier revision
@@ -229,51 +273,51 @@ pub(crate) enum Command {
     Graph(Lazy<graph::Args>),
     /// Manage all images on this machine
     #[command(subcommand)]
-    Image(Box<image::Command>),
+    Image(Lazy<image::Command>),
     /// Manage all networks of this machine or cluster
     #[command(subcommand)]
-    Network(network::Command),
+    Network(Lazy<network::Command>),
     /// Manage all volumes of this machine or cluster
     #[command(subcommand)]
-    Volume(volume::Command),
+    Volume(Lazy<volume::Command>),
     /// Restore or purge deleted volumes
     #[command(subcommand)]
-    Trash(trash::Command),
+    Trash(Lazy<trash::Command>),
     /// Serve the web dashboard
     Ui(ui::Args),
     /// Check a Compose file or a running stack for security risks
-    Audit(audit::Args),
+    Audit(Lazy<audit::Args>),
     /// Pack a project and its images for an air-gapped site
     Bundle(bundle::Args),
     /// Manage the reverse proxy and its HTTPS routes
     #[command(subcommand)]
-    Route(route::Command),
+    Route(Lazy<route::Command>),
     /// Show and run the scheduled jobs of a stack
     #[command(subcommand)]
-    Job(job::Command),
+    Job(Lazy<job::Command>),
     /// Back up and restore the data of services
     #[command(subcommand)]
-    Backup(backup::Command),
+    Backup(Lazy<backup::Command>),
     /// Send notifications about failures and deployments
     #[command(subcommand)]
-    Notify(notify::Command),
+    Notify(Lazy<notify::Command>),
     /// Manage users and their roles, and show the audit log
     #[command(subcommand)]
-    Access(access::Command),
+    Access(Lazy<access::Command>),
     /// Store registry logins for stacks
     #[command(subcommand)]
-    Registry(registry::Command),
+    Registry(Lazy<registry::Command>),
     /// Require signatures for images
     #[command(subcommand)]
-    Trust(trust::Command),
+    Trust(Lazy<trust::Command>),
     /// Manage external secrets and configs
     Secret(secret::Args),
     /// Set up, upgrade and remove servers over SSH
     #[command(subcommand)]
-    Server(server::Command),
+    Server(Lazy<server::Command>),
     /// Create, inspect and recover a cluster
     #[command(subcommand)]
-    Cluster(cluster::Command),
+    Cluster(Lazy<cluster::Command>),
     /// Join a cluster
     Join(Lazy<join::Args>),
     /// Leave the cluster
@@ -282,19 +326,19 @@ pub(crate) enum Command {
     Rebalance,
     /// Manage the nodes of the cluster
     #[command(subcommand)]
-    Node(node::Command),
+    Node(Lazy<node::Command>),
     /// Manage connections to remote engines
     #[command(subcommand)]
-    Context(context::Command),
+    Context(Lazy<context::Command>),
     /// Use the Docker CLI and other Docker tools with orc
     #[command(subcommand)]
-    Docker(docker::Command),
+    Docker(Lazy<docker::Command>),
     /// Import a running Compose project from Docker
     #[command(subcommand)]
-    Import(import::Command),
+    Import(Lazy<import::Command>),
     /// Manage the background engine, which starts automatically
     #[command(subcommand)]
-    Engine(engine::Command),
+    Engine(Lazy<engine::Command>),
     /// Run a command with access to the files of rootless containers
     Unshare(Lazy<unshare::Args>),
     /// Show the version
@@ -308,6 +352,18 @@ pub(crate) enum Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_named_group_is_defined() {
+        let has_commands = |program: &clap::Command, name: &str| {
+            program.find_subcommand(name).unwrap().has_subcommands()
+        };
+        let (whole, part) = (command(), command_for(&["volume".into(), "ls".into()]));
+        for (name, _) in GROUPS {
+            assert!(has_commands(&whole, name), "{name}");
+            assert_eq!(has_commands(&part, name), name == "volume", "{name}");
+        }
+    }
 
     #[test]
     fn the_flags_of_every_command_are_valid() {

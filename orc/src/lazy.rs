@@ -4,9 +4,12 @@
 use std::ops::{Deref, DerefMut};
 
 use clap::builder::Resettable;
-use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
+use clap::{ArgMatches, Args, Command, Error, FromArgMatches, Subcommand};
 
-/// The flags `T` of a command.
+/// A function that adds flags or subcommands to a command.
+pub(crate) type Definition = fn(Command) -> Command;
+
+/// The flags or subcommands `T` of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Lazy<T>(Box<T>);
 
@@ -33,11 +36,26 @@ impl<T> DerefMut for Lazy<T> {
 
 impl<T: Args> Args for Lazy<T> {
     fn augment_args(command: Command) -> Command {
-        command.defer(|command| with_flags(command, T::augment_args))
+        command.defer(|command| complete(command, T::augment_args))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        command.defer(|command| with_flags(command, T::augment_args_for_update))
+        command.defer(|command| complete(command, T::augment_args_for_update))
+    }
+}
+
+/// `cli` adds the subcommands. If clap deferred them, the completions of `orc help` would lack them.
+impl<T: Subcommand> Subcommand for Lazy<T> {
+    fn augment_subcommands(command: Command) -> Command {
+        command
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        command
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        T::has_subcommand(name)
     }
 }
 
@@ -55,9 +73,9 @@ impl<T: FromArgMatches> FromArgMatches for Lazy<T> {
     }
 }
 
-/// Adds the flags, and keeps the description from the list of commands.
-fn with_flags(command: Command, flags: fn(Command) -> Command) -> Command {
+/// Applies a definition, and keeps the description from the list of commands.
+pub(crate) fn complete(command: Command, define: Definition) -> Command {
     let about: Resettable<_> = command.get_about().cloned().into();
     let long: Resettable<_> = command.get_long_about().cloned().into();
-    flags(command).about(about).long_about(long)
+    define(command).about(about).long_about(long)
 }

@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use clap::{Arg, ArgAction};
 
 use super::call::Variables;
+use crate::cli;
 
 /// A command, a flag, and the flags that take its place. A flag that ends with `=` passes its value on.
 const REPLACED: [(&str, &str, &[&str]); 22] = [
@@ -39,7 +40,13 @@ const REPLACED: [(&str, &str, &[&str]); 22] = [
 
 /// Returns the words for orc's parser. A switch that is turned off also overrides its environment variable.
 pub(crate) fn translate(words: &[OsString], variables: &mut Variables) -> Vec<OsString> {
-    let mut root = crate::cli::command();
+    // Building the whole program would define the flags of all commands, which takes longer than most commands do.
+    let program = cli::command_for(words);
+    let named = (program.get_subcommands()).filter(|command| cli::is_among(command, words));
+    let mut root = clap::Command::new("orc")
+        .version(env!("CARGO_PKG_VERSION"))
+        .args(program.get_arguments())
+        .subcommands(named);
     root.build();
     let mut line = Line {
         command: &root,
