@@ -180,6 +180,7 @@ pub(crate) async fn usage(node: &NodeService) -> Result<DiskUsageReply, Status> 
 /// Adds up the parts of the data directory. Blocking.
 fn add_up(node: &NodeService, data_disks: Vec<DataDisk>) -> Result<DiskUsageReply, Status> {
     let (data, space) = (&node.data_dir, node.space());
+    let disk_usage = host_ops::file::disk_usage_meter();
     let size = |name: &str| disk_usage(&data.join(name));
     let caches = node.builder.usage()?.bytes;
     let in_images = caches.saturating_sub(size("build/mounts"));

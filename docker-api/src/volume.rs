@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use cluster::{Access, ResourceAction, TaskId, Volume, VolumeName};
-use host_ops::file::disk_usage;
+use host_ops::file::disk_usage_meter;
 use serde_json::{Value, json};
 
 use crate::call::{Call, created, no_content, ok, together};
@@ -125,7 +125,8 @@ pub(crate) async fn usage(call: &Call) -> Vec<Value> {
         }
     }
     let sizes = host_ops::task::spawn_blocking(move || {
-        let size = |directory: Option<PathBuf>| directory.as_deref().map_or(0, disk_usage);
+        let disk_usage = disk_usage_meter();
+        let size = |directory: Option<PathBuf>| directory.as_deref().map_or(0, &disk_usage);
         Vec::from_iter(directories.into_iter().map(size))
     });
     for (described, size) in all.iter_mut().zip(sizes.await.unwrap_or_default()) {

@@ -7,10 +7,11 @@
 )]
 mod system;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 
@@ -103,14 +104,24 @@ pub fn read_at_most(source: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 /// Never enters a mount: its files are on another disk, and its server may hang.
 #[must_use]
 pub fn disk_usage(directory: &Path) -> u64 {
+    disk_usage_meter()(directory)
+}
+
+/// Returns [`disk_usage`] for many directories. It reads the mount table, which grows with each container, only once.
+pub fn disk_usage_meter() -> impl Fn(&Path) -> u64 {
+    let mount_points = BTreeSet::from_iter(system::mount_points());
+    move |directory| usage_without(&mount_points, directory)
+}
+
+fn usage_without(mount_points: &BTreeSet<PathBuf>, directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let directory = directory.canonicalize().unwrap_or_default();
-    let mount_points =
-        Vec::from_iter(system::mount_points().filter(|path| path.starts_with(&directory)));
+    let following = mount_points.range(directory.clone()..);
+    let mount_points = Vec::from_iter(following.take_while(|path| path.starts_with(&directory)));
     let (mut bytes, mut directories) = (0, vec![directory]);
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-            if mount_points.iter().any(|path| *path == entry.path()) {
+            if mount_points.iter().any(|path| **path == entry.path()) {
                 continue;
             }
             let Ok(found) = entry.metadata() else {
