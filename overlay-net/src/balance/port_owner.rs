@@ -109,12 +109,20 @@ fn collides(bound: SocketAddr, ip: Option<IpAddr>, port: u16) -> bool {
 }
 
 fn listeners(tables: &str, protocol: Protocol) -> Vec<(SocketAddr, u64)> {
-    let files = match protocol {
-        Protocol::Tcp => ["tcp", "tcp6"],
-        Protocol::Udp => ["udp", "udp6"],
+    let name = match protocol {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
     };
-    let texts =
-        files.map(|file| std::fs::read_to_string(Path::new(tables).join(file)).unwrap_or_default());
+    let read =
+        |file: String| std::fs::read_to_string(Path::new(tables).join(file)).unwrap_or_default();
+    // Even for an empty table, the kernel walks a hash table whose size depends on the host's memory.
+    let texts = ["", "6"].map(|version| {
+        let statistics = read(format!("sockstat{version}"));
+        match statistics.contains(&format!("{}{version}: inuse 0", name.to_uppercase())) {
+            true => String::new(),
+            false => read(format!("{name}{version}")),
+        }
+    });
     let lines = texts.iter().flat_map(|text| text.lines().skip(1));
     lines.filter_map(|line| listener(line, protocol)).collect()
 }
@@ -212,6 +220,21 @@ mod tests {
             "connected"
         );
         assert_eq!(bound_inode("", Protocol::Tcp, None, 8080), None);
+    }
+
+    #[test]
+    fn only_tables_with_sockets_are_read() {
+        let tables = tempfile::tempdir().unwrap();
+        let write =
+            |name: &str, text: &str| std::fs::write(tables.path().join(name), text).unwrap();
+        let count = || listeners(tables.path().to_str().unwrap(), Protocol::Tcp).len();
+        let table = "heading\n0: 0100007F:1F90 00000000:0000 0A 0:0 00:0 0 0 0 4711 1";
+        write("tcp", table);
+        write("tcp6", table);
+        assert_eq!(count(), 2);
+        write("sockstat", "TCP: inuse 10 orphan 0\nUDP: inuse 0 mem 0\n");
+        write("sockstat6", "TCP6: inuse 0\nUDP6: inuse 1\n");
+        assert_eq!(count(), 1);
     }
 
     #[test]
