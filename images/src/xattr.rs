@@ -62,12 +62,13 @@ pub(crate) fn is_data(name: &[u8]) -> bool {
 
 /// Returns some attributes of an open file.
 pub(crate) fn read(file: impl AsFd, is_wanted: fn(&[u8]) -> bool) -> io::Result<Vec<Attribute>> {
-    let mut names = vec![0; limits::XATTR_BYTES];
-    let length = match rustix::fs::flistxattr(&file, &mut names[..]) {
-        Ok(length) => length,
-        Err(Errno::NOTSUP) => return Ok(Vec::new()),
-        Err(error) => return Err(error.into()),
+    // Most files have none, and an empty buffer only asks for the size.
+    match rustix::fs::flistxattr(&file, &mut [0u8; 0]) {
+        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
+        listed => listed?,
     };
+    let mut names = vec![0; limits::XATTR_BYTES];
+    let length = rustix::fs::flistxattr(&file, &mut names[..])?;
     let mut found = Vec::new();
     for name in names[..length]
         .split(|b| *b == 0)

@@ -168,7 +168,7 @@ pub(super) async fn list(
                         .labels
                         .iter()
                         .map(|(name, value)| format!("{name}={value}"));
-                    let mut found = images.list_matching(|id| id == image.id)?;
+                    let mut found = images.list_one(&image.id)?;
                     // A summary has the first name's digest, and that name may belong to a build.
                     for summary in &mut found {
                         summary.digest = summary.digest.take().or(image.digest.clone());

@@ -38,7 +38,7 @@ pub(super) use crate::blobs::{Arriving, Blob};
 use gc::Activity;
 pub use gc::Removed;
 use index::Index;
-pub(super) use index::{Layer, Name, NewImage, Record};
+pub(super) use index::{Layer, NewImage, Record};
 use journal::Journal;
 pub use keep::Entry;
 use layers::Layers;
@@ -141,7 +141,7 @@ impl ImageStore {
     /// # Errors
     /// The configuration of an image cannot be read.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
-        self.list_matching(|_| true)
+        self.list_matching(&|_| true)
     }
 
     /// Returns the OCI configuration of an image.
@@ -161,31 +161,39 @@ impl ImageStore {
         Ok(layers.iter().map(|layer| layer.bytes).collect())
     }
 
-    /// Does the same as [`ImageStore::list`] for the images with some ids.
+    /// Does the same as [`ImageStore::list`] for the image with this id.
     ///
     /// # Errors
-    /// The configuration of an image cannot be read.
-    pub fn list_matching(&self, matches: impl Fn(&str) -> bool) -> Result<Vec<ImageSummary>> {
-        let index = locked(&self.inner.index).clone();
-        let mut names: BTreeMap<&Digest, Vec<(&String, &Name)>> = BTreeMap::new();
-        for (text, name) in &index.names {
-            names.entry(&name.id).or_default().push((text, name));
+    /// The id is invalid, or the configuration cannot be read.
+    pub fn list_one(&self, id: &str) -> Result<Vec<ImageSummary>> {
+        let wanted: Digest = id.parse()?;
+        self.list_matching(&|id| *id == wanted)
+    }
+
+    fn list_matching(&self, matches: &dyn Fn(&Digest) -> bool) -> Result<Vec<ImageSummary>> {
+        // The configurations are read without the lock.
+        let mut images = BTreeMap::new();
+        {
+            let index = locked(&self.inner.index);
+            for (id, record) in index.images.iter().filter(|(id, _)| matches(id)) {
+                images.insert(id.clone(), (record.clone(), Vec::new()));
+            }
+            for (text, name) in &index.names {
+                if let Some((_, names)) = images.get_mut(&name.id) {
+                    names.push((text.clone(), name.clone()));
+                }
+            }
         }
         let mut list = Vec::new();
-        for (id, record) in index
-            .images
-            .iter()
-            .filter(|(id, _)| matches(&id.to_string()))
-        {
-            let names = names.remove(id).unwrap_or_default();
+        for (id, (record, names)) in images {
             let digest = names.first().and_then(|(_, name)| name.digest.as_ref());
             list.push(ImageSummary {
                 id: id.to_string(),
                 digest: digest.map(Digest::to_string),
                 named_at_ms: names.iter().map(|(_, name)| name.at_ms).max().unwrap_or(0),
-                references: names.into_iter().map(|(text, _)| text.clone()).collect(),
+                references: names.into_iter().map(|(text, _)| text).collect(),
                 size: record.layers.iter().map(|layer| layer.bytes).sum(),
-                created: self.config(id)?.created,
+                created: self.config(&id)?.created,
             });
         }
         list.sort_by(|a, b| {
