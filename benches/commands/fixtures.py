@@ -70,7 +70,7 @@ def write_stack(services: dict[str, dict[str, object]], volumes: list[str], dire
 def box(_size: int) -> None:
     """The image that all containers run."""
     busybox = Path(shutil.which("busybox") or sys.exit("install a static busybox")).read_bytes()
-    links = {f"bin/{name}": "busybox" for name in ("cat", "head", "ls", "seq", "sed", "sh", "sleep", "true")}
+    links = {f"bin/{name}": "busybox" for name in ("cat", "httpd", "seq", "sed", "sh", "sleep", "true")}
     write_images("box.tar", {"box:1": [archive({"bin/busybox": busybox}, links)]})
 
 
@@ -100,6 +100,7 @@ def stack(size: int) -> None:
             service["depends_on"] = [f"s{first}"]
         if n == first + 1:
             service["ports"] = [f"{8000 + n}:80"]
+            service["command"] = ["sh", "-c", f"httpd; {IDLE}"]
         services[f"s{n}"] = service
     write_stack(services, [f"data{n}" for n in range(1, size + 1, 5)])
 

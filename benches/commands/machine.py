@@ -25,6 +25,8 @@ DOCKER_CGROUP = "orc-bench-docker"
 STEP_SECONDS = 300
 # A step that changes nothing is repeated, unless it is slow.
 READS, SLOW_READ_MS = 3, 300
+# The time without work after which a step has ended. A change may continue after a wait for the disk.
+QUIET_SECONDS = {"read": 0.02, "change": 0.1}
 
 
 @dataclass
@@ -152,15 +154,15 @@ class Machine:
             return "\n".join(command.replace("{i}", number) for number in numbers)
         return command
 
-    def measure(self, command: str) -> Cost:
-        total_before = self.clock.settle()
+    def measure(self, command: str, kind: str = "read") -> Cost:
+        total_before = self.clock.settle(QUIET_SECONDS["read"])
         bytes_before = written_bytes()
         client_clock = CpuClock()
         began = time.monotonic()
         try:
             shell(command)
             elapsed_ms = (time.monotonic() - began) * 1000
-            total_ms = self.clock.settle() - total_before
+            total_ms = self.clock.settle(QUIET_SECONDS[kind]) - total_before
             client_ms = client_clock.milliseconds()
         finally:
             client_clock.close()
@@ -171,7 +173,7 @@ class Machine:
         """Measures a step, or only brings about the change that later steps need."""
         if is_wanted and (cell := step.command(self.front_end)):
             command = self.expand(cell, self.front_end)
-            costs = [self.measure(command)]
+            costs = [self.measure(command, step.kind)]
             if step.kind == "read" and costs[0].elapsed_ms < SLOW_READ_MS:
                 costs += [self.measure(command) for _ in range(READS - 1)]
             return sorted(costs, key=lambda cost: cost.client_ms + cost.daemon_ms)[len(costs) // 2]
@@ -181,6 +183,7 @@ class Machine:
             for front_end in ["docker"] if self.is_docker else [self.front_end, "cli", "api"]:
                 if cell := step.command(front_end):
                     shell(self.expand(cell, front_end))
+                    self.clock.settle(QUIET_SECONDS["change"])
                     break
         return None
 

@@ -16,6 +16,8 @@ SOFTWARE_EVENT, TASK_CLOCK = 1, 1
 DISABLED, INHERIT, ENABLE_ON_EXEC = 1 << 0, 1 << 1, 1 << 12
 CLOSE_ON_EXEC = 8
 ATTRIBUTE_BYTES = 64
+# The share of a core below which the processes count as idle, and the longest wait for that.
+IDLE_SHARE, SETTLE_SECONDS = 0.025, 5
 
 
 def open_counter(flags: int) -> int:
@@ -38,13 +40,14 @@ class CpuClock:
         nanoseconds: int = struct.unpack("Q", os.read(self.descriptor, 8))[0]
         return nanoseconds / 1e6
 
-    def settle(self) -> float:
-        """Waits up to two seconds for the work that a daemon does after its response, and returns the time."""
+    def settle(self, quiet_seconds: float) -> float:
+        """Waits for the work that a daemon does after its response, and returns the CPU time."""
         latest = self.milliseconds()
-        for _ in range(100):
-            time.sleep(0.02)
+        deadline = time.monotonic() + SETTLE_SECONDS
+        while time.monotonic() < deadline:
+            time.sleep(quiet_seconds)
             previous, latest = latest, self.milliseconds()
-            if latest - previous < 0.5:
+            if (latest - previous) / 1000 < IDLE_SHARE * quiet_seconds:
                 break
         return latest
 
