@@ -168,7 +168,7 @@ measure_stacks() {
     result "more disk space after $commits commits" "$(calc "($(du -sk "$ORC_DATA_DIR" | cut -f 1) - $disk) / 1024") MiB"
 }
 
-# Measures the first sync of a tenth of the stacks and of all, and the minute in which their revisions are watched.
+# Measures the first sync of a tenth of the stacks and of all.
 measure_first() {
     local size i before bytes took
     sent() { awk '$1 == "wchar:" { print $2 }' "/proc/$pid/io"; }
@@ -185,7 +185,6 @@ measure_first() {
         result "first sync of $size stacks" \
             "$took ms, $((($(ticks "$pid") - before) * 10)) ms of CPU, $((($(sent) - bytes) / 1024)) KiB written"
     done
-    result "$count watched stacks" "$(idle_load) %"
 }
 
 # follow_all PROTOCOL BASE_URL [FLAG...]
