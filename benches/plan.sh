@@ -3,6 +3,7 @@
 #
 #   benches/plan.sh [SERVICES...]        ORC=target/.../release/orc  RUNS=5
 set -euo pipefail
+# shellcheck source=benches/lib.sh disable=SC2154
 source "$(dirname "$0")/lib.sh"
 own_machine "$@"
 trap '"$orc" engine stop >/dev/null 2>&1; rm -rf "$work"' EXIT
