@@ -231,7 +231,7 @@ impl<'a> Action<'a> {
         let view = jobs.iter().find(|view| view.key.to_string() == name);
         let view = view.ok_or_else(|| Failure::new(format!("job `{name}` does not exist")))?;
         if self.dry_run {
-            Client::plan_run(view, self.output);
+            Client::plan_run(view, self.output)?;
             return Ok(String::new());
         }
         let number = self.client.start_job(&view.key, Default::default()).await?;

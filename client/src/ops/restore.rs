@@ -2,7 +2,7 @@
 
 use cluster::jobs::{BACKUP, Call, Cause, JobKey, Mark, Overview, RESTORE, Snapshot};
 use cluster::view::StackView;
-use cluster::{RunState, ServiceKey};
+use cluster::{NodeId, RunState, ServiceKey};
 
 use super::wait::{self, WaitCondition};
 use crate::Client;
@@ -134,25 +134,35 @@ pub async fn await_idle(client: &mut Client, key: &JobKey) -> Outcome {
     Ok(())
 }
 
-/// Starts a restore, and returns the number of its run of the job [`RESTORE`]. The default node is the one with the data, or
-/// else the only one. The engine lets the run wait for a backup that is under way.
+/// Returns the node of a restore. The default is the one with the data, or else the only one.
+pub async fn destination(
+    client: &mut Client,
+    key: &ServiceKey,
+    name: Option<&str>,
+) -> Outcome<NodeId> {
+    if let Some(name) = name {
+        return Ok(find_node(&client.cluster().await?, name)?.node.id);
+    }
+    let overview = client.jobs().await?;
+    let job = overview.job(&JobKey::new(key, RESTORE));
+    job.and_then(|view| view.home).ok_or_else(|| {
+        Failure::new(format!("no node has the data of `{}`", key.service))
+            .hint("choose one with `--node` of `orc backup restore`")
+    })
+}
+
+/// Starts a restore, and returns the number of its run of the job [`RESTORE`]. The engine lets the run wait for a backup that
+/// is under way.
 pub async fn start(
     client: &mut Client,
     key: &ServiceKey,
     snapshot: Snapshot,
     node: Option<&str>,
 ) -> Outcome<u64> {
-    let (overview, job) = (client.jobs().await?, JobKey::new(key, RESTORE));
-    let node = match (node, overview.job(&job).and_then(|view| view.home)) {
-        (Some(name), _) => find_node(&client.cluster().await?, name)?.node.id,
-        (None, Some(home)) => home,
-        (None, None) => {
-            return Err(
-                Failure::new(format!("no node has the data of `{}`", key.service))
-                    .hint("choose one with `--node` of `orc backup restore`"),
-            );
-        }
-    };
+    let (node, job) = (
+        destination(client, key, node).await?,
+        JobKey::new(key, RESTORE),
+    );
     let cause = Cause::Restore(Box::new(snapshot), node);
     client
         .change_jobs(cluster::jobs::Action::Start(job.clone(), cause))

@@ -72,8 +72,14 @@ impl Client {
         read(&json)
     }
 
-    /// Reports what a run would do that a user starts now.
-    pub fn plan_run(view: &cluster::jobs::JobView, output: &dyn Report) {
+    /// Reports what a run would do that a user starts now, and fails if the engine would refuse it.
+    pub fn plan_run(view: &cluster::jobs::JobView, output: &dyn Report) -> Outcome {
+        if let Some(reason) = &view.obstacle {
+            return Err(Failure::new(format!(
+                "job `{}` cannot start: {reason}",
+                view.key
+            )));
+        }
         output.line(&format!("run  {}", view.key.short()));
         if view.is_backup() && !view.saves.is_empty() {
             let places = view.saves.join("`, `");
@@ -81,6 +87,7 @@ impl Client {
                 "it saves `{places}`, and may pause the service briefly"
             ));
         }
+        Ok(())
     }
 
     /// Starts a run for a user's command, and returns its number.

@@ -43,6 +43,9 @@ pub struct JobView {
     /// Whether `orc job run` would begin a run now.
     #[serde(default)]
     pub can_start: bool,
+    /// Why the engine would refuse that command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
     /// The volumes and paths that a backup covers, as listings name them.
     #[serde(default)]
     pub saves: Vec<String>,
@@ -209,10 +212,12 @@ impl State {
         let home = |key: &crate::ServiceKey| self.restore_node(key);
         let view = |(key, job): (&JobKey, &Job)| {
             let work = self.work_of(key);
+            let obstacle =
+                (work.as_ref()).and_then(|work| self.obstacle(key, work, &Cause::Command));
             let can_start = work.as_ref().is_some_and(|work| {
                 !matches!(work, Work::Restore(_))
                     && home(&key.service).is_none_or(|node| self.is_up(node))
-                    && self.obstacle(key, work, &Cause::Command).is_none()
+                    && obstacle.is_none()
             });
             let saves = match (&work, self.service(&key.service)) {
                 (Some(Work::Backup(_)), Some(service)) => self.saved_places(&key.service, service),
@@ -237,6 +242,7 @@ impl State {
                 home: target.as_ref().and_then(|_| home(&key.service)),
                 target,
                 can_start,
+                obstacle,
                 saves,
                 not_yet_saved,
                 awaits_backup: self.restore_awaits_backup(key),

@@ -76,8 +76,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Run { detach, job } => {
             let view = find(&overview, &stack, job)?;
             if global.dry_run {
-                Client::plan_run(view, output);
-                return Ok(());
+                return Client::plan_run(view, output);
             }
             let key = &view.key;
             let number = client.start_job(key, Default::default()).await?;

@@ -86,7 +86,12 @@ services:
     machine
         .run("job run box/huge")
         .says("earlier output is not kept");
+    machine.run("job run --dry-run box/slow").ok();
     machine.run("job run -d box/slow").ok();
+    machine
+        .run("job run --dry-run box/slow")
+        .exits(1)
+        .says("its previous run has not ended");
     let (dashboard, browser) = (
         Dashboard::start(&machine, &["ui"]),
         Browser::start(&machine),

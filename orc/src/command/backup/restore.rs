@@ -85,6 +85,7 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     }
     if global.dry_run {
+        restore::destination(&mut client, key, args.node.as_deref()).await?;
         return plan;
     }
     let service_view = stack_view.and_then(|view| view.services.get(&key.service));
