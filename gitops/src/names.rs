@@ -109,10 +109,13 @@ impl Names {
             anonymous.map(|(_, volume)| (None, Place::Volume(volume.spec.name.clone())));
         for (target, place) in declared.chain(anonymous) {
             let is_kept = match &place {
-                Place::Volume(name) => state
-                    .volumes
-                    .get(name)
-                    .is_some_and(|volume| volume.node.is_some()),
+                Place::Volume(name) => {
+                    !state.is_unwritten(name)
+                        && state
+                            .volumes
+                            .get(name)
+                            .is_some_and(|volume| volume.node.is_some())
+                }
                 _ => (state.homes.get(&key.stack).into_iter().flatten())
                     .any(|home| home.place == place),
             };

@@ -152,6 +152,12 @@ impl State {
         volumes.find_map(|(_, volume)| (!volume.is_per_node(&service.spec)).then_some(volume))
     }
 
+    /// Returns whether this is an anonymous volume to which no container has written.
+    #[must_use]
+    pub fn is_unwritten(&self, name: &crate::VolumeName) -> bool {
+        (self.volume_marks.get(name)).is_some_and(|marks| marks.is_unused)
+    }
+
     /// Returns whether the slot of an anonymous volume waits for that volume's node, instead of starting empty elsewhere.
     #[must_use]
     pub fn slot_waits_for(&self, volume: &Volume) -> bool {
@@ -161,10 +167,6 @@ impl State {
         else {
             return false;
         };
-        let is_unused = self
-            .volume_marks
-            .get(&volume.spec.name)
-            .is_some_and(|marks| marks.is_unused);
         let has_only_copy = service.size_without_gaps() == 1
             || self
                 .tasks_of(&owner.service)
@@ -179,7 +181,7 @@ impl State {
                 == volume.spec.name.0
         });
         !volume.is_per_node(&service.spec)
-            && !is_unused
+            && !self.is_unwritten(&volume.spec.name)
             && has_only_copy
             && (may_return || is_declared)
     }

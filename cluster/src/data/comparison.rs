@@ -84,9 +84,15 @@ impl<'a> Comparison<'a> {
         if let Some(guesses) = self.guesses {
             return (guesses.may_succeed)(old.spec, new.spec);
         }
-        let server = |service| self.storage(service, service).server_name();
-        new.spec.has_version_of_image(old.spec)
-            || server(old).is_some_and(|name| Some(name) == server(new))
+        let (old_storage, new_storage) = (self.storage(old, old), self.storage(new, new));
+        let is_client = old_storage.starts_server()
+            && !new_storage.starts_server()
+            && !crate::runs_default_command(&new.spec.compose)
+            && new.spec.compose.volumes.is_empty();
+        let server = old_storage.server_name();
+        !is_client
+            && (new.spec.has_version_of_image(old.spec)
+                || server.is_some() && server == new_storage.server_name())
     }
 
     /// Returns the services that a new one may be the new name of, or else its own last version.
@@ -126,6 +132,18 @@ impl<'a> Comparison<'a> {
         moves
     }
 
+    /// Returns the directory of a service's database in a revision and its directory now, if the files of that revision
+    /// would be in the wrong place.
+    pub(crate) fn layout_since(&self, revision: &Revision, name: &str) -> Option<[String; 2]> {
+        let old = self
+            .history
+            .versions(revision)
+            .find(|old| old.name == name)?;
+        let new = self.history.last_version(name)?;
+        self.storage(old, new)
+            .differing_layout(&self.storage(new, old))
+    }
+
     /// Returns the writable data directories that the request moves.
     #[must_use]
     pub fn moves(&self) -> Vec<DataMove> {
@@ -160,7 +178,7 @@ impl<'a> Comparison<'a> {
             return false;
         }
         // Another service may take over a mount that this one drops, or may be the renamed one.
-        let is_dropped = moved.to.is_none() && !moved.is_database;
+        let is_dropped = moved.to.is_none() && !moved.is_sought;
         let others = self.request.spec.services.iter();
         let mut others = others
             .filter(|(name, _)| *name != new.name)

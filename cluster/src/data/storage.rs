@@ -41,6 +41,8 @@ pub struct DataMove {
     pub to: Option<DataDirectory>,
     /// Whether this is the data directory of a database, and not just a mount.
     pub is_database: bool,
+    /// Whether a database or an image says that the program looks for these files at another place now.
+    pub is_sought: bool,
     pub changes_image: bool,
     pub(crate) is_written: bool,
     /// The hash of the service's old spec.
@@ -202,6 +204,10 @@ impl<'a> Storage<'a> {
         mounts.map(|mount| &mount.target).chain(of_image)
     }
 
+    pub(crate) fn starts_server(&self) -> bool {
+        self.process().known_server().is_some()
+    }
+
     pub(crate) fn server_name(&self) -> Option<String> {
         self.process().server_name()
     }
@@ -237,6 +243,24 @@ impl<'a> Storage<'a> {
     fn declares_volume(&self, path: &str) -> bool {
         let mut volumes = self.image.iter().flat_map(|image| &image.volumes);
         volumes.any(|volume| Path::new(volume) == Path::new(path))
+    }
+
+    /// Returns the `VOLUME` of a new image that takes the place of one of this image.
+    fn moved_volume<'n>(&self, path: &str, new: &Storage<'n>) -> Option<&'n str> {
+        if self.database.is_some() || !self.declares_volume(path) || new.declares_volume(path) {
+            return None;
+        }
+        let is_mounted = |path: &str| self.spec.mount_at(path).is_some();
+        // A wider volume may have the same directory in it, and two mounts have had a purpose each.
+        let mut added = new.image?.volumes.iter().filter(|volume| {
+            !self.declares_volume(volume)
+                && !Path::new(path).starts_with(volume)
+                && !(is_mounted(path) && is_mounted(volume))
+        });
+        let place = self.resolve(path)?.place;
+        let has_files = |volume: &&String| new.resolve(volume).is_some_and(|to| to.place == place);
+        let found = added.clone().find(has_files).or_else(|| added.next());
+        found.map(String::as_str)
     }
 
     /// Returns `None` if the directory is in no lasting storage, or in an anonymous volume that does not exist yet.
@@ -281,6 +305,20 @@ impl<'a> Storage<'a> {
         self.resolve(self.database.as_ref()?)
     }
 
+    /// Returns the directories of the two versions' databases, if the new one would not find the database in a copy of
+    /// this one's mounts.
+    pub(crate) fn differing_layout(&self, new: &Self) -> Option<[String; 2]> {
+        let paths = [self.database.clone()?, new.database.clone()?];
+        let below_mount = |storage: &Self, path: &str| {
+            let inner = Path::new(path).strip_prefix(storage.resolve(path)?.target);
+            Some(inner.ok()?.to_owned())
+        };
+        let old = below_mount(self, &paths[0])?;
+        let differs = Path::new(&paths[0]) != Path::new(&paths[1])
+            && Some(old) != below_mount(new, &paths[1]);
+        differs.then_some(paths)
+    }
+
     /// Returns the data directories that a new version of the service no longer finds, the database's first.
     pub(crate) fn moves_to(&self, new: &Self) -> Vec<DataMove> {
         let mut moves = Vec::new();
@@ -290,6 +328,15 @@ impl<'a> Storage<'a> {
         }
         let database = self.database_files();
         for path in BTreeSet::from_iter(self.data_paths().chain(new.data_paths())) {
+            if let Some(volume) = self.moved_volume(path, new) {
+                let moved = self.move_of(new, path, new.resolve(volume), false);
+                moves.extend(moved.map(|moved| DataMove {
+                    is_sought: true,
+                    may_be_code: false,
+                    ..moved
+                }));
+                continue;
+            }
             let Some(moved) = self.move_of(new, path, new.resolve(path), false) else {
                 continue;
             };
@@ -355,6 +402,7 @@ impl<'a> Storage<'a> {
             from,
             to,
             is_database,
+            is_sought: is_database,
         })
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 
 const PG: &str = "/var/lib/postgresql/data";
 
-/// Requests `shop/web` with mounts such as `old:/data`, and with variables such as `PGDATA=/pg`.
+/// Requests `shop/web` with mounts such as `old:/data`, with variables such as `PGDATA=/pg`, and a command such as `$psql`.
 fn web(image: &str, settings: &str) -> ApplyStack {
     service("web", image, settings)
 }
@@ -33,7 +33,13 @@ fn service(name: &str, image: &str, settings: &str) -> ApplyStack {
             }
         }
     }
-    let service = json!({"image": image, "network_mode": "host", "volumes": mounts, "environment": variables});
+    let mut service = json!({"image": image, "network_mode": "host", "volumes": mounts, "environment": variables});
+    if let Some(command) = settings
+        .split_whitespace()
+        .find_map(|word| word.strip_prefix('$'))
+    {
+        service["command"] = json!([command]);
+    }
     let mut request =
         request(json!({"name": "shop", "services": {name: service}, "volumes": volumes}));
     request.images.insert(image.to_owned(), paths_of(image));
@@ -223,6 +229,8 @@ fn a_new_service_is_a_renamed_one_if_it_has_the_same_repository_or_database_serv
         ("17 old:PG", "17-fork new:PG", "old > new"),
         ("17 old:PG", "17-fork", "old > nothing"),
         ("17 old:PG", "17-fork old:PG", ""),
+        ("17 old:PG", "17 $psql", ""),
+        ("17 old:PG", "17 $start-db new:PG", "old > new"),
         (
             "17 old:PG",
             "18 new:/var/lib/postgresql",

@@ -4,6 +4,7 @@ mod covered;
 mod directories;
 mod followed;
 mod homes;
+mod images;
 mod lost;
 mod moves;
 mod places;

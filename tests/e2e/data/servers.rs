@@ -184,6 +184,8 @@ fn a_tag_that_moves_to_an_image_with_another_directory_leaves_no_data_silently()
     deploy("sql:17").ok();
     demo(&machine, "db", &format!("write {HOME}/data/row old")).ok();
     deploy("other-name:17").exits(0).never_says("has its data");
+    machine.run("image tag sql:18 sql:latest").ok();
+    machine.run("plan").says("has its data in `shop_data`");
     deploy("sql:18")
         .exits(0)
         .says("has its data in `shop_data`");
@@ -209,7 +211,7 @@ fn a_commit_that_renames_a_service_is_held_by_what_its_image_runs() {
         .run("git sync")
         .exits(1)
         .says("has its data in `shop_data`, but `store` would start on");
-    push("files", "image: orc/demo, command: [demo, sleep]", "more");
+    push("files", "image: 'orc/demo', command: [demo, sleep]", "more");
     machine.run("git sync").exits(0).never_says("has its data");
 }
 

@@ -143,7 +143,7 @@ impl Check<'_> {
         self.tasks_of(service).any(|task| task.database().is_some())
     }
 
-    /// Spares most requests any question to a node. `has_final_images` says that their IDs are resolved.
+    /// Spares most requests any question to a node. `has_final_images` says that all their IDs are resolved.
     fn may_move_data(&self, put: &ApplyStack, has_final_images: bool) -> bool {
         let mut selected = put
             .spec
@@ -163,7 +163,8 @@ impl Check<'_> {
                     .values()
                     .any(|view| !view.task.status.volumes.is_empty());
             let keeps_image = old.compose.image == new.compose.image
-                && (!has_final_images || old.image_id == new.image_id);
+                && !put.newer_images.contains(name)
+                && (old.image_id == new.image_id || !has_final_images && new.image_id.is_none());
             has_mounts && !(keeps_image && old.has_same_storage(new))
         })
     }
@@ -259,10 +260,8 @@ impl Check<'_> {
         let old = nodes.survey(node, from).await?;
         // Single files are mostly configuration. So is code that only a developer's override mounts.
         let is_file = old.names.is_empty() && !old.identity.is_empty();
-        let is_dropped_path = from.is_on_host()
-            && moved.to.is_none()
-            && !moved.is_database
-            && !self.data.is_unattended;
+        let is_dropped_path =
+            from.is_on_host() && moved.to.is_none() && !moved.is_sought && !self.data.is_unattended;
         let is_harmless = is_file && !moved.replaces_mount()
             || is_dropped_path && !self.serves_database(&moved.service);
         let is_precious =

@@ -115,6 +115,10 @@ impl Up {
             super::develop::recreate_synced(&up.client, up.before.as_ref(), &mut request.put).await;
         }
         if options.dry_run {
+            // A tag may have moved. A real run checks that when it applies the request.
+            up.data_check()
+                .warn_of_left_data(&request.put, output)
+                .await;
             up.promise_copies(&mut request.put);
         }
         Ok(up)

@@ -25,7 +25,7 @@ struct Adaptation {
 }
 
 impl State {
-    fn compare<T>(
+    pub(crate) fn compare<T>(
         &self,
         history: &History,
         request: &ApplyStack,
@@ -173,7 +173,10 @@ impl State {
         }
         for moved in replacements(comparison.moves_between(current, target)) {
             let place = &moved.from.place;
-            if self.is_restored(key, &moved)
+            let is_restored = self.is_restored(key, &moved);
+            // A restore puts only the files of its own mounts into the trash.
+            let is_replaced = (moved.to.as_ref()).is_some_and(|to| to.mount == moved.from.mount);
+            if is_restored && (is_replaced || !moved.knows_image)
                 || self.has_never_started(history, old_key, moved.recorded_as(&moved.from))
             {
                 continue;
@@ -181,7 +184,7 @@ impl State {
             // Anonymous volumes belong to the name of their service.
             let mount = current.spec.mount_at(&moved.from.target);
             let can_stay = old_key == key || mount.is_some_and(|mount| mount.source.is_some());
-            if can_stay && self.must_stay(history, &moved) {
+            if can_stay && !is_restored && self.must_stay(history, &moved) {
                 Arc::make_mut(restored).keep_directory(current.spec, &moved);
                 let adapted = comparison.storage(ServiceVersion::new(name, restored), current);
                 let is_elsewhere = moved.is_database

@@ -16,6 +16,7 @@ impl State {
         snapshot: &Snapshot,
     ) -> Result<Vec<String>, Refusal> {
         self.check_restore_source(key, snapshot)?;
+        self.check_restored_layout(key, snapshot)?;
         let (job, cause) = (
             JobKey::new(key, RESTORE),
             Cause::Restore(Box::new(snapshot.clone()), NodeId::EACH),
@@ -101,6 +102,43 @@ impl State {
                 &format!("run `orc -p {} start {name}`", key.stack),
             )),
             Some(_) => Ok(true),
+        }
+    }
+
+    /// Refuses the files of a database that the service would not find, as after a change of `PGDATA`.
+    pub(crate) fn check_restored_layout(
+        &self,
+        key: &ServiceKey,
+        snapshot: &Snapshot,
+    ) -> Result<(), Refusal> {
+        let is_own = (snapshot.repository().and_then(|name| name.service()))
+            .is_none_or(|source| source == *key);
+        let applies = is_own
+            && !snapshot.is_dump()
+            && !self.is_rolling_back(&key.stack)
+            && !self.predates(ClusterVersion::V0_6);
+        let moved = || {
+            let history = self.histories.get(&key.stack)?;
+            let undone = self.revisions_undone_by(key, snapshot);
+            let saved =
+                (history.revisions.iter()).rfind(|revision| !undone.contains(&revision.number))?;
+            let request = crate::ApplyStack::empty(&key.stack);
+            let paths = self.compare(history, &request, |comparison| {
+                comparison.layout_since(saved, &key.service)
+            });
+            Some((saved.number, paths?))
+        };
+        match applies.then(moved).flatten() {
+            None => Ok(()),
+            Some((revision, [old, new])) => Err(conflict_with_hint(
+                format!(
+                    "this backup has the database in `{old}`, but `{}` now looks for it in `{new}`",
+                    key.service
+                ),
+                &format!(
+                    "return to that version with `orc rollback r{revision}`, and add `--with-data` to restore its backup too"
+                ),
+            )),
         }
     }
 

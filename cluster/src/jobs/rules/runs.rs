@@ -169,6 +169,7 @@ impl Step<'_> {
         let mut restore = RestoreProgress::default();
         if let Cause::Restore(snapshot, _) = &cause {
             self.state.check_restore_source(&key.service, snapshot)?;
+            self.state.check_restored_layout(&key.service, snapshot)?;
             restore.is_in_place = self.state.restores_in_place(&key.service, snapshot)?;
         }
         let (obstacle, began_at) = (self.state.obstacle(key, &work, &cause), self.at);

@@ -58,8 +58,7 @@ impl Step<'_> {
         }
         let mut detached = Vec::new();
         for (owner, volume) in self.state.attached_volumes(key, None) {
-            let marks = self.state.volume_marks.get(&volume.spec.name);
-            let is_written = !marks.is_some_and(|marks| marks.is_unused);
+            let is_written = !self.state.is_unwritten(&volume.spec.name);
             // Otherwise an import or the trash has brought the volume for the next container.
             let was_mounted = owner.released > Version::default()
                 || !is_written
