@@ -21,7 +21,6 @@ from table import ROOT, Step, read_table
 
 # On the machine's tmpfs, so that it does not count as written bytes.
 ERRORS = Path("/run/errors")
-DOCKER_CGROUP = "orc-bench-docker"
 STEP_SECONDS = 300
 # A step that changes nothing is repeated, unless it is slow.
 READS, SLOW_READ_MS = 3, 300
@@ -58,6 +57,7 @@ class Machine:
     def __init__(self, work: Path, size: int, front_end: str) -> None:
         self.work, self.size, self.front_end = work, size, front_end
         self.is_docker = front_end.startswith("docker")
+        self.docker_cgroup = work.parent.name
         self.daemon: subprocess.Popen[bytes] | None = None
         self.ssh_server: subprocess.Popen[bytes] | None = None
         self.prepare()
@@ -94,7 +94,7 @@ class Machine:
     def start(self) -> None:
         if self.is_docker:
             os.environ["DOCKER_HOST"] = f"unix://{self.work}/docker.sock"
-            options = [f"--host={os.environ['DOCKER_HOST']}", f"--cgroup-parent=/{DOCKER_CGROUP}"]
+            options = [f"--host={os.environ['DOCKER_HOST']}", f"--cgroup-parent=/{self.docker_cgroup}"]
             options.append("--default-address-pool=base=10.128.0.0/12,size=24")
             command = [str(ROOT / "tests/docker/dockerd"), str(self.work / "docker"), *options]
             self.daemon = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -115,16 +115,13 @@ class Machine:
         command = [str(ROOT / "tests/git/ssh-server"), str(self.work), "127.0.0.1:22"]
         self.ssh_server = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         wait_for("ssh root@127.0.0.1 true")
-        # This opens the connection that orc's later commands share.
-        if not self.is_docker:
-            shell(self.expand("orc ls", "ssh"))
 
     def stop(self) -> None:
         """Stops all containers. The end of the PID namespace would kill them too, but leave their cgroups."""
         if self.daemon:
             self.daemon.terminate()
             self.daemon.wait()
-            cgroup = DOCKER_CGROUP
+            cgroup = self.docker_cgroup
         else:
             shell("orc engine shutdown")
             cgroup = f"orc/{(self.work / 'data/engine.id').read_text().strip()}"
