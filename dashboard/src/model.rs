@@ -27,6 +27,8 @@ pub(crate) struct Model {
     pub(crate) lost: Option<String>,
     /// Whether the engine is connected, but has stopped answering.
     pub(crate) is_silent: bool,
+    /// Why the last request for the problems has failed.
+    pub(crate) failed_check: Option<String>,
     /// The rights of the visitor; `None` until the engine has named them.
     pub(crate) caller: Option<Caller>,
     /// Whether the engine has refused the visitor at the last attempt to connect.
@@ -201,10 +203,11 @@ impl Ui {
         let cluster = client.cluster().await.ok();
         self.model
             .send_modify(|model| model.cluster = cluster.or(model.cluster.take()));
-        if let Ok(problems) = client.poll_problems().await {
-            self.model
-                .send_modify(|model| model.problems = Some(problems));
-        }
+        let polled = client.poll_problems().await;
+        self.model.send_modify(|model| match polled {
+            Ok(problems) => (model.problems, model.failed_check) = (Some(problems), None),
+            Err(failure) => model.failed_check = Some(failure.in_one_line()),
+        });
         if let Ok(sources) = async { self.site.sources().await?.list().await }.await {
             self.model.send_modify(|model| model.sources = sources);
         }

@@ -104,6 +104,8 @@ impl<'a> View<'a> {
                     p.banner role="alert" { strong { "The connection to the engine is lost. " } "This page shows the last known state while it reconnects: " (reason) }
                 } @else if self.model.is_silent {
                     p.banner role="alert" { strong { "The engine does not respond. " } "This page shows the last known state." }
+                } @else if let Some(reason) = &self.model.failed_check {
+                    p.banner role="alert" { strong { "The list of problems may be outdated: " } (reason) }
                 }
             }
             @match self.place.stack.as_ref().map(|name| (name, self.model.stacks.get(name))) {
