@@ -64,7 +64,7 @@ pub(crate) fn plan_rollout(
     if service.run != RunState::Started || service.removing {
         return Rollout::default();
     }
-    let mut pass = RolloutPass {
+    let pass = RolloutPass {
         state,
         key,
         service,
@@ -73,9 +73,7 @@ pub(crate) fn plan_rollout(
         first_slot_leads: crate::gate::shared_steps(state, key, service).is_some(),
         now,
         slots: slots_of(state, key, service),
-        skips_warm_up: false,
     };
-    pass.skips_warm_up = pass.can_skip_warm_up();
     let mut rollout = Rollout {
         replacements: pass.replacements(),
         step: None,
@@ -158,8 +156,6 @@ struct RolloutPass<'a> {
     first_slot_leads: bool,
     now: Timestamp,
     slots: BTreeMap<u32, Slot<'a>>,
-    /// See [`RolloutPass::can_skip_warm_up`].
-    skips_warm_up: bool,
 }
 
 impl RolloutPass<'_> {
@@ -298,7 +294,7 @@ impl RolloutPass<'_> {
             true if self.starts_first() && old.is_ready() => Replacement::Wait(SLOT_IN_USE),
             true if successor.is_prepared() => Replacement::Stop,
             true => Replacement::Wait("running until its replacement is prepared"),
-            false if self.lets_update_continue(successor) => Replacement::Stop,
+            false if self.can_take_over(successor) => Replacement::Stop,
             false => Replacement::Wait("running until its replacement is ready"),
         }
     }
@@ -319,7 +315,7 @@ impl RolloutPass<'_> {
         let delay_over = current
             .ready_at
             .is_some_and(|at| self.now >= at.end_after(self.policy.delay_ms, self.now));
-        !(self.lets_update_continue(current) && delay_over)
+        !(self.can_take_over(current) && delay_over)
     }
 
     fn has_failed(&self, slot: u32) -> bool {

@@ -1,8 +1,7 @@
 //! The progress of an update as a whole: failures, pauses, rollback and its end.
 
 use cluster::health::{Condition, Judge, Replica, Verdict};
-use cluster::limits::WATCH_MS;
-use cluster::{Health, Task, Timestamp, Update, UpdateState, UpdateStep};
+use cluster::{Task, Timestamp, Update, UpdateState, UpdateStep};
 
 use super::policy::OnFailure;
 use super::{RolloutPass, Slot};
@@ -114,49 +113,6 @@ impl RolloutPass<'_> {
             _ if self.is_paused() && self.has_failed(task.slot) => false,
             _ => self.state.replica(task).present().works(),
         }
-    }
-
-    /// Returns whether a new task allows its old one to stop, and the next slot to follow.
-    pub(super) fn lets_update_continue(&self, task: &Task) -> bool {
-        let is_warming_up = || {
-            let replica = self.evidence(task);
-            replica.condition(self.now) == Condition::Ready
-                && replica.fault_free_at(WATCH_MS, self.now).is_none()
-        };
-        self.can_take_over(task) || self.skips_warm_up && is_warming_up()
-    }
-
-    /// Returns whether containers without a health check need not run steadily before the update continues. That wait shows
-    /// whether a version crashes at once, which one container is enough for, and gives a server time to accept requests.
-    pub(super) fn can_skip_warm_up(&self) -> bool {
-        let has_warmed_up = |task: &Task| {
-            let has_no_check = task
-                .container()
-                .is_some_and(|container| container.health == Health::None);
-            has_no_check && task.is_running() && self.verdict(task) == Verdict::Pass
-        };
-        let update = self.service.update.as_ref();
-        update.is_some_and(|update| update.is_active() && update.failed.is_empty())
-            && self.starts_first()
-            && self.tasks_of_update().any(|(_, task)| has_warmed_up(task))
-            && !self.may_get_requests()
-    }
-
-    /// Returns whether anything can reach the containers: through a port, a network or a socket in a mount.
-    fn may_get_requests(&self) -> bool {
-        let spec = &self.service.spec;
-        let has_neighbors = |network| {
-            let mut tasks = self.state.tasks_in(network);
-            tasks.any(|task| task.service != *self.key)
-        };
-        let exposes_ports = |task: &Task| !task.status.exposed.is_empty();
-        !spec.compose.ports.is_empty()
-            || !spec.compose.expose.is_empty()
-            || spec.routed_ports().next().is_some()
-            || spec.compose.volumes.iter().any(|mount| !mount.read_only)
-            || self.state.dependents(self.key).next().is_some()
-            || self.state.tasks_of(self.key).any(exposes_ports)
-            || spec.networks.keys().any(has_neighbors)
     }
 
     /// Returns how a new task failed while it was monitored.

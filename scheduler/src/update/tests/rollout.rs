@@ -95,47 +95,6 @@ fn start_first_replaces_a_task_after_its_successor_is_ready() {
 }
 
 #[test]
-fn only_the_first_replica_warms_up_if_nothing_can_send_requests() {
-    let check_old_left = |extra: serde_json::Value, neighbor: bool, expected: usize| {
-        let project = |image: &str| {
-            let mut web = extra.clone();
-            web["image"] = json!(image);
-            web["deploy"] = json!({"replicas": 4, "update_config": {"order": "start-first"}});
-            let mut services = json!({"web": web});
-            if neighbor {
-                services["client"] = json!({"image": "client"});
-            }
-            stack(json!({"name": "hello", "services": services}))
-        };
-        let old_left = |bench: &mut Bench| {
-            for _ in 0..20 {
-                bench.decide();
-                perform_work(bench);
-            }
-            let tasks = bench.state.tasks.values();
-            tasks
-                .filter(|task| task.spec.compose.image.as_deref() == Some("old"))
-                .count()
-        };
-        let mut bench = Bench::with_nodes(1);
-        bench.up(project("old")).unwrap();
-        bench.converge();
-        bench.up(project("new")).unwrap();
-        assert_eq!(old_left(&mut bench), 4, "{extra}");
-        advance_clock(&mut bench, cluster::limits::STEADY_MS);
-        assert_eq!(old_left(&mut bench), expected, "{extra}");
-    };
-    check_old_left(json!({}), false, 0);
-    check_old_left(json!({}), true, 3);
-    check_old_left(json!({"expose": ["80"]}), false, 3);
-    check_old_left(
-        json!({"ports": [{"target": 80, "published": "80"}]}),
-        false,
-        3,
-    );
-}
-
-#[test]
 fn a_successor_on_a_lost_node_is_created_again() {
     let deploy = json!({"update_config": {"order": "start-first"}});
     let mut bench = Bench::with_nodes(2);
