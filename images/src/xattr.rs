@@ -62,18 +62,13 @@ pub(crate) fn is_data(name: &[u8]) -> bool {
 
 /// Returns some attributes of an open file.
 pub(crate) fn read(file: impl AsFd, is_wanted: fn(&[u8]) -> bool) -> io::Result<Vec<Attribute>> {
-    // Most files have none, and an empty buffer only asks for the size.
-    match rustix::fs::flistxattr(&file, &mut [0u8; 0]) {
-        Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
+    let mut names = Vec::with_capacity(limits::XATTR_BYTES);
+    match rustix::fs::flistxattr(&file, rustix::buffer::spare_capacity(&mut names)) {
+        Err(Errno::NOTSUP) => return Ok(Vec::new()),
         listed => listed?,
     };
-    let mut names = vec![0; limits::XATTR_BYTES];
-    let length = rustix::fs::flistxattr(&file, &mut names[..])?;
     let mut found = Vec::new();
-    for name in names[..length]
-        .split(|b| *b == 0)
-        .filter(|name| is_wanted(name))
-    {
+    for name in names.split(|b| *b == 0).filter(|name| is_wanted(name)) {
         let mut value = vec![0; limits::XATTR_BYTES];
         let length = match rustix::fs::fgetxattr(&file, name, &mut value[..]) {
             Ok(length) => length,
