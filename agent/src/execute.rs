@@ -107,7 +107,7 @@ impl Executor {
             Action::Check(..) | Action::CheckData(_) | Action::RunCheck(..) | Action::Probe(..) => {
                 Some(&self.probes)
             }
-            Action::ServeDns(_) => Some(&self.name_servers),
+            Action::ServeDns { .. } => Some(&self.name_servers),
             _ => None,
         };
         let (turn, tools) = (turn.cloned(), self.tools.clone());
@@ -197,7 +197,7 @@ impl Tools {
             Action::Attach(task, endpoints) => {
                 of_net(net.attach(&task.to_string(), &endpoints).await)
             }
-            Action::ServeDns(task) => of_net(net.serve_dns(&task.to_string()).await),
+            Action::ServeDns { task, .. } => of_net(net.serve_dns(&task.to_string()).await),
             Action::ConnectLans(task) => of_net(net.connect_lans(&task.to_string()).await),
             Action::DisconnectLans(task) => of_net(net.disconnect_lans(&task.to_string()).await),
             Action::CreateContainer(config) => self.create_container(*config).await,

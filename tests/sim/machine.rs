@@ -245,7 +245,7 @@ impl Machine {
                 Outcome::Done
             }
             Action::SetBalance(_) => Outcome::Balanced(Vec::new()),
-            Action::ServeDns(_) => Outcome::Done,
+            Action::ServeDns { .. } => Outcome::Done,
             Action::CheckData(check) => return Some(check.perform(self)),
             Action::RecordData(request) => request.perform(self),
             Action::AwaitWrite(..) => Outcome::Written(true),

@@ -170,7 +170,7 @@ pub enum Action {
     /// Replaces the interfaces in the task's network namespace.
     Attach(TaskId, Vec<EndpointSpec>),
     /// Starts the DNS server in the task's network namespace.
-    ServeDns(TaskId),
+    ServeDns { task: TaskId, is_running: bool },
     /// Creates the task's interfaces in `macvlan` and `ipvlan` networks.
     ConnectLans(TaskId),
     /// Removes those interfaces.

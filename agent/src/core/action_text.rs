@@ -36,7 +36,7 @@ impl fmt::Display for Action {
                     .flat_map(|e| e.addresses().map(move |ip| (&e.interface, ip)));
                 all.try_for_each(|(interface, ip)| write!(f, " {interface}={ip}"))
             }
-            Action::ServeDns(task) => write!(f, "serve dns {task}"),
+            Action::ServeDns { task, .. } => write!(f, "serve dns {task}"),
             Action::ConnectLans(task) => write!(f, "connect lans {task}"),
             Action::DisconnectLans(task) => write!(f, "disconnect lans {task}"),
             Action::CreateContainer(config) => write!(f, "create {}", config.id),

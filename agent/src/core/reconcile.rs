@@ -62,7 +62,7 @@ impl AgentCore {
         let context = self.context(&local);
         if let Some((step, action)) = local.next(&context, now) {
             match &action {
-                Action::ServeDns(_) => {
+                Action::ServeDns { .. } => {
                     let task = local.task.as_ref().zip(self.assigned.as_ref());
                     let view =
                         task.map(|(task, assigned)| endpoints::dns_view(task, &assigned.networks));

@@ -8,8 +8,10 @@ use crate::limits::{PLENTY_OF_DESCRIPTORS, RESERVED_DESCRIPTORS};
 /// Returns how many descriptors must be free for an action after which a task holds some, if they are scarce.
 pub(super) fn scarce_reserve(action: &Action) -> Option<u64> {
     let reserve = match action {
-        // Tasks that have their DNS sockets need room to start.
-        Action::ServeDns(_) => 2 * RESERVED_DESCRIPTORS,
+        // Tasks that have their DNS sockets need room to start. A running one gets them back after a restart.
+        Action::ServeDns {
+            is_running: false, ..
+        } => 2 * RESERVED_DESCRIPTORS,
         Action::CreateContainer(_) | Action::Start(_) => RESERVED_DESCRIPTORS,
         _ => return None,
     };

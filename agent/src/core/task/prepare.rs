@@ -183,7 +183,10 @@ impl LocalTask {
             }
             // Without names, the DNS server would deny that they exist.
             NetnsState::Attached(_) if context.next_update == FIRST => Err(Pending::Endpoints),
-            NetnsState::Attached(_) => Step::Dns.with(Action::ServeDns(self.id)),
+            NetnsState::Attached(_) => Step::Dns.with(Action::ServeDns {
+                task: self.id,
+                is_running: matches!(self.container, Container::Running { .. }),
+            }),
             NetnsState::Served(_) => Ok(()),
         }
     }
