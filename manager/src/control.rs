@@ -16,7 +16,7 @@ use api::convert::{from_json, run_action_from, to_json};
 use api::limits::MAX_BLOB_BYTES;
 use api::refusal;
 use cluster::{ApplyStack, ChangeKind, NodeId, ServiceKey, ServiceSpec, StackName, VolumeName};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -26,6 +26,9 @@ use crate::core::{Applied, Failure};
 use crate::full_disks;
 use crate::hub::{Scope, WatchResult};
 use crate::run::{Event, ManagerStatus};
+
+/// Each plan has copies of the state, and goes on after its client has left.
+static PLAN_TURNS: Semaphore = Semaphore::const_new(crate::limits::PARALLEL_PLANS);
 
 /// See `proto/control.proto`.
 pub struct ControlService {
@@ -180,10 +183,14 @@ impl Control for ControlService {
         if request.dry_run {
             // A dry run does not need the contents of secrets and configs.
             let kind = ChangeKind::ApplyStack(Box::new(put));
+            let turn = PLAN_TURNS.acquire().await.ok();
             let (state, at) = self.ask(|answer| Event::Copy { answer }).await?;
             let change = cluster::Change { at, kind };
             // A plan can take seconds, in which the main loop must serve other requests.
-            let plan = host_ops::task::spawn_blocking(move || scheduler::dry_run(&state, change));
+            let plan = host_ops::task::spawn_blocking(move || {
+                let _turn = turn;
+                scheduler::dry_run(&state, change)
+            });
             let plan = plan
                 .await
                 .map_err(|error| Status::internal(error.to_string()))?;

@@ -8,6 +8,8 @@ pub(crate) const MAX_BATCH_CHANGES: usize = 2_048;
 pub(crate) const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Queued requests and reports. Further requests are refused.
 pub(crate) const MAX_QUEUE: usize = 16_384;
+/// Plans that are computed at once. Further ones wait.
+pub(crate) const PARALLEL_PLANS: usize = 2;
 /// Log entries after which the changed rows are saved. A row that changes often is then written once.
 pub(crate) const SAVE_AFTER_ENTRIES: u64 = 100;
 /// Bytes of log entries after which the changed rows are saved earlier.

@@ -191,7 +191,7 @@ impl Selector {
 }
 
 /// A cluster of one node does not count, because more nodes can join it.
-fn is_single_machine(state: &cluster::State) -> bool {
+pub(super) fn is_single_machine(state: &cluster::State) -> bool {
     state.cluster.is_none() && state.nodes.len() <= 1
 }
 

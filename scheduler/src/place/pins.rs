@@ -40,8 +40,8 @@ pub(crate) fn group<'a>(
     service: &'a Service,
 ) -> Vec<(ServiceKey, &'a Service)> {
     let mut group = vec![(key.clone(), service)];
-    // The search visits all services of the stack, and cannot change the choice among one node.
-    if state.nodes.len() == 1 {
+    // The search visits all services of the stack, and a single machine leaves no choice.
+    if super::filter::is_single_machine(state) {
         return group;
     }
     let stack = state.stacks.get(&key.stack);
