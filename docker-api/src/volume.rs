@@ -21,13 +21,18 @@ struct Users<'v>(BTreeMap<&'v VolumeName, BTreeSet<TaskId>>);
 
 impl<'v> Users<'v> {
     fn of(view: &'v View) -> Self {
+        Self::of_some(view, |_| true)
+    }
+
+    fn of_some(view: &'v View, is_wanted: impl Fn(&VolumeName) -> bool) -> Self {
         let mut users = BTreeMap::<_, BTreeSet<_>>::new();
         for found in view
             .containers(None)
             .filter(|found| !found.service.removing)
         {
             let task = &found.view.task;
-            for name in task.spec.volumes.values().chain(&task.status.volumes) {
+            let names = task.spec.volumes.values().chain(&task.status.volumes);
+            for name in names.filter(|name| is_wanted(name)) {
                 users.entry(name).or_default().insert(task.id);
             }
         }
@@ -88,7 +93,7 @@ impl Call {
 
     pub(crate) async fn remove_volume(&self, name: &VolumeName) -> Result {
         self.volume(&name.0)?;
-        let users = Users::of(&self.view()).of_volume(name);
+        let users = Users::of_some(&self.view(), |own| own == name).of_volume(name);
         if !users.is_empty() {
             return Err(Error::conflict(format!(
                 "remove {name}: volume is in use - [{}]",
