@@ -85,10 +85,12 @@ impl<'a> Comparison<'a> {
             return (guesses.may_succeed)(old.spec, new.spec);
         }
         let (old_storage, new_storage) = (self.storage(old, old), self.storage(new, new));
+        // A renamed server that gets a start script would keep its mounts.
         let is_client = old_storage.starts_server()
             && !new_storage.starts_server()
             && !crate::runs_default_command(&new.spec.compose)
-            && new.spec.compose.volumes.is_empty();
+            && new.spec.compose.volumes.is_empty()
+            && !old.spec.compose.volumes.is_empty();
         let server = old_storage.server_name();
         !is_client
             && (new.spec.has_version_of_image(old.spec)
