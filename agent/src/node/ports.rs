@@ -71,7 +71,11 @@ impl NodeService {
                 matches!(mount.source, MountSource::Volume { .. })
                     || spec.host_mounts().any(|(target, _)| target == mount.target)
             });
-            let late = || Status::deadline_exceeded("a mounted file system does not respond");
+            let late = || {
+                Status::deadline_exceeded(
+                    "a mounted file system does not respond, or the node is busy",
+                )
+            };
             replaced_mounts = replaced_targets(pid, mounts).await.ok_or_else(late)?;
         }
         Ok(Response::new(InspectReply {

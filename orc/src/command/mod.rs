@@ -262,7 +262,10 @@ mod tests {
             ("--dry-run audit", ""),
             ("node inspect --dry-run n1", ""),
             ("--dry-run git add .", ""),
-            ("--dry-run volume rm a", "`push`, `git add`, `image build`"),
+            (
+                "--dry-run volume rm a",
+                "`job run`, `git add`, `image build`",
+            ),
             ("--dry-run volume export a", "it works with `up`"),
             ("--dry-run wait --down-project a", "it works with `up`"),
             ("--override stop", ""),
