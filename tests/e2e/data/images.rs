@@ -48,7 +48,10 @@ fn a_volume_instruction_that_moves_leaves_no_mount_behind_silently() {
             .says(&format!("{place}, but starts on empty storage"));
         machine.run("status").says("no longer uses its data");
         demo(&machine, "notes", "write /state/newer x").ok();
-        machine.run("rollback").exits(0).never_says("empty storage");
+        machine
+            .run("rollback r1")
+            .exits(0)
+            .never_says("empty storage");
         assert_eq!(files(&machine, "notes", "/data"), "row");
         machine.run("down -v").ok();
     }

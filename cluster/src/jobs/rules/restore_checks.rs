@@ -116,7 +116,7 @@ impl State {
         let applies = is_own
             && !snapshot.is_dump()
             && !self.is_rolling_back(&key.stack)
-            && !self.predates(ClusterVersion::V0_6);
+            && self.earlier_data_rules.is_none();
         let moved = || {
             let history = self.histories.get(&key.stack)?;
             let undone = self.revisions_undone_by(key, snapshot);
