@@ -161,6 +161,16 @@ impl Nodes {
     }
 }
 
+fn describe_clock(node: &str, ahead_ms: i64) -> String {
+    // Requests take time, so two hours would appear as one.
+    let amount = span(
+        Timestamp(ahead_ms.unsigned_abs() + WRONG_CLOCK_MS / 4),
+        Timestamp(0),
+    );
+    let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    format!("the clock of {node} is {amount} {side} the others")
+}
+
 fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<NodeProblem> {
     let nodes = || cluster.nodes.iter().map(|view| &view.node);
     let replies = || {
@@ -196,17 +206,7 @@ fn judge(cluster: &ClusterView, checked: &BTreeMap<NodeId, Checked>) -> Vec<Node
                     .zip(right)
                     .map(|(own, (_, right))| own.saturating_sub(right));
                 if let Some(error) = error.filter(|error| error.unsigned_abs() > WRONG_CLOCK_MS) {
-                    // Requests take time, so two hours would appear as one.
-                    let amount = span(
-                        Timestamp(error.unsigned_abs() + WRONG_CLOCK_MS / 4),
-                        Timestamp(0),
-                    );
-                    let side = if error > 0 { "ahead of" } else { "behind" };
-                    add(
-                        Kind::ClockWrong,
-                        format!("the clock of {name} is {amount} {side} the others"),
-                        fix,
-                    );
+                    add(Kind::ClockWrong, describe_clock(name, error), fix);
                 }
             }
             Some(Checked::Late) | None => {}

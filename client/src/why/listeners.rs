@@ -10,16 +10,27 @@ use tokio::task::JoinSet;
 use super::{Explanation, StageState, stage};
 use crate::Client;
 use crate::limits::NODE_ANSWER;
+use crate::report::Report;
 
 /// The published ports of each task that only its own container can reach.
 #[derive(Debug, Default)]
 pub struct Unreachable {
     ports: BTreeMap<TaskId, Vec<u32>>,
     /// The number of containers whose nodes have not answered in time.
-    pub unchecked: usize,
+    unchecked: usize,
 }
 
 impl Unreachable {
+    /// Says how many containers were left out.
+    pub fn warn_if_incomplete(&self, output: &dyn Report) {
+        let count = self.unchecked;
+        if count > 0 {
+            output.warning(&format!(
+                "the published ports of {count} of the containers were not checked, because their nodes did not answer in time"
+            ));
+        }
+    }
+
     /// Asks the nodes of a stack's tasks.
     pub async fn find(client: &Client, view: &StackView) -> Self {
         let tasks = view.services.values().flat_map(|own| own.tasks.values());

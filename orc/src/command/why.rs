@@ -55,12 +55,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     );
     let problems = problems?;
     let ports = Unreachable::find(&client, &view).await;
-    if ports.unchecked > 0 {
-        let count = ports.unchecked;
-        output.warning(&format!(
-            "the published ports of {count} of the containers were not checked, because their nodes did not answer in time"
-        ));
-    }
+    ports.warn_if_incomplete(output);
     let mut found = replicas(
         args,
         &stack,
