@@ -82,15 +82,6 @@ pub async fn plan(
     for warning in warnings(client.stack(&key.stack.0).await?.as_ref(), key, snapshot) {
         output.warning(&warning);
     }
-    if !client
-        .version()
-        .await?
-        .program
-        .starts_with(&cluster::ClusterVersion::CURRENT.to_string())
-    {
-        // An engine of the previous release cannot plan a restore.
-        return Ok(());
-    }
     let call = Call::PlanRestore {
         service: key.clone(),
         snapshot: Box::new(snapshot.clone()),
