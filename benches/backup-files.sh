@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Backs up a volume with many small files to a directory. Compares the CPU time of an unchanged backup with that of one
+# Backs up a volume with many small files to a directory. Compares the CPU time of an unchanged backup with one
 # `restic backup`, and measures the pause if one file keeps changing.
 #
 #   benches/backup-files.sh [FILES]      ORC=target/.../release/orc  RUNS=5

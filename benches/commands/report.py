@@ -31,7 +31,7 @@ class Figures:
     costs: list[Cost]
 
     def client_ms(self, cost: Cost) -> float:
-        """The time of orc and Compose counts, but not that of `docker` and `curl`."""
+        """Counts the time of orc and Compose, but ignores `docker` and `curl`."""
         return cost.client_ms if self.command.split()[0] in ("orc", "compose") else 0
 
     def cpu_ms(self) -> list[float]:

@@ -93,7 +93,7 @@ impl Call {
 
     pub(crate) async fn remove_volume(&self, name: &VolumeName) -> Result {
         self.volume(&name.0)?;
-        let users = Users::of_some(&self.view(), |own| own == name).of_volume(name);
+        let users = Users::of_some(&self.view(), |volume| volume == name).of_volume(name);
         if !users.is_empty() {
             return Err(Error::conflict(format!(
                 "remove {name}: volume is in use - [{}]",

@@ -48,7 +48,7 @@ impl<'a> Comparison<'a> {
         keys.find_map(|key| self.images.get(key).or(self.history.images.get(key)))
     }
 
-    /// An image that no node has described counts as equal to that of the `other` version.
+    /// An image that no node has described counts as equal to the `other` version's image.
     pub(crate) fn storage(
         &self,
         service: ServiceVersion<'_>,

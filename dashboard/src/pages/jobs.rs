@@ -100,7 +100,7 @@ impl View<'_> {
                             thead { tr { th { "Run" } th { "Result" } th { "Began" } th.wide { "Took" } th.wide { "Cause" } td {} } }
                             tbody { @for run in runs().rev() { tr {
                                 td { (run.number) }
-                                td { span.dot.(tone(run).name()) { (run.verdict().map_or("running".to_owned(), |own| own.to_string())) } small { (prose(&run.detail)) } }
+                                td { span.dot.(tone(run).name()) { (run.verdict().map_or("running".to_owned(), |verdict| verdict.to_string())) } small { (prose(&run.detail)) } }
                                 td.short { (span(self.now, run.began_at)) " ago" }
                                 td.wide { (span(run.end.map_or(self.now, |(_, at)| at), run.began_at)) }
                                 td.wide { (run.cause) }
