@@ -40,6 +40,7 @@ impl<Spec> Task<Spec> {
             outdated: self.outdated,
             foreign: self.foreign,
             exclusive: self.exclusive,
+            refused_generation: self.refused_generation,
             moves_to: self.moves_to,
             survives_reboots: self.survives_reboots,
             warning: self.warning,

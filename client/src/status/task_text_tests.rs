@@ -59,6 +59,7 @@ pub fn task(id: u64, state: Option<ContainerState>) -> TaskView {
             outdated: false,
             foreign: false,
             exclusive: false,
+            refused_generation: None,
             moves_to: None,
             survives_reboots: false,
             warning: None,

@@ -32,6 +32,7 @@ impl Step<'_> {
 
     /// Records that a task was created, changed or removed.
     pub(crate) fn touch_task(&mut self, id: TaskId, service: &ServiceKey, node: NodeId) {
+        self.refuse_second_server(id);
         self.touch_related(service);
         self.touch_waiters(&service.stack, id);
         self.state.touched.nodes.insert(node);

@@ -1,11 +1,12 @@
 //! The database servers that containers run. Only the agent knows a container's real command, so it reports them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use compose_spec::{Mount, MountKind};
+use compose_spec::Mount;
 use serde::{Deserialize, Serialize};
 
 use super::writers::Sharing;
+use crate::jobs::Location;
 use crate::membership::heartbeat::EXCLUSIVE_LABEL;
 use crate::{PathKind, ServiceKey, ServiceSpec, State, Task};
 
@@ -126,15 +127,39 @@ impl State {
             .service(&task.service)
             .map_or(&task.spec, |service| &service.spec);
         let mut labels = spec.compose.deploy.iter().map(|deploy| &deploy.labels);
-        let is_shared = |mount: &Mount| match mount.kind {
-            MountKind::Volume => (mount.source.as_ref())
-                .and_then(|key| self.volumes.get(task.spec.volumes.get(key)?))
-                .is_some_and(|volume| volume.spec.is_remote()),
-            _ => task.spec.path_kind(mount) == PathKind::Shared,
-        };
-        let mount = task
-            .single_server()
-            .and_then(|database| task.spec.mount_at(&database.mount));
-        mount.is_some_and(is_shared) && !labels.any(|labels| labels.contains_key(EXCLUSIVE_LABEL))
+        self.shared_database(task).is_some()
+            && !labels.any(|labels| labels.contains_key(EXCLUSIVE_LABEL))
+    }
+
+    /// Returns a name for the files of a mount if all nodes can reach them.
+    fn shared_files(&self, spec: &ServiceSpec, mount: &Mount) -> Option<PathBuf> {
+        match spec.location_of(mount)? {
+            Location::Host(path) => {
+                (spec.path_kind(mount) == PathKind::Shared).then(|| path.into())
+            }
+            Location::Volume(name, subpath) => {
+                let volume = self.volumes.get(&name).map(|volume| &volume.spec);
+                let device = volume.filter(|spec| spec.is_remote())?.device().ok()??;
+                let mut options = device.options.split(',');
+                let server = options.find(|option| option.starts_with("addr="));
+                let export = format!("{}{}", server.unwrap_or_default(), device.source);
+                Some(Path::new(&export).join(subpath))
+            }
+        }
+    }
+
+    /// Returns that name for the database of a task.
+    pub(crate) fn shared_database(&self, task: &Task) -> Option<PathBuf> {
+        let database = task.single_server()?;
+        let files = self.shared_files(&task.spec, task.spec.mount_at(&database.mount)?)?;
+        Some(files.join(&database.inner))
+    }
+
+    /// Returns whether a container may serve a database that another node can open too. Its gate stays closed until its
+    /// agent has created it, and has said whether it does.
+    #[must_use]
+    pub fn may_share_database(&self, spec: &ServiceSpec) -> bool {
+        let mut written = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
+        self.nodes.len() > 1 && written.any(|mount| self.shared_files(spec, mount).is_some())
     }
 }

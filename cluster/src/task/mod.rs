@@ -67,6 +67,9 @@ pub struct Task<Spec = Arc<ServiceSpec>> {
     /// Whether the container runs only while its node has a lease. See [`crate::State::is_exclusive`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exclusive: bool,
+    /// The generation that must not start, because another node runs a database server on its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_generation: Option<u64>,
     /// The node that `orc rebalance` chose for the task's successor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_to: Option<NodeId>,

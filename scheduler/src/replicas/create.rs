@@ -88,6 +88,7 @@ impl ServicePass<'_> {
         let starts = is_started
             && blocker.is_none()
             && replaces.is_none()
+            && !round.state.may_share_database(&self.service.spec)
             && self.moving_volume(round, slot, node).is_none();
         if let Some(blocker) = blocker.filter(|_| replaces.is_none()) {
             self.add_wait(round, slot, None, round.now, blocker.start_reason());

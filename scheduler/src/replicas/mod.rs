@@ -285,6 +285,8 @@ impl ServicePass<'_> {
                 self.add_wait(round, task.slot, Some(task), task.created_at, reason);
             }
             Some(_) => {}
+            None if task.status.phase < cluster::Phase::Prepared
+                && round.state.may_share_database(&task.spec) => {}
             None => round.changes.push(ChangeKind::OpenGate {
                 task: task.id,
                 version: task.version,

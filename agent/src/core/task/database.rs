@@ -4,7 +4,6 @@ use cluster::{DataFacts, Task, Timestamp, VolumeName};
 
 use super::{Container, LocalTask, Pending, Todo};
 use crate::core::action::{Action, Failure, Outcome};
-use crate::core::context::TaskContext;
 use crate::core::shared::RetryState;
 use crate::core::translate::database::refusal;
 
@@ -66,27 +65,11 @@ impl LocalTask {
         };
     }
 
-    /// Refuses a replica whose files another one serves on another node, where the lock does not reach.
-    pub(super) fn check_other_replicas(&mut self, context: &TaskContext<'_>) -> Todo {
-        let (Some(task), Some(origin)) = (&self.task, &self.origin) else {
-            return Ok(());
-        };
-        let Some(database) = origin.database.as_ref().filter(|db| !db.locks_itself) else {
-            return Ok(());
-        };
-        let service = context
-            .assigned
-            .and_then(|assigned| assigned.services.get(&task.service));
-        let mut replicas = service
-            .into_iter()
-            .flat_map(|service| service.tasks.values());
-        if task.spec.replicas_share(&database.mount)
-            && !(task.spec.is_global() || task.spec.allows_many_writers())
-            && replicas.any(|other| {
-                other.node != task.node
-                    && other.slot != task.slot
-                    && (other.running || other.slot < task.slot)
-            })
+    /// Refuses a server whose files are in use on another node, where the lock does not reach.
+    pub(super) fn check_other_servers(&mut self, task: &Task) -> Todo {
+        let database = self.origin.as_ref().and_then(|it| it.database.as_ref());
+        if let Some(database) = database
+            && task.refused_generation == Some(task.generation)
         {
             self.refuse(refusal(database));
             return Err(Pending::NewSpec);

@@ -27,7 +27,7 @@ impl LocalTask {
             self.confirm_volumes(&task, context)?;
             self.wait_for_named_volumes(context)?;
             self.check_data(&task, context)?;
-            self.check_other_replicas(context)?;
+            self.check_other_servers(&task)?;
         }
         self.prepare(context)
     }

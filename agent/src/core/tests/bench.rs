@@ -90,6 +90,7 @@ impl Bench {
             outdated: false,
             foreign: false,
             exclusive: false,
+            refused_generation: None,
             moves_to: None,
             survives_reboots: false,
             warning: None,

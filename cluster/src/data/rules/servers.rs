@@ -1,15 +1,17 @@
 //! Refuses requests that would start a running database server again on the same files.
 //!
-//! The lock that each server takes on its node catches the other cases; see `agent/src/core/translate/database.rs`.
+//! The lock that each server takes on its node catches the other cases; see `agent/src/core/translate/database.rs`. That
+//! lock does not reach other nodes, so the state takes its place on shared storage.
 
 use std::sync::Arc;
 
+use crate::apply::Step;
 use crate::data::database::MANY_WRITERS_LABEL;
 use crate::data::storage::PGDATA;
 use crate::stack::rules::run::{may_run, needs_container};
 use crate::{
-    ApplyStack, ChangeKind, FIRST_SLOT, Refusal, RevisionOrigin, ServiceKey, ServiceSpec, State,
-    Task, Templates,
+    ApplyStack, ChangeKind, FIRST_SLOT, Gate, Refusal, RevisionOrigin, ServiceKey, ServiceSpec,
+    State, Task, TaskId, Templates,
 };
 
 impl State {
@@ -165,13 +167,49 @@ impl State {
     }
 }
 
+impl Step<'_> {
+    /// Refuses the start of a task if another node has been allowed to serve its database.
+    pub(crate) fn refuse_second_server(&mut self, id: TaskId) {
+        let state = &*self.state;
+        let claimed = |task: &Task| {
+            let is_allowed = task.gate == Gate::Open && serves(task);
+            is_allowed.then(|| state.shared_database(task))?
+        };
+        let Some(task) = state.tasks.get(&id).filter(|task| !task.is_alive()) else {
+            return;
+        };
+        let Some(directory) = claimed(task) else {
+            return;
+        };
+        let is_second = state.tasks.values().any(|other| {
+            other.node != task.node
+                && (&other.service, other.slot) != (&task.service, task.slot)
+                && claimed(other).as_ref() == Some(&directory)
+                && task.runs_program_of(other)
+        });
+        if is_second && let Some(task) = self.state.tasks.get_mut(&id) {
+            (task.refused_generation, task.version) = (Some(task.generation), self.version);
+        }
+    }
+}
+
+impl Task {
+    /// A command that may only be a tool for a database's files excludes nothing but itself.
+    fn runs_program_of(&self, other: &Self) -> bool {
+        let command = |task: &Self| {
+            let compose = &task.spec.compose;
+            let is_assumed = task.database().is_some_and(|database| database.is_assumed);
+            is_assumed.then(|| (compose.entrypoint.clone(), compose.command.clone()))
+        };
+        command(self) == command(other)
+    }
+}
+
 /// Returns whether a task has a database to itself that would not notice a second server.
 fn serves(task: &Task) -> bool {
-    let is_refused = task
-        .status
-        .data
-        .as_ref()
-        .is_some_and(|facts| facts.is_refused);
+    let facts = task.status.data.as_ref();
+    let is_refused = task.refused_generation == Some(task.generation)
+        || task.problem().is_some() && facts.is_some_and(|facts| facts.is_refused);
     task.single_server().is_some_and(|db| !db.locks_itself) && may_run(task) && !is_refused
 }
 

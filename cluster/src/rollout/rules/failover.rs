@@ -76,6 +76,7 @@ impl Step<'_> {
             warning: successor.warning.clone(),
             replaces: None,
             outdated: false,
+            refused_generation: None,
             moves_to: None,
             created_at: self.at,
             // This tells it from an outdated task that has never served, which is simply removed.

@@ -61,6 +61,7 @@ impl Step<'_> {
             outdated: false,
             foreign,
             exclusive: self.state.is_exclusive(service),
+            refused_generation: None,
             moves_to: None,
             survives_reboots: self.state.owner_of(&key.stack).is_some(),
             created_at: self.at,

@@ -216,3 +216,45 @@ fn a_copy_of_a_stack_starts_no_server_on_the_files_of_the_original() {
         );
     }
 }
+
+/// Returns a stack with a server on one node, whose files all nodes can reach.
+fn on_shared_storage(name: &str, path: &str, node: &str) -> ApplyStack {
+    let db = json!({
+        "image": "postgres",
+        "command": ["-c", format!("cluster_name={name}")],
+        "volumes": [{"type": "bind", "source": path, "target": DATABASE}],
+        "deploy": {
+            "labels": {"orc.shared": DATABASE},
+            "placement": {"constraints": [format!("node.hostname == {node}")]},
+        },
+    });
+    stack(json!({"name": name, "services": {"db": db}}))
+}
+
+#[test]
+fn only_one_node_may_serve_a_directory_on_shared_storage() {
+    for (second_path, is_simultaneous, refused) in [
+        ("/share/db", false, 1),
+        ("/share/db", true, 1),
+        ("/share/other", true, 0),
+    ] {
+        let mut bench = Bench::with_nodes(2);
+        bench
+            .up(on_shared_storage("hello", "/share/db", "a"))
+            .unwrap();
+        if !is_simultaneous {
+            bench.converge();
+        }
+        bench
+            .up(on_shared_storage("staging", second_path, "b"))
+            .unwrap();
+        bench.converge();
+        let tasks = Vec::from_iter(bench.state.tasks.values());
+        let refusals = tasks.iter().filter_map(|task| task.refused_generation);
+        assert_eq!(
+            (tasks.len(), refusals.count()),
+            (2, refused),
+            "{second_path}"
+        );
+    }
+}
