@@ -8,8 +8,8 @@ use crate::{Database, ImagePaths};
 struct Server {
     /// The last parts of its programs' paths. Servers with the same first one exclude each other.
     programs: &'static [&'static str],
-    /// The flag and the variable that choose its directory, in that order.
-    flag: &'static str,
+    /// The flags and the variable that choose its directory, in that order.
+    flags: &'static [&'static str],
     variable: &'static str,
     /// The directories without them, with spaces in between. They may be relative to the working directory.
     default: &'static str,
@@ -24,7 +24,7 @@ const fn server(
 ) -> Server {
     Server {
         programs,
-        flag: "",
+        flags: &[],
         variable: "",
         default,
         locks_itself,
@@ -33,7 +33,12 @@ const fn server(
 
 /// PostgreSQL looks for a process ID and for shared memory, of which each container has its own.
 const POSTGRES: Server = Server {
-    flag: "-D",
+    flags: &[
+        "data_directory",
+        "--data_directory",
+        "--data-directory",
+        "-D",
+    ],
     variable: "PGDATA",
     ..server(
         &["postgres", "postmaster", "pg_ctl", "run-postgresql"],
@@ -42,10 +47,10 @@ const POSTGRES: Server = Server {
     )
 };
 
-const SERVERS: [Server; 18] = [
+static SERVERS: [Server; 18] = [
     POSTGRES,
     Server {
-        flag: "--dir",
+        flags: &["--dir"],
         ..server(
             &["redis-server", "valkey-server", "keydb-server", "dragonfly"],
             ".",
@@ -59,7 +64,7 @@ const SERVERS: [Server; 18] = [
     server(&["redis/run.sh"], "/bitnami/redis/data", false),
     server(&["valkey/run.sh"], "/bitnami/valkey/data", false),
     Server {
-        flag: "--datadir",
+        flags: &["--datadir"],
         ..server(
             &["mysqld", "mariadbd", "mysqld_safe"],
             "/var/lib/mysql",
@@ -67,12 +72,12 @@ const SERVERS: [Server; 18] = [
         )
     },
     Server {
-        flag: "--dbpath",
+        flags: &["--dbpath"],
         ..server(&["mongod"], "/data/db", true)
     },
     server(&["sqlservr"], "/var/opt/mssql/data", false),
     Server {
-        flag: "--data-dir",
+        flags: &["--data-dir"],
         variable: "ETCD_DATA_DIR",
         ..server(&["etcd"], ".", true)
     },
@@ -124,8 +129,9 @@ pub struct Process {
     /// Of two values, the first counts.
     env: Vec<(String, String)>,
     working_dir: Option<String>,
-    /// The server that its image is made for, if the image says so with a variable.
+    /// The server that its image is made for, as one of the image's variables says, or the command that a script replaces.
     wrapped: Option<&'static Server>,
+    image_working_dir: Option<String>,
 }
 
 /// The server that a process starts.
@@ -142,6 +148,14 @@ pub struct FoundServer {
 pub fn runs_default_command(service: &compose_spec::Service) -> bool {
     let first = service.command.iter().flatten().next();
     service.entrypoint.is_none() && first.is_none_or(|word| word.starts_with('-'))
+}
+
+/// Returns whether a service runs a file whose commands orc cannot see.
+fn runs_script(service: &compose_spec::Service) -> bool {
+    let line = service.entrypoint.iter().chain(&service.command).flatten();
+    let words = Vec::from_iter(line.flat_map(|text| text.split_whitespace()));
+    let program = without_launchers(&words).first();
+    words.iter().any(|word| word.ends_with(".sh")) || program.is_some_and(|word| word.contains('/'))
 }
 
 impl ImagePaths {
@@ -178,8 +192,11 @@ impl Process {
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
         let is_set = |variable: &str| image.env.iter().any(|(name, _)| name == variable);
         let wrapped = WRAPPED.iter().find(|(variable, _)| is_set(variable));
+        let default_line = [&image.entrypoint[..], &image.command].concat().join(" ");
+        let of_command = || runs_script(service).then(|| Some(server_in(&default_line)?.0))?;
         Self {
-            wrapped: wrapped.map(|(_, server)| server),
+            wrapped: wrapped.map(|(_, server)| server).or_else(of_command),
+            image_working_dir: image.working_dir.clone(),
             lines: [[&entrypoint[..], &command].concat()]
                 .into_iter()
                 .chain(is_script.then_some(command))
@@ -219,44 +236,23 @@ impl Process {
         let asks = line
             .iter()
             .any(|word| ["--version", "--help"].contains(&word.as_str()));
-        (!asks).then(|| self.found(server, &line.join(" "), &[]))
+        (!asks).then(|| self.found(server, &line.join(" "), None))
     }
 
     /// Returns the server that one of its commands starts.
     #[must_use]
     pub fn known_server(&self) -> Option<FoundServer> {
         let script = Vec::from_iter(self.lines.iter().map(|line| line.join(" "))).join(";");
-        script
-            .replace("\\\n", " ")
-            .split([';', '&', '|', '\n'])
-            .find_map(|command| {
-                let words = Vec::from_iter(
-                    command
-                        .split_whitespace()
-                        .map(|word| word.trim_matches(['"', '\''])),
-                );
-                let (program, arguments) = without_launchers(&words).split_first()?;
-                let is_meant = |server: &&Server| {
-                    server
-                        .programs
-                        .iter()
-                        .any(|name| Path::new(program).ends_with(name))
-                };
-                let server = SERVERS.iter().find(is_meant)?;
-                let asks = arguments
-                    .first()
-                    .is_some_and(|word| QUESTIONS.contains(word));
-                let is_tool = program.ends_with("pg_ctl")
-                    && !arguments.iter().any(|word| word.ends_with("start"));
-                (!asks && !is_tool).then(|| self.found(server, server.programs[0], arguments))
-            })
+        let (server, arguments) = server_in(&script)?;
+        Some(self.found(server, server.programs[0], Some(&arguments)))
     }
 
-    fn found(&self, server: &Server, program: &str, arguments: &[&str]) -> FoundServer {
-        let words = arguments.iter().flat_map(|word| word.splitn(2, '='));
-        let of_flag = words
-            .skip_while(|word| *word != server.flag || word.is_empty())
-            .nth(1);
+    /// Without `arguments`, the server is only assumed, and so has the directory that its image gives it.
+    fn found(&self, server: &Server, program: &str, arguments: Option<&[String]>) -> FoundServer {
+        let words = arguments.into_iter().flatten();
+        let words = words.flat_map(|word| word.splitn(2, '='));
+        let mut flags = server.flags.iter();
+        let of_flag = flags.find_map(|flag| words.clone().skip_while(|word| word != flag).nth(1));
         let of_variable = self.env.iter().find(|(name, _)| name == server.variable);
         let usual = of_variable.map_or(Vec::from_iter(server.default.split(' ')), |(_, value)| {
             vec![value]
@@ -264,9 +260,13 @@ impl Process {
         // PostgreSQL's flag may name a directory that has only its configuration.
         let usual = usual
             .into_iter()
-            .filter(|_| of_flag.is_none() || server.flag == POSTGRES.flag);
+            .filter(|_| of_flag.is_none() || server.flags == POSTGRES.flags);
         let directories = of_flag.into_iter().chain(usual);
-        let top = Path::new("/").join(self.working_dir.as_deref().unwrap_or_default());
+        let working_dir = match arguments {
+            Some(_) => &self.working_dir,
+            None => &self.image_working_dir,
+        };
+        let top = Path::new("/").join(working_dir.as_deref().unwrap_or_default());
         FoundServer {
             program: program.to_owned(),
             directories: directories
@@ -275,6 +275,24 @@ impl Process {
             locks_itself: server.locks_itself,
         }
     }
+}
+
+/// Returns the first server that a shell script starts, with its arguments.
+fn server_in(script: &str) -> Option<(&'static Server, Vec<String>)> {
+    let script = script.replace("\\\n", " ");
+    script.split([';', '&', '|', '\n']).find_map(|command| {
+        let words = command.split_whitespace();
+        let words = Vec::from_iter(words.map(|word| word.trim_matches(['"', '\''])));
+        let (program, arguments) = without_launchers(&words).split_first()?;
+        let is_program = |name: &&str| Path::new(program).ends_with(name);
+        let mut servers = SERVERS.iter();
+        let server = servers.find(|server| server.programs.iter().any(is_program))?;
+        let asks = (arguments.first()).is_some_and(|word| QUESTIONS.contains(word));
+        let is_tool =
+            program.ends_with("pg_ctl") && !arguments.iter().any(|word| word.ends_with("start"));
+        let arguments = arguments.iter().map(|word| (*word).to_owned());
+        (!asks && !is_tool).then(|| (server, arguments.collect()))
+    })
 }
 
 fn without_launchers<'a, 'b>(mut words: &'a [&'b str]) -> &'a [&'b str] {

@@ -158,7 +158,25 @@ fn a_server_is_known_by_its_command_and_its_directory_by_its_settings() {
             command(&["valkey-server", "--dir", "/kv"]),
             "/kv: redis-server",
         ),
+        (
+            "redis",
+            "/data",
+            command(&["/start.sh"]),
+            "/data: docker-entrypoint.sh /start.sh",
+        ),
         ("redis", "/data", command(&["redis-cli"]), ""),
+        (
+            "redis",
+            "/app",
+            json!({"command": ["/work.sh"], "working_dir": "/app"}),
+            "",
+        ),
+        (
+            "postgres",
+            "/pg",
+            command(&["-D", "/etc", "-c", "data_directory=/pg/a"]),
+            "/pg:a postgres",
+        ),
         ("mysql", "/sql", command(&["--datadir=/sql"]), "/sql:"),
         ("app", HOME, none.clone(), ""),
         ("app", "/data", shared_variable, ""),
@@ -198,6 +216,23 @@ fn a_refused_server_starts_only_on_request_even_after_a_restart_of_the_agent() {
     bench.assigned.tasks = first.assigned.tasks.clone();
     bench.give(Input::Found(Box::new(inventory)));
     bench.up();
+    bench.pass(600_000);
+    assert!(!bench.has_seen("start 1"));
+    bench.change(1, |task| task.generation += 1);
+    bench.work();
+    assert!(bench.has_seen("start 1"));
+}
+
+#[test]
+fn a_server_whose_files_another_node_serves_waits_for_the_next_request() {
+    let mut service = plain();
+    service["command"] = json!(["postgres", "-D", HOME]);
+    service["volumes"] = json!([{"type": "bind", "source": "/srv/db", "target": HOME}]);
+    let mut bench = Bench::new();
+    bench.task("web", 1, service);
+    bench.change(1, |task| task.refused_generation = Some(task.generation));
+    bench.complete();
+    bench.work();
     bench.pass(600_000);
     assert!(!bench.has_seen("start 1"));
     bench.change(1, |task| task.generation += 1);
