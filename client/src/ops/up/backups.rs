@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cluster::jobs::{Call, Location, RepositoryName, Snapshot};
 use cluster::view::{Resources, StackView};
-use cluster::{ApplyStack, RevisionOrigin, ServiceKey, ServiceSpec, age};
+use cluster::{ApplyStack, RevisionOrigin, ServiceKey, ServiceSpec, VolumeName, age};
 
 use crate::Client;
 use crate::report::Report;
@@ -67,6 +67,12 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         let Some(newest) = backups.unwrap_or_default().pop() else {
             continue;
         };
+        if let Some(id) = trash_entry_of(client, spec, &resources).await {
+            output.warning(&format!(
+                "`{name}` starts on {storage}; to bring its previous data back, run `orc trash restore {id}`, or `orc backup restore {name}` for its last backup"
+            ));
+            continue;
+        }
         let id = format!(" {}", newest.short_id());
         let (backup, id) = match &put.note.origin {
             // The update makes a newer one, which a restore chooses automatically.
@@ -88,6 +94,23 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
             "`{name}` starts on {storage}, but has {backup}; to bring that data back, run `orc backup restore {name}{id}`{scope}"
         ));
     }
+}
+
+/// Returns the ID of the newest entry that has a deleted volume of a service. It has later writes than any backup.
+async fn trash_entry_of(
+    client: &mut Client,
+    spec: &ServiceSpec,
+    resources: &Resources,
+) -> Option<String> {
+    let exists = |name: &VolumeName| {
+        let mut volumes = resources.volumes.iter().map(|view| &view.volume);
+        volumes.any(|volume| volume.spec.name == *name && volume.node.is_some())
+    };
+    let is_missing =
+        |volume: &str| (spec.volumes.values()).any(|name| name.0 == volume && !exists(name));
+    let (entries, _) = crate::ops::trash::list(client).await.ok()?;
+    let mut entries = entries.into_iter().map(|entry| entry.details);
+    Some(entries.find(|entry| is_missing(&entry.volume))?.id)
 }
 
 /// Returns whether the engine may back up a service before it applies a request.

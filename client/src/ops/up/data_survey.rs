@@ -40,6 +40,12 @@ impl Nodes<'_> {
         volumes.filter(is_own).collect()
     }
 
+    /// Returns whether a place is the anonymous volume of a container that has been removed.
+    pub(super) fn is_released(&self, place: &Place) -> bool {
+        let owner = self.volume(place).and_then(|it| it.tracking.owner.as_ref());
+        owner.is_some_and(|owner| owner.released > cluster::Version::default())
+    }
+
     fn with_device(&self, place: &Place) -> Option<&VolumeSpec> {
         let known = self.volume(place).map(|volume| &volume.spec);
         let mut specs = known.into_iter().chain(self.put.spec.volumes.values());

@@ -202,9 +202,15 @@ impl Check<'_> {
             );
         }
         let mut risks = Vec::new();
-        for moved in moves {
+        for mut moved in moves {
             if settled.contains(&moved.from.mount) {
                 continue;
+            }
+            // A container that a user adds does not get the anonymous volume of a removed one.
+            if put.note.origin == RevisionOrigin::Up
+                && self.tasks_of(&moved.new_service).next().is_none()
+            {
+                moved.to.take_if(|to| nodes.is_released(&to.mount));
             }
             if let Some(content) = self.judge(&nodes, &history, &moved).await? {
                 let is_database = moved.is_database || self.serves_database(&moved.service);
