@@ -33,7 +33,7 @@ pub(crate) enum Scope {
     Stack(StackName),
     /// All stacks except the standalone one.
     Stacks,
-    /// All stacks, networks, volumes and nodes.
+    /// All stacks, networks, volumes and nodes. The standalone stack is not sent again for its networks and volumes.
     Everything,
     /// The same for a worker, which gets reduced views while one of its tasks uses Docker's API.
     Node(NodeId),
@@ -145,7 +145,7 @@ impl Hub {
         };
         if self.watchers.len() >= MAX_WATCHERS {
             watcher.disconnect(Status::resource_exhausted(format!(
-                "there are already {MAX_WATCHERS} watchers"
+                "{MAX_WATCHERS} clients are watching the state already, which is the limit"
             )));
             return receiver;
         }
@@ -194,8 +194,16 @@ impl Hub {
         {
             messages.extend(objects(&changes.events, state));
         }
-        self.watchers
-            .retain_mut(|watcher| watcher.send_all(&messages, state));
+        let standalone = Scope::Stack(StackName::standalone());
+        let whole = OnceCell::new();
+        self.watchers.retain_mut(|watcher| {
+            if watcher.scope == standalone
+                && let Some(whole) = whole.get_or_init(|| standalone_message(changes, state, waits))
+            {
+                return watcher.send_all(std::slice::from_ref(whole), state);
+            }
+            watcher.send_all(&messages, state)
+        });
     }
 }
 
@@ -263,15 +271,11 @@ fn messages(
             )),
             Event::Service(key) | Event::ServiceGone(key) => _ = services.insert(key.clone()),
             Event::Task(id, key) | Event::TaskGone(id, key) => _ = tasks.insert((*id, key.clone())),
-            Event::Network(name) => match state.networks.get(name) {
-                Some(network) => _ = stacks.insert(network.stack.clone()),
-                None => stacks.extend(state.stacks.keys().cloned()),
-            },
-            Event::Volume(name) => match state.volumes.get(name) {
-                Some(volume) if !volume.is_in_stack_view() => {}
-                Some(volume) => _ = stacks.insert(volume.stack.clone()),
-                None => stacks.extend(state.stacks.keys().cloned()),
-            },
+            Event::Network(_) | Event::Volume(_) => {
+                // See `standalone_message`.
+                let stack = state.stack_listing(event);
+                stacks.extend(stack.filter(|stack| !stack.is_standalone()));
+            }
             Event::Node(_)
             | Event::Store(_)
             | Event::Membership
@@ -327,6 +331,19 @@ fn messages(
 fn stack_message(name: &StackName, state: &State, waits: &Waits) -> Option<Message> {
     let view = state.stack_view(name, waits)?;
     Some(Message::new(Some(name), WatchUpdate::Stack(Box::new(view))))
+}
+
+/// Returns the standalone stack if one of its networks or volumes has changed. Docker's clients change those one by one,
+/// so only the watchers of that very stack get it. Those who watch everything learn the same from [`objects`].
+fn standalone_message(changes: &StateChanges, state: &State, waits: &Waits) -> Option<Message> {
+    let name = StackName::standalone();
+    let mut stacks = changes
+        .events
+        .iter()
+        .filter_map(|event| state.stack_listing(event));
+    stacks
+        .any(|stack| stack == name)
+        .then(|| stack_message(&name, state, waits))?
 }
 
 /// Returns the networks, volumes and nodes that the events name, if there are any.

@@ -1,6 +1,10 @@
 //! Tests of the hub.
 
-use cluster::{ApplyStack, Change, ChangeKind, FileDigests, StackSpec, Timestamp};
+use cluster::rows::{KnownRows, Rows};
+use cluster::{
+    ApplyStack, Change, ChangeKind, FileDigests, Forgotten, NetworkName, NetworkSpec,
+    ResourceAction, StackSpec, Timestamp, VolumeName, VolumeSpec,
+};
 use tonic::Code;
 
 use super::*;
@@ -102,4 +106,82 @@ fn watchers_above_the_limit_are_refused() {
         received(&mut hub.add(Scope::Stacks, &state, &waits)),
         ["synced"]
     );
+}
+
+/// A hub that gets the events of changed rows, as in a manager.
+struct Replicated {
+    hub: Hub,
+    draft: State,
+    state: State,
+    known: KnownRows,
+}
+
+impl Replicated {
+    fn of(draft: State) -> Self {
+        let rows = Rows::default().with(&draft.clone().into_rows());
+        let (state, known) = State::from_rows(&rows).unwrap();
+        Self {
+            hub: Hub::default(),
+            draft,
+            state,
+            known,
+        }
+    }
+
+    /// Adds a watcher, and discards its first copy of the state.
+    fn watch(&mut self, scope: Scope) -> mpsc::Receiver<WatchResult> {
+        let mut events = self.hub.add(scope, &self.state, &Waits::default());
+        received(&mut events);
+        events
+    }
+
+    fn apply(&mut self, kind: ChangeKind) {
+        let at = Timestamp(1);
+        self.draft.apply(Change { at, kind }).unwrap();
+        let rows = self.known.changes(&self.state, &mut self.draft).unwrap();
+        let events = self.known.read_changes(&mut self.state, &rows).unwrap();
+        let changes = StateChanges {
+            events: events.into_iter().collect(),
+            ..StateChanges::default()
+        };
+        self.hub.publish(&changes, &self.state, &Waits::default());
+    }
+}
+
+#[test]
+fn a_standalone_volume_or_network_resends_no_stack_to_those_who_watch_everything() {
+    let create_volume = |name: &str| {
+        ChangeKind::SetResource(ResourceAction::CreateVolume(Box::new(VolumeSpec {
+            name: VolumeName(name.into()),
+            compose: Default::default(),
+        })))
+    };
+    let mut state = State::new();
+    apply(&mut state, "shop");
+    let mut manager = Replicated::of(state);
+    manager.apply(create_volume("first"));
+    let mut everything = manager.watch(Scope::Everything);
+    let mut shop = manager.watch(Scope::Stack(StackName("shop".into())));
+    let mut standalone = manager.watch(Scope::Stack(StackName::standalone()));
+    let whole = format!("stack {}", StackName::standalone());
+
+    let name = VolumeName("second".into());
+    for kind in [
+        create_volume("second"),
+        ChangeKind::SetResource(ResourceAction::RemoveVolume(name.clone())),
+        ChangeKind::Forget(Forgotten::Volume(name)),
+    ] {
+        manager.apply(kind);
+        assert_eq!(received(&mut everything), ["1 objects", "synced"]);
+        assert_eq!(received(&mut shop), ["synced"]);
+        assert_eq!(received(&mut standalone), [&whole, "synced"]);
+    }
+
+    let network = NetworkSpec {
+        name: NetworkName("extra".into()),
+        ..NetworkSpec::shared()
+    };
+    let declare = ResourceAction::CreateNetwork(Box::new(network));
+    manager.apply(ChangeKind::SetResource(declare));
+    assert_eq!(received(&mut everything), ["synced"]);
 }

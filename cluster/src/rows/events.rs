@@ -51,6 +51,10 @@ impl Reader<'_> {
         let granted = (&before ^ &after).into_iter();
         let granted = granted.filter(|key| self.state.service(key).is_some());
         self.events.extend(granted.map(Event::Service));
+        // Otherwise only its declared networks change. They have their own events, and no view shows the declarations.
+        if name.is_standalone() && old.is_some() && new.is_some() {
+            return;
+        }
         self.events.push(match new {
             Some(_) => Event::Stack(name),
             None => Event::StackGone(name),
@@ -69,22 +73,21 @@ impl Reader<'_> {
 
     /// The view of a stack lists its networks, so it also changes when another stack adopts one.
     pub(super) fn announce_network(&mut self, name: NetworkName, old: Option<Network>) {
-        if let Some((old, new)) = old.zip(self.state.networks.get(&name))
-            && old.stack != new.stack
-        {
-            self.events.push(Event::Stack(old.stack));
-        }
-        self.events.push(Event::Network(name));
+        let event = Event::Network(name);
+        self.announce_object(event, old.map(|old| old.stack));
     }
 
     pub(super) fn announce_volume(&mut self, name: VolumeName, old: Option<Volume>) {
-        if let Some((old, new)) = old.zip(self.state.volumes.get(&name))
-            && old.is_in_stack_view()
-            && (old.stack != new.stack || !new.is_in_stack_view())
-        {
-            self.events.push(Event::Stack(old.stack));
+        let old = old.filter(Volume::is_in_stack_view);
+        self.announce_object(Event::Volume(name), old.map(|old| old.stack));
+    }
+
+    /// Also announces the stack whose view listed the object before, unless the object's event implies that stack.
+    fn announce_object(&mut self, event: Event, former_stack: Option<StackName>) {
+        if former_stack != self.state.stack_listing(&event) {
+            self.events.extend(former_stack.map(Event::Stack));
         }
-        self.events.push(Event::Volume(name));
+        self.events.push(event);
     }
 
     pub(super) fn announce_node(&mut self, id: NodeId, was_member: bool) {

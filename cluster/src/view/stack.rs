@@ -67,6 +67,21 @@ impl State {
         })
     }
 
+    /// Returns the stack whose view changes with the network or volume of an event. A removed object counts for the
+    /// standalone stack, because any other stack that has lost one gets an event of its own.
+    #[must_use]
+    pub fn stack_listing(&self, event: &crate::Event) -> Option<StackName> {
+        let owner = match event {
+            crate::Event::Network(name) => self.networks.get(name).map(|network| &network.stack),
+            crate::Event::Volume(name) => match self.volumes.get(name) {
+                Some(volume) if !volume.is_in_stack_view() => return None,
+                volume => volume.map(|volume| &volume.stack),
+            },
+            _ => return None,
+        };
+        Some(owner.cloned().unwrap_or_else(StackName::standalone))
+    }
+
     /// Returns the name of a node of a cluster; empty on a single machine.
     fn node_name(&self, id: crate::NodeId) -> String {
         let node = self.nodes.get(&id).filter(|_| self.cluster.is_some());

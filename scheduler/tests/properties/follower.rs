@@ -53,12 +53,9 @@ impl Follower {
     }
 
     fn renews_stack(&self, event: &Event, stack: &StackName) -> bool {
-        let state = &self.state;
         match event {
             Event::Stack(name) | Event::StackGone(name) => name == stack,
-            Event::Network(name) => state.networks.get(name).is_none_or(|it| it.stack == *stack),
-            Event::Volume(name) => state.volumes.get(name).is_none_or(|it| it.stack == *stack),
-            _ => false,
+            _ => self.state.stack_listing(event).as_ref() == Some(stack),
         }
     }
 
