@@ -99,13 +99,13 @@ impl gitops::Manager for LocalManager {
 
     fn simulate(
         &self,
-        state: &State,
+        state: &mut State,
         change: Change,
         plan: &mut StackPlan,
-    ) -> Result<State, Refusal> {
-        let (steps, after) = manager::simulate(state, change)?;
+    ) -> Result<(), Refusal> {
+        let steps = manager::simulate(state, change)?;
         (plan.steps, plan.steps_json) = (steps.to_string(), api::convert::to_json(&steps.steps));
         plan.downtime = steps.downtime.into_iter().collect();
-        Ok(after)
+        Ok(())
     }
 }

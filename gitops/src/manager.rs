@@ -24,13 +24,13 @@ pub trait Manager: Send + Sync + 'static {
     async fn change(&self, name: &str, action: SourceAction) -> Result<(), Status>;
     /// Changes the state.
     async fn submit(&self, kind: ChangeKind) -> Result<(), Status>;
-    /// Writes the steps that a change would cause into a plan, and returns the state after them.
+    /// Writes the steps that a change would cause into a plan, and takes them in a copy of the state.
     fn simulate(
         &self,
-        state: &State,
+        state: &mut State,
         change: Change,
         plan: &mut StackPlan,
-    ) -> Result<State, Refusal>;
+    ) -> Result<(), Refusal>;
 }
 
 /// The manager, as all jobs share it.

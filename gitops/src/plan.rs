@@ -21,8 +21,12 @@ pub(crate) fn plan(
     let Reading { shared, action } = reader.read(&mut known)?;
     crate::storage::warn_of_shared_paths(&mut known);
     for kind in crate::shared::missing(&state, reader.name, shared)? {
-        let created = manager.simulate(&state, Change { at: now, kind }, &mut StackPlan::default());
-        state = created.map_err(|refusal| format!("orc.yaml: {refusal}"))?;
+        let created = manager.simulate(
+            &mut state,
+            Change { at: now, kind },
+            &mut StackPlan::default(),
+        );
+        created.map_err(|refusal| format!("orc.yaml: {refusal}"))?;
     }
     change_source(&mut state, reader.name, action, now).map_err(|refusal| refusal.to_string())?;
     let real = state
@@ -59,11 +63,10 @@ pub(crate) fn plan(
             }
             _ => {}
         }
-        if let Some(kind) = change_of(name, view.state, &known) {
-            match manager.simulate(&state, Change { at: now, kind }, &mut plan) {
-                Ok(after) => state = after,
-                Err(refusal) => plan.mistake = refusal.with_hint(),
-            }
+        if let Some(kind) = change_of(name, view.state, &known)
+            && let Err(refusal) = manager.simulate(&mut state, Change { at: now, kind }, &mut plan)
+        {
+            plan.mistake = refusal.with_hint();
         }
         plans.push(plan);
     }

@@ -57,6 +57,21 @@ pub(crate) fn decide_objects(state: &State, touched: &Touched, now: Timestamp) -
     round.into_decision()
 }
 
+/// Decides like [`decide`], but judges only the rollouts of the touched stacks and of the planned one. A plan of many
+/// stacks would otherwise judge all earlier ones again for each.
+pub(crate) fn decide_for_plan(
+    state: &State,
+    touched: &Touched,
+    now: Timestamp,
+    planned: Option<&cluster::StackName>,
+) -> Decision {
+    let mut round = Round::new(state, now);
+    let mut stacks = reconcile(&mut round, touched, true);
+    stacks.extend(planned.cloned());
+    rollout::finish(&mut round, |stack| stacks.contains(stack));
+    round.into_decision()
+}
+
 fn decide_round(state: &State, touched: &Touched, now: Timestamp, is_due: bool) -> Decision {
     let mut round = Round::new(state, now);
     let mut stacks = reconcile(&mut round, touched, is_due);

@@ -1,29 +1,37 @@
 //! The steps for jobs and backups. They change no container, so no decision shows them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::jobs::{RESTORE, VERIFY};
+use cluster::jobs::{JobKey, RESTORE, VERIFY, Work};
 use cluster::{StackName, State};
 
 use super::{Step, StepKind};
 
-/// Returns the steps between the jobs of two states. The backups that the planned stack waits for count as done
+/// The work of each job.
+pub(super) type Declared = BTreeMap<JobKey, Work>;
+
+/// Returns the jobs of a stack, or all jobs, except for those that come with a backup.
+pub(super) fn declared(state: &State, stack: Option<&StackName>) -> Declared {
+    let is_part_of_backup = |key: &JobKey| {
+        let service = state.service(&key.service);
+        [RESTORE, VERIFY].contains(&key.name.as_str())
+            && service.is_some_and(|service| service.spec.backup().is_some())
+    };
+    let keys = state.jobs.keys();
+    keys.filter(|key| stack.is_none_or(|stack| key.service.stack == *stack))
+        .filter(|key| !is_part_of_backup(key))
+        .filter_map(|key| Some((key.clone(), state.work_of(key)?)))
+        .collect()
+}
+
+/// Returns the steps from earlier jobs to those of a state. The backups that the planned stack waits for count as done
 /// afterwards.
-pub(super) fn steps(before: &State, after: &mut State, stack: Option<&StackName>) -> Vec<Step> {
-    let mut steps = Vec::new();
-    for key in BTreeSet::from_iter(before.jobs.keys().chain(after.jobs.keys())) {
-        let (old, new) = (before.work_of(key), after.work_of(key));
+pub(super) fn steps(before: &Declared, after: &mut State, stack: Option<&StackName>) -> Vec<Step> {
+    let (declared, mut steps) = (declared(after, stack), Vec::new());
+    for key in BTreeSet::from_iter(before.keys().chain(declared.keys())) {
         let schedule = after.jobs.get(key).and_then(|job| job.schedule.as_ref());
-        let is_part_of_backup = |state: &State| {
-            [RESTORE, VERIFY].contains(&key.name.as_str())
-                && state
-                    .service(&key.service)
-                    .is_some_and(|own| own.spec.backup().is_some())
-        };
-        let (kind, cause) = match (old, new) {
-            (old, new) if old == new || is_part_of_backup(before) || is_part_of_backup(after) => {
-                continue;
-            }
+        let (kind, cause) = match (before.get(key), declared.get(key)) {
+            (old, new) if old == new => continue,
             (None, _) => (
                 StepKind::Create,
                 schedule.map_or("by hand", |own| &own.pattern),

@@ -1,6 +1,7 @@
 //! Computes what a change would lead to, for `--dry-run`. It decides on a copy of the
 //! state, with simulated agents that always succeed.
 
+mod before;
 mod cause;
 mod jobs;
 mod routes;
@@ -19,7 +20,8 @@ use cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::decide::{Decision, decide, decide_objects};
+use self::before::Before;
+use crate::decide::{Decision, decide_for_plan, decide_objects};
 use crate::limits::{PLANNED_ROUNDS, PLANNED_ROUNDS_PER_SERVICE};
 use crate::update;
 
@@ -111,57 +113,49 @@ pub fn dry_run(state: &State, change: Change) -> Result<Plan, Refusal> {
     let mut copy = state.clone();
     // Users may see the plan for a followed stack, although they cannot apply it.
     copy.sources = Default::default();
-    simulate(&copy, change).map(|(plan, _)| plan)
+    simulate(&mut copy, change)
 }
 
-/// Returns what `change` would lead to, and the state after it. Further changes can be planned on that.
+/// Returns what `change` leads to, and takes those steps in a copy of the state. Further changes can be planned on that.
 ///
 /// # Errors
 ///
 /// Returns the refusal if the change would be refused.
-pub fn simulate(state: &State, change: Change) -> Result<(Plan, State), Refusal> {
+pub fn simulate(state: &mut State, change: Change) -> Result<Plan, Refusal> {
     let now = change.at;
-    let stack = match &change.kind {
-        ChangeKind::ApplyStack(request) => Some(request.spec.name.clone()),
-        ChangeKind::RemoveStack { stack, .. } => Some(stack.clone()),
-        _ => None,
+    let (stack, note) = match &change.kind {
+        ChangeKind::ApplyStack(request) => (Some(request.spec.name.clone()), request.note.clone()),
+        ChangeKind::RemoveStack { stack, .. } => (Some(stack.clone()), Default::default()),
+        _ => Default::default(),
     };
+    let before = Before::of(state, stack.as_ref());
+    state.touched = Default::default();
+    let events = state.apply(change)?;
     let mut planner = Planner {
-        state: state.clone(),
+        state,
         stack: stack.clone(),
         plan: Plan::default(),
         replaced: BTreeMap::new(),
         replaced_objects: BTreeSet::new(),
         changed_tasks: BTreeSet::new(),
     };
-    planner.state.touched = Default::default();
-    let note = match &change.kind {
-        ChangeKind::ApplyStack(request) => request.note.clone(),
-        _ => Default::default(),
-    };
-    planner.state.apply(change)?;
-    let [old, new] =
-        [state, &planner.state].map(|state| state.histories.get(stack.as_ref()?)?.newest());
-    if let Some(new) = new
-        && old.is_some_and(|old| old.number != new.number)
+    let stack = stack.as_ref();
+    if let Some(new) = before::newest_revision(planner.state, stack)
+        && before.revision.is_some_and(|old| old != new.number)
     {
         planner.plan.notes = Vec::from_iter(new.note.added_to(&note).map(str::to_owned));
     }
-    planner.note_spec_changes(state);
-    planner
-        .plan
-        .steps
-        .extend(jobs::steps(state, &mut planner.state, stack.as_ref()));
+    planner.note_spec_changes(&before, &events);
+    let job_steps = jobs::steps(&before.jobs, planner.state, stack);
+    planner.plan.steps.extend(job_steps);
     planner.run(now);
-    planner
-        .plan
-        .steps
-        .extend(routes::steps(state, &planner.state));
-    Ok((planner.plan, planner.state))
+    let route_steps = routes::steps(before.routes, planner.state, stack);
+    planner.plan.steps.extend(route_steps);
+    Ok(planner.plan)
 }
 
-struct Planner {
-    state: State,
+struct Planner<'a> {
+    state: &'a mut State,
     /// The stack that the change is about, if there is one.
     stack: Option<StackName>,
     plan: Plan,
@@ -173,7 +167,7 @@ struct Planner {
     changed_tasks: BTreeSet<TaskId>,
 }
 
-impl Planner {
+impl Planner<'_> {
     /// Alternates decisions and reports until nothing changes.
     fn run(&mut self, mut now: Timestamp) {
         let stack = self
@@ -192,14 +186,14 @@ impl Planner {
             let (mut decision, reports) = if is_full_round {
                 touched.merge(std::mem::take(&mut deferred));
                 (
-                    decide(&self.state, &touched, now),
-                    simulated_reports(&self.state, now),
+                    decide_for_plan(self.state, &touched, now, self.stack.as_ref()),
+                    simulated_reports(self.state, now),
                 )
             } else {
                 deferred.capacity_freed |= std::mem::take(&mut touched.capacity_freed);
                 (
-                    decide_objects(&self.state, &touched, now),
-                    simulate::reports_about(&self.state, &changed_tasks, now),
+                    decide_objects(self.state, &touched, now),
+                    simulate::reports_about(self.state, &changed_tasks, now),
                 )
             };
             // The plan shows why a service cannot start, not the rollback that follows.
@@ -227,39 +221,22 @@ impl Planner {
     }
 
     /// Adds steps for what the change itself did: it created volumes and requested starts.
-    fn note_spec_changes(&mut self, before: &State) {
-        let new: Vec<_> = self
-            .state
-            .volumes
-            .keys()
-            .filter(|name| !before.volumes.contains_key(name))
-            .collect();
-        let volumes: Vec<String> = new
-            .into_iter()
-            .map(|name| format!("volume {name}"))
-            .collect();
-        for volume in volumes {
-            self.step(StepKind::Create, volume, String::new());
+    fn note_spec_changes(&mut self, before: &Before, events: &[Event]) {
+        for event in events {
+            if let Event::Volume(name) = event
+                && self.state.volumes.contains_key(name)
+                && !before.volumes.contains(name)
+            {
+                self.step(StepKind::Create, format!("volume {name}"), String::new());
+            }
         }
-        let again: Vec<(TaskId, bool)> = self
-            .state
-            .tasks
-            .values()
-            .filter(|task| {
-                before
-                    .tasks
-                    .get(&task.id)
-                    .is_some_and(|old| old.generation < task.generation)
-            })
-            .map(|task| (task.id, before.tasks[&task.id].final_exit().is_some()))
-            .collect();
-        for (id, ended) in again {
-            let object = name_of(&self.state, id);
-            self.step(
-                StepKind::Start,
-                object,
-                if ended { "exited" } else { "" }.to_owned(),
-            );
+        for run in &before.runs {
+            let task = self.state.tasks.get(&run.task);
+            if task.is_some_and(|task| run.generation < task.generation) {
+                let cause = if run.has_ended { "exited" } else { "" };
+                let object = name_of(self.state, run.task);
+                self.step(StepKind::Start, object, cause.to_owned());
+            }
         }
     }
 
@@ -267,10 +244,12 @@ impl Planner {
     fn note_waits(&mut self, now: Timestamp) {
         let is_planned =
             |stack: &StackName| self.stack.as_ref().is_none_or(|planned| planned == stack);
-        let mut touched = Touched::everything(&self.state);
-        touched.services.retain(|key| is_planned(&key.stack));
-        touched.stacks.retain(is_planned);
-        let mut decision = decide_objects(&self.state, &touched, now);
+        let mut touched = Touched::default();
+        let stacks = self.state.stacks.keys().filter(|name| is_planned(name));
+        touched.stacks.extend(stacks.cloned());
+        let services = before::services(self.state, self.stack.as_ref());
+        touched.services.extend(services.map(|(key, _)| key));
+        let mut decision = decide_objects(self.state, &touched, now);
         decision.blocked.retain(|key, _| is_planned(&key.stack));
         let waits: BTreeSet<(String, String)> = decision
             .blocked
@@ -338,7 +317,7 @@ impl Planner {
                 }
                 if let Some(mut cause) = replaces.and_then(|id| self.cause_of_replacement(id)) {
                     let blocker_of =
-                        |found| update::start_first_blocker(&self.state, service, found);
+                        |found| update::start_first_blocker(self.state, service, found);
                     if let Some(blocker) = self.state.service(service).and_then(blocker_of) {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
@@ -358,13 +337,13 @@ impl Planner {
                 let cause = waits
                     .filter(|_| *gate == Gate::Held)
                     .map(|blocked| blocked.wait.reason.clone());
-                let cause = cause.or_else(|| cause::of_node(&self.state, service));
+                let cause = cause.or_else(|| cause::of_node(self.state, service));
                 self.step(StepKind::Create, object, cause.unwrap_or_default());
             }
             ChangeKind::SetDesired { task, desired, .. } => {
                 self.plan
                     .downtime
-                    .extend(cause::interrupted_service(&self.state, *task));
+                    .extend(cause::interrupted_service(self.state, *task));
                 self.note_desired(*task, desired);
             }
             ChangeKind::Forget(Forgotten::Network(name)) => {
@@ -382,7 +361,7 @@ impl Planner {
             return;
         };
         let service = self.state.service(&task.service);
-        let object = name_of(&self.state, id);
+        let object = name_of(self.state, id);
         match desired {
             DesiredState::Run => {
                 if !self.plan.steps.iter().any(|step| step.object == object) {
@@ -394,9 +373,9 @@ impl Planner {
                 // The step was added when the successor was created.
                 Some(service) if self.has_successor(task, service) => {}
                 Some(service) if service.wants_slot(task.slot) => {
-                    let mut cause = cause::of_replacement(&self.state, task, service);
+                    let mut cause = cause::of_replacement(self.state, task, service);
                     if let Some(blocker) =
-                        update::start_first_blocker(&self.state, &task.service, service)
+                        update::start_first_blocker(self.state, &task.service, service)
                     {
                         cause = format!("{cause}; the old container stops first because {blocker}");
                     }
@@ -407,7 +386,7 @@ impl Planner {
                         .insert((task.service.clone(), task.slot), cause);
                 }
                 Some(service) => {
-                    let cause = cause::of_removal(&self.state, &task.service, service);
+                    let cause = cause::of_removal(self.state, &task.service, service);
                     self.step(StepKind::Remove, object, cause.to_owned());
                 }
                 None => {}
@@ -418,7 +397,7 @@ impl Planner {
     fn cause_of_replacement(&self, id: TaskId) -> Option<String> {
         let task = self.state.tasks.get(&id)?;
         Some(cause::of_replacement(
-            &self.state,
+            self.state,
             task,
             self.state.service(&task.service)?,
         ))

@@ -3,20 +3,37 @@
 use std::collections::BTreeMap;
 
 use cluster::compose_spec::Route;
-use cluster::{ServiceKey, State};
+use cluster::{ServiceKey, StackName, State};
 
 use super::{Step, StepKind};
 
-/// Returns the steps between the routes of two states, and those of their proxy.
-pub(super) fn steps(before: &State, after: &State) -> Vec<Step> {
-    let declared = |state: &State| {
-        let services = state.services().filter(|(_, own)| !own.removing);
-        BTreeMap::from_iter(services.flat_map(|(key, own)| {
-            let routes = own.spec.routes().into_iter();
+/// The routes of a stack, or all routes.
+pub(super) struct Declared {
+    /// By their IDs and services.
+    routes: BTreeMap<(String, ServiceKey), Route>,
+    has_proxy: bool,
+}
+
+impl Declared {
+    pub(super) fn of(state: &State, stack: Option<&StackName>) -> Self {
+        let services = super::before::services(state, stack);
+        let services = services.filter(|(_, service)| !service.removing);
+        let routes = services.flat_map(|(key, service)| {
+            let routes = service.spec.routes().into_iter();
             routes.map(move |route| ((route.id(), key.clone()), route))
-        }))
-    };
-    let (mut old, mut steps) = (declared(before), Vec::new());
+        });
+        let proxy = state.service(&ServiceKey::proxy());
+        Self {
+            routes: routes.collect(),
+            has_proxy: proxy.is_some_and(|proxy| !proxy.removing),
+        }
+    }
+}
+
+/// Returns the steps from earlier routes to those of a state, and those of their proxy.
+pub(super) fn steps(before: Declared, after: &State, stack: Option<&StackName>) -> Vec<Step> {
+    let declared = Declared::of(after, stack);
+    let (mut old, mut steps) = (before.routes, Vec::new());
     let mut add = |kind, object: String, cause: String| {
         steps.push(Step {
             kind,
@@ -24,7 +41,7 @@ pub(super) fn steps(before: &State, after: &State) -> Vec<Step> {
             cause,
         })
     };
-    for (key, new) in declared(after) {
+    for (key, new) in declared.routes {
         let object = format!("route {}", key.0);
         let Some(old) = old.remove(&key) else {
             let to = new
@@ -48,13 +65,8 @@ pub(super) fn steps(before: &State, after: &State) -> Vec<Step> {
             format!("of `{}`", key.service),
         );
     }
-    let has_proxy = |state: &State| {
-        state
-            .service(&ServiceKey::proxy())
-            .is_some_and(|own| !own.removing)
-    };
-    if has_proxy(before) != has_proxy(after) {
-        let kind = if has_proxy(after) {
+    if before.has_proxy != declared.has_proxy {
+        let kind = if declared.has_proxy {
             StepKind::Create
         } else {
             StepKind::Remove

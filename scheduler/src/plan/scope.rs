@@ -4,7 +4,7 @@ use cluster::{ChangeKind, Forgotten};
 
 use super::Planner;
 
-impl Planner {
+impl Planner<'_> {
     /// Returns whether a decision belongs in the plan. The engine's own stacks are in no file, and other stacks may be in the
     /// middle of an update of their own.
     pub(super) fn is_shown(&self, kind: &ChangeKind) -> bool {

@@ -166,7 +166,8 @@ fn a_long_dependency_chain_is_planned_to_its_end() {
             kind,
         }
     };
-    let (_, running) = crate::simulate(&Bench::with_nodes(1).state, chain("old")).unwrap();
+    let mut running = Bench::with_nodes(1).state;
+    crate::simulate(&mut running, chain("old")).unwrap();
     assert!(running.tasks.values().all(cluster::Task::is_running));
     let plan = dry_run(&running, chain("new")).unwrap();
     assert_eq!((plan.steps.len(), plan.cut_after_rounds), (400, None));

@@ -77,9 +77,7 @@ impl Bench {
     }
 
     fn apply(&mut self, kind: ChangeKind) {
-        self.state = scheduler::simulate(&self.state, Change { at: self.now, kind })
-            .unwrap()
-            .1;
+        scheduler::simulate(&mut self.state, Change { at: self.now, kind }).unwrap();
     }
 
     /// Lets seconds pass, and returns the event and subject of each delivered message.
