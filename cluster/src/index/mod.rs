@@ -3,6 +3,7 @@
 mod addresses;
 mod nodes;
 mod routes;
+mod sharing;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ pub(crate) struct Index {
     pub(crate) nodes: nodes::Nodes,
     pub(crate) specs: UsedSpecs,
     pub(crate) routes: routes::Routes,
+    sharing: sharing::Sharing,
     updating: BTreeSet<ServiceKey>,
     /// See `History::is_undecided`.
     undecided: BTreeSet<StackName>,
@@ -240,6 +242,7 @@ impl Index {
             .and_then(|service| service.update.as_ref())
             .is_some_and(Update::is_active);
         set(&mut self.updating, key, updating);
+        self.sharing.update(key, service);
     }
 
     /// Updates whether the result of a stack's newest revision can still change.

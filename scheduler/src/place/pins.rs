@@ -1,5 +1,7 @@
 //! Finds out which node a service is bound to: by its data, or by a service that it shares namespaces or paths with.
 
+use std::collections::BTreeSet;
+
 use cluster::{
     Availability, NodeId, NodeState, PathKind, Place, Service, ServiceKey, ServiceSpec, State,
     Task, VolumeName,
@@ -40,27 +42,25 @@ pub(crate) fn group<'a>(
     service: &'a Service,
 ) -> Vec<(ServiceKey, &'a Service)> {
     let mut group = vec![(key.clone(), service)];
-    // The search visits all services of the stack, and a single machine leaves no choice.
+    // A single machine leaves no choice.
     if super::filter::is_single_machine(state) {
         return group;
     }
     let stack = state.stacks.get(&key.stack);
-    let services = || stack.into_iter().flat_map(|stack| &stack.services);
+    let mut known = BTreeSet::from([key.service.as_str()]);
     let mut next = 0;
     while let Some((member, value)) = group.get(next).cloned() {
         next += 1;
-        let owners = Vec::from_iter(value.spec.owners());
-        let has_mounts = !value.spec.compose.volumes.is_empty() || !value.spec.volumes.is_empty();
-        let tied = services().filter(|(name, other)| {
-            !other.removing
-                && (owners.contains(&name.as_str())
+        for name in state.services_sharing_with(&member, &value.spec) {
+            let other = stack.and_then(|stack| stack.services.get(name));
+            if let Some(other) = other.filter(|other| !other.removing)
+                && !known.contains(name)
+                && (value.spec.owners().any(|owner| owner == name)
                     || other.spec.owners().any(|owner| owner == member.service)
-                    || has_mounts
-                        && (share_path(&value.spec, &other.spec)
-                            || share_volume(state, &value.spec, &other.spec)))
-        });
-        for (name, other) in tied {
-            if group.iter().all(|(known, _)| known.service != *name) {
+                    || share_path(&value.spec, &other.spec)
+                    || share_volume(state, &value.spec, &other.spec))
+            {
+                known.insert(name);
                 group.push((ServiceKey::new(&key.stack, name), other));
             }
         }
