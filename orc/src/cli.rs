@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
@@ -166,7 +166,21 @@ fn with_own_flags(mut command: clap::Command, description: &Description) -> clap
 /// Reads a command line, the program's name first.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let words = Vec::from_iter(words);
-    Cli::from_arg_matches_mut(&mut command_for(&words).try_get_matches_from(words)?)
+    let program = command_for(&words);
+    // clap copies the global flags into every command, which takes a fifth of a short command's time. Only help texts
+    // and errors need the commands that are not named.
+    let mut matches = with_named_commands(&program, &words)
+        .try_get_matches_from(&words)
+        .or_else(|_| program.try_get_matches_from(&words))?;
+    Cli::from_arg_matches_mut(&mut matches)
+}
+
+/// Returns a definition without the commands that these words do not name.
+fn with_named_commands(program: &clap::Command, words: &[OsString]) -> clap::Command {
+    let named = program.get_subcommands();
+    Global::augment_args(clap::Command::new("orc"))
+        .subcommand_required(true)
+        .subcommands(named.filter(|command| is_among(command, words)).cloned())
 }
 
 /// A command and its flags.
@@ -363,6 +377,19 @@ mod tests {
             assert!(has_commands(&whole, name), "{name}");
             assert_eq!(has_commands(&part, name), name == "volume", "{name}");
         }
+    }
+
+    #[test]
+    fn a_valid_command_line_needs_only_the_named_commands() {
+        let words = ["orc", "-p", "shop", "volume", "rm", "-f", "data"].map(OsString::from);
+        let program = with_named_commands(&command_for(&words), &words);
+        let names = Vec::from_iter(program.get_subcommands().map(clap::Command::get_name));
+        assert_eq!(names, ["rm", "volume"]);
+        let parsed = |program: clap::Command| {
+            let matches = program.try_get_matches_from(&words).unwrap();
+            format!("{:?}", Cli::from_arg_matches(&matches).unwrap())
+        };
+        assert_eq!(parsed(program), parsed(command()));
     }
 
     #[test]

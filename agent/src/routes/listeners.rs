@@ -40,6 +40,7 @@ impl Listeners {
         let mut listened = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = std::mem::take(&mut *listened);
         let mut closed = BTreeMap::new();
+        let mut ports_by_process = BTreeMap::new();
         for ExpectedPort {
             service: key,
             port,
@@ -54,7 +55,7 @@ impl Listeners {
                 listened.insert((pid, port), listened_at);
                 continue;
             }
-            let (open, local) = ports_of(pid);
+            let (open, local) = &*ports_by_process.entry(pid).or_insert_with(|| ports_of(pid));
             let name = &key.service;
             let reason = if open.contains(&port) {
                 listened.insert((pid, port), age_ms);
@@ -89,6 +90,23 @@ impl Listeners {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sockets_of_a_container_are_read_once_for_all_its_ports() {
+        let expected = (8000..8100).map(|port| ExpectedPort {
+            service: ServiceKey::proxy(),
+            port,
+            pid: 7,
+            age_ms: 0,
+            exposed: Vec::new(),
+        });
+        let reads = std::cell::Cell::new(0);
+        let closed = Listeners::default().check(expected.collect(), |_| {
+            reads.update(|count| count + 1);
+            ((8000..8099).collect(), BTreeSet::new())
+        });
+        assert_eq!((reads.get(), closed.len()), (1, 1));
+    }
 
     #[test]
     fn a_server_gets_time_to_start_and_is_missed_if_it_dies_inside_its_container() {

@@ -27,7 +27,7 @@ pub(super) fn check(project: &Project) -> Findings {
     let mut findings = Findings::default();
     mounts::check(project, &mut findings);
     lan::parents(project, host_ops::interface::exists, &mut findings);
-    scheduling::check(project, capacity(), &mut findings);
+    scheduling::check(project, capacity, &mut findings);
     labels::selinux(project, &mut findings);
     findings.list.extend(labels::apparmor(project).list);
     for (name, service) in project

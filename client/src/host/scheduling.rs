@@ -7,7 +7,7 @@ use compose_spec::{Project, Service};
 use super::Findings;
 
 /// Warns about the rules that would keep services from starting if this machine were a cluster.
-pub(super) fn check(project: &Project, capacity: Capacity, findings: &mut Findings) {
+pub(super) fn check(project: &Project, capacity: fn() -> Capacity, findings: &mut Findings) {
     let specs = project.services.iter().map(|(name, service)| {
         let spec = ServiceSpec {
             compose: Service::clone(service),
@@ -31,7 +31,9 @@ pub(super) fn check(project: &Project, capacity: Capacity, findings: &mut Findin
         .iter()
         .map(|(_, spec)| (Demand::of(spec), spec.replicas()));
     let reserving = specs.iter().find(|(_, spec)| reservation(spec).is_some());
-    if let Some((excess, (name, _))) = excess(demands, capacity).zip(reserving) {
+    if let Some((name, _)) = reserving
+        && let Some(excess) = excess(demands, capacity())
+    {
         let message = format!("{excess}, and start anyway");
         let hint = "in a cluster, a replica waits for a node with enough room";
         findings.warning(name, &["deploy", "resources"], message, hint);

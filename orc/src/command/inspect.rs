@@ -75,8 +75,11 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 fn container<'a>(stacks: &'a [StackView], name: &str) -> Option<&'a TaskView> {
     let services = stacks.iter().flat_map(|stack| stack.services.values());
     let has_id = |view: &TaskView| {
+        if name.len() < 12 || !name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return false;
+        }
         let id = view.task.id.to_string();
-        name.len() >= 12 && (id.starts_with(name) || name.starts_with(&id))
+        id.starts_with(name) || name.starts_with(&id)
     };
     services
         .flat_map(|service| service.tasks.values())
