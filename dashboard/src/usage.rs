@@ -166,7 +166,9 @@ impl Ui {
                 )
             };
             if let Some(mut client) = client {
-                let load = client.load(follows_load).await;
+                // The next period asks again.
+                let warnings = client::report::Messages::default();
+                let load = client.load(follows_load, &warnings).await;
                 self.model.send_modify(|model| model.load = load);
                 if let Ok(Ok(routes)) =
                     timeout(Duration::from_millis(STALE_MS), client.routes(false)).await
@@ -178,7 +180,7 @@ impl Ui {
                     self.model.send_modify(|model| model.jobs = Some(jobs));
                 }
 
-                let outlook = client.outlook().await;
+                let outlook = client.outlook(&warnings).await;
                 self.model.send_modify(|model| model.outlook = outlook);
                 self.read_details(client).await;
             }

@@ -1,13 +1,19 @@
 //! Requests about the load of services, and about the receivers of notifications.
 
-use api::control::{FindingsReply, FindingsRequest, TestReceiverRequest};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::control::{FindingsRequest, OutlookRequest, TestReceiverRequest};
 use api::convert::from_json;
 use cluster::load::LoadView;
+use cluster::view::Outlook;
 use cluster::{FileKind, ReceiverAddress, ReceiverFormat, ResourceAction, StoredFile, Timestamp};
 use tonic::transport::Uri;
+use tonic::{Code, Response, Status};
 
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FINDINGS_ANSWER, RECEIVER_URL_BYTES, RECEIVERS};
+use crate::report::Report;
 use crate::{Client, Reply};
 
 /// A receiver of notifications. Its URL is a secret.
@@ -16,8 +22,6 @@ pub struct Receiver {
     /// The host of its URL, with a number if several have that host.
     pub name: String,
     pub file: StoredFile,
-    /// The result of the last message from the current leader; may be empty.
-    pub delivery: String,
 }
 
 impl Receiver {
@@ -34,35 +38,59 @@ fn stored(url: &str, format: ReceiverFormat) -> String {
     ReceiverAddress { url, format }.to_stored()
 }
 
+/// Waits for a reply that only adds to a view. If there is none, it warns that the view lacks `what`.
+async fn optional_reply<T>(
+    what: &str,
+    patience: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+    output: &dyn Report,
+) -> Option<T> {
+    let reason = match tokio::time::timeout(patience, call).await {
+        Ok(Ok(reply)) => return Some(reply.into_inner()),
+        // This user never sees it, so nothing is missing.
+        Ok(Err(status)) if status.code() == Code::PermissionDenied => return None,
+        Ok(Err(status)) => status.message().to_owned(),
+        Err(_) => format!(
+            "the engine did not answer within {} seconds",
+            patience.as_secs()
+        ),
+    };
+    output.warning(&format!("cannot show {what}: {reason}"));
+    None
+}
+
 impl Client {
-    /// Returns nothing without a leader.
-    async fn findings(&mut self) -> FindingsReply {
-        let reply =
-            tokio::time::timeout(FINDINGS_ANSWER, self.monitor.findings(FindingsRequest {})).await;
-        reply
-            .ok()
-            .and_then(Result::ok)
-            .map(tonic::Response::into_inner)
-            .unwrap_or_default()
+    /// Returns the leader's judgement. Warns if it does not answer.
+    pub async fn outlook(&mut self, output: &dyn Report) -> Option<Outlook> {
+        let what = "recovery options and the effects of losing a node";
+        let call = self.monitor.outlook(OutlookRequest {});
+        let reply = optional_reply(what, FINDINGS_ANSWER, call, output).await?;
+        from_json(&reply.outlook_json, "the outlook").ok()
     }
 
-    /// Returns the reasons for the numbers of replicas, and for their shares of connections. The leader is only asked if `is_needed`.
-    pub async fn load(&mut self, is_needed: bool) -> LoadView {
+    /// Returns the reasons for the numbers of replicas, and for their shares of connections. The leader is only asked if
+    /// `is_needed`. Warns if it does not answer.
+    pub async fn load(&mut self, is_needed: bool, output: &dyn Report) -> LoadView {
         if !is_needed {
             return LoadView::default();
         }
-        from_json(&self.findings().await.load_json, "the load").unwrap_or_default()
+        let call = self.monitor.findings(FindingsRequest {});
+        let reply = optional_reply("the load of services", FINDINGS_ANSWER, call, output).await;
+        from_json(&reply.unwrap_or_default().load_json, "the load").unwrap_or_default()
+    }
+
+    /// Returns the result of the current leader's last message to each receiver. Warns if it does not answer.
+    pub async fn deliveries(&mut self, output: &dyn Report) -> BTreeMap<String, String> {
+        let call = self.monitor.findings(FindingsRequest {});
+        let reply = optional_reply("the last messages", FINDINGS_ANSWER, call, output).await;
+        reply.unwrap_or_default().deliveries.into_iter().collect()
     }
 
     pub async fn receivers(&mut self) -> Outcome<Vec<Receiver>> {
-        let (files, mut deliveries) = (
-            self.resources().await?.files,
-            self.findings().await.deliveries,
-        );
+        let files = self.resources().await?.files;
         let receivers = files.into_iter().filter_map(|view| {
             let name = FileKind::Receiver.name_in(&view.key)?.to_owned();
             Some(Receiver {
-                delivery: deliveries.remove(&name).unwrap_or_default(),
                 name,
                 file: view.file,
             })
@@ -149,5 +177,38 @@ impl Client {
         )
         .await?;
         Ok(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::{Message, Messages};
+
+    #[tokio::test]
+    async fn a_late_or_failed_reply_is_reported() {
+        let check = async |reply: Option<Result<u8, Status>>| {
+            let call = async {
+                match reply {
+                    Some(reply) => reply.map(Response::new),
+                    None => std::future::pending().await,
+                }
+            };
+            let messages = Messages::default();
+            let found = optional_reply("the load", Duration::ZERO, call, &messages).await;
+            match &messages.take()[..] {
+                [Message::Warning(text)] => Err(text.clone()),
+                _ => Ok(found),
+            }
+        };
+        assert_eq!(check(Some(Ok(1))).await, Ok(Some(1)));
+        let denied = Status::permission_denied("no role");
+        assert_eq!(check(Some(Err(denied))).await, Ok(None));
+        let failed = check(Some(Err(Status::unavailable("no leader")))).await;
+        assert_eq!(failed.unwrap_err(), "cannot show the load: no leader");
+        assert_eq!(
+            check(None).await.unwrap_err(),
+            "cannot show the load: the engine did not answer within 0 seconds"
+        );
     }
 }

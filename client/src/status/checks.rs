@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::control::{AwaitCopiesRequest, OutlookRequest};
+use api::control::AwaitCopiesRequest;
 use api::node::{CheckPathsReply, DiskUsageReply, Done, MemoryReply, MemoryRequest};
 use cluster::problems::{Kind, Problem, Subject};
-use cluster::view::{ClusterView, Outlook};
+use cluster::view::ClusterView;
 use cluster::{Node, NodeId, NodeState, Timestamp};
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::nodes::Nodes;
 use super::task_text::span;
 use crate::failure::Outcome;
-use crate::limits::{CHECK_ANSWER, CHECKED_NODES, FINDINGS_ANSWER, NODE_ANSWER, WRONG_CLOCK_MS};
+use crate::limits::{CHECK_ANSWER, CHECKED_NODES, NODE_ANSWER, WRONG_CLOCK_MS};
 use crate::{Client, Reply, now_ms};
 
 /// A problem of one node.
@@ -108,12 +108,6 @@ impl Client {
             Err(_) => return None,
         };
         Some((node.id, checked))
-    }
-
-    /// Returns the leader's judgement, unless it does not answer.
-    pub async fn outlook(&mut self) -> Option<Outlook> {
-        let reply = timeout(FINDINGS_ANSWER, self.monitor.outlook(OutlookRequest {})).await;
-        serde_json::from_slice(&reply.ok()?.ok()?.into_inner().outlook_json).ok()
     }
 
     /// Waits until the images of a stack have their spare copies. Returns the problems of those that cannot get one.

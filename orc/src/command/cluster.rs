@@ -188,7 +188,7 @@ async fn status(client: &mut Client, format: &Form, output: &Output) -> Outcome 
     let problems = client.problems().await?;
     let cluster = client.cluster().await?;
     let outlook = match cluster.group.reachable_leader() {
-        Some(_) => client.outlook().await,
+        Some(_) => client.outlook(output).await,
         None => None,
     };
 

@@ -193,7 +193,7 @@ async fn remove(
     let doing = format!("cannot remove node {}", node.name());
     client.set_membership(&action, &doing).await?;
     show_done(node.name(), "removed", "", output);
-    for key in client.outlook().await.unwrap_or_default().ways.keys() {
+    for key in client.outlook(output).await.unwrap_or_default().ways.keys() {
         let stack = &key.stack;
         output.warning(&format!(
             "`{key}` waits for its data; run `orc -p {stack} why` for recovery options"

@@ -90,10 +90,15 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Ls { format } => {
             let (mut table, mut rows) =
                 (Table::new(&["NAME", "CREATED", "LAST MESSAGE"]), Vec::new());
-            for receiver in client.receivers().await? {
+            let receivers = client.receivers().await?;
+            let mut deliveries = client.deliveries(output).await;
+            for receiver in receivers {
+                let delivery = deliveries.remove(&receiver.name).unwrap_or_default();
                 let created = rfc3339(receiver.file.created_at);
-                rows.push(json!({"Name": receiver.name, "CreatedAt": created, "LastMessage": receiver.delivery}));
-                table.row([receiver.name, created, receiver.delivery]);
+                rows.push(
+                    json!({"Name": receiver.name, "CreatedAt": created, "LastMessage": delivery}),
+                );
+                table.row([receiver.name, created, delivery]);
             }
             format.listing(&rows, &table, output)?;
         }

@@ -48,10 +48,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     };
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
-    let load = client.load(view.follows_load()).await;
+    let load = client.load(view.follows_load(), output).await;
     let (problems, outlook) = tokio::join!(
         relevant_problems(client.clone(), &view, &args.services),
-        outlook(client.clone())
+        outlook(client.clone(), output)
     );
     let problems = problems?;
     let ports = Unreachable::find(&client, &view).await;
@@ -181,8 +181,8 @@ async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation])
     }
 }
 
-async fn outlook(mut client: Client) -> Outlook {
-    client.outlook().await.unwrap_or_default()
+async fn outlook(mut client: Client, output: &Output) -> Outlook {
+    client.outlook(output).await.unwrap_or_default()
 }
 
 /// Returns the problems of the stack, or of the named services, and those of everything that all stacks share.

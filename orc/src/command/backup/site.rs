@@ -224,7 +224,7 @@ async fn warn_of_suspended_sources(global: &Global, output: &Output) -> Outcome 
 
 /// Names the services without a backup, and the backups without a service.
 async fn warn_of_left_out(client: &mut Client, overview: &Overview, output: &Output) {
-    for key in client.outlook().await.unwrap_or_default().ways.keys() {
+    for key in client.outlook(output).await.unwrap_or_default().ways.keys() {
         let job = overview.job(&JobKey::new(key, BACKUP));
         if !job.is_some_and(|view| view.is_backup()) {
             warn_of_no_backup(key, output);

@@ -319,7 +319,7 @@ impl<'a> Retirement<'a> {
 }
 
 async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> Outcome {
-    let outlook = host::connect(others).await?.outlook().await;
+    let outlook = host::connect(others).await?.outlook(output).await;
     let style = Style {
         server: Some(format!("--context {context}")),
         ..Style::default()
