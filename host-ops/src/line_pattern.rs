@@ -47,8 +47,10 @@ impl LinePattern {
             texts.optimize_for_suffix_by_preference();
             Prefilter::new(MatchKind::LeftmostFirst, texts.literals()?)
         };
+        let limit = PATTERN_MEMORY_BYTES >> 20;
+        let too_large = |_| format!("it repeats too much for the memory limit of {limit} MiB");
         Ok(Self {
-            regex: regex.map_err(|_| "it repeats too much")?.into(),
+            regex: regex.map_err(too_large)?.into(),
             literals: Prefilter::from_hir_prefix(MatchKind::LeftmostFirst, &tree)
                 .filter(Prefilter::is_fast)
                 .or_else(suffixes),

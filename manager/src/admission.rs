@@ -18,6 +18,7 @@ use crate::ask::{ask, read};
 use crate::attempts::Attempts;
 use crate::clocks::compare_clocks;
 use crate::control::failure_status;
+use crate::limits::{MAX_ADMISSIONS, MAX_ADMISSIONS_OF_ADDRESS};
 use crate::run::Event;
 
 /// See `proto/membership.proto`.
@@ -46,7 +47,9 @@ impl AdmissionService {
         }
         Err(refusal::status(
             Code::ResourceExhausted,
-            "too many machines tried to join within a second",
+            &format!(
+                "too many machines tried to join; the limit per second is {MAX_ADMISSIONS_OF_ADDRESS} from one IP address, and {MAX_ADMISSIONS} in total"
+            ),
             Some("try again"),
         ))
     }

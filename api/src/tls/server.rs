@@ -311,7 +311,9 @@ impl ByRole {
         request: http::Request<Body>,
     ) -> <Self as Service<http::Request<Body>>>::Future {
         let Ok(place) = self.stranger_requests.clone().try_acquire_owned() else {
-            return refuse(Status::resource_exhausted("too many machines are joining"));
+            return refuse(Status::resource_exhausted(format!(
+                "{MAX_STRANGER_REQUESTS} machines are joining already, which is the limit; try again"
+            )));
         };
         let reply = self.routers.strangers.call(request);
         Box::pin(async move {

@@ -80,7 +80,7 @@ fn find_id(layout: &Tree, mut digest: Digest) -> Result<Digest> {
             Manifest::Image(image) => return Ok(image.config.digest),
         }
     }
-    Err(Error::malformed(OCI_INDEX, "too many nested indexes"))
+    Err(Error::malformed(OCI_INDEX, manifest::nested_too_deeply()))
 }
 
 fn read(layout: &Tree, name: &str) -> Result<Vec<u8>> {

@@ -267,7 +267,7 @@ impl Spool {
                 }
             }
         }
-        Err(bad("too many nested indexes"))
+        Err(bad(manifest::nested_too_deeply()))
     }
 }
 

@@ -144,6 +144,12 @@ impl Descriptor {
     }
 }
 
+/// Says why a chain of indexes was not followed to its manifest.
+pub(crate) fn nested_too_deeply() -> String {
+    let limit = crate::limits::INDEX_DEPTH - 1;
+    format!("too many nested indexes; the limit is {limit}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

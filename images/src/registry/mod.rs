@@ -83,7 +83,7 @@ impl Registry<'_> {
                 Manifest::Index(digest) => requested = Some(digest),
             }
         }
-        Err(failed(self.reference, "too many nested indexes"))
+        Err(failed(self.reference, &manifest::nested_too_deeply()))
     }
 
     /// Returns the digest of the document that the reference names, which may be an image or an index.

@@ -79,7 +79,7 @@ fn plain(entry: &Entry, path: LayerPath) -> Result<Item, String> {
                 || entry.link.len() >= crate::limits::PATH_BYTES
             {
                 return Err(
-                    "the symbolic link's target is empty, too long, or contains a zero byte"
+                    "the symbolic link's target is empty, is longer than 4095 bytes, or contains a zero byte"
                         .to_owned(),
                 );
             }

@@ -41,7 +41,7 @@ impl LayerPath {
             depth += 1;
         }
         if depth > limits::PATH_DEPTH {
-            return Err("the path is too deep");
+            return Err("the path is too deep; the limit is 255 levels");
         }
         Ok(LayerPath(clean))
     }
@@ -101,7 +101,10 @@ mod tests {
         check("../x", Err("the path contains `..`"));
         check("a/../b", Err("the path contains `..`"));
         check("a\0b", Err("the path contains a zero byte"));
-        check(&"a/".repeat(300), Err("the path is too deep"));
+        check(
+            &"a/".repeat(300),
+            Err("the path is too deep; the limit is 255 levels"),
+        );
         check(
             &"a".repeat(256),
             Err("a name in the path is longer than 255 bytes"),

@@ -108,7 +108,10 @@ fn copy_dir(from: &OwnedFd, to: &OwnedFd, depth: usize) -> io::Result<()> {
     if depth > limits::PATH_DEPTH {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
-            "directories are nested too deeply",
+            format!(
+                "directories are nested too deeply; the limit is {} levels",
+                limits::PATH_DEPTH
+            ),
         ));
     }
     for entry in rustix::fs::Dir::read_from(from)? {

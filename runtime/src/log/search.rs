@@ -106,7 +106,10 @@ mod tests {
     fn a_bad_pattern_gets_its_reason() {
         for (pattern, expect) in [
             ("a(b", "unclosed group at character 2"),
-            (r"(\w{900}){900}", "it repeats too much"),
+            (
+                r"(\w{900}){900}",
+                "it repeats too much for the memory limit of 4 MiB",
+            ),
             (&"a".repeat(2_000), "it is longer than 1024 bytes"),
         ] {
             assert_eq!(LogSearch::new(pattern).unwrap_err(), expect);

@@ -74,11 +74,18 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
     let length = u32::try_from(json.len())
         .ok()
         .filter(|_| json.len() <= limits::MESSAGE_BYTES);
-    let length = length.ok_or_else(|| io::Error::other("the message is too long"))?;
+    let length = length.ok_or_else(|| too_long(json.len()))?;
     let mut bytes = vec![VERSION];
     bytes.extend(length.to_be_bytes());
     bytes.extend(json);
     Ok(bytes)
+}
+
+fn too_long(length: usize) -> io::Error {
+    let limit = limits::MESSAGE_BYTES;
+    io::Error::other(format!(
+        "a message of {length} bytes is too long; the limit is {limit}"
+    ))
 }
 
 /// Decodes the first message in `bytes`, and returns it with its length. Returns `None` if it is incomplete.
@@ -93,9 +100,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<Option<(T,
     }
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     if length > limits::MESSAGE_BYTES {
-        return Err(io::Error::other(format!(
-            "a message of {length} bytes is too long"
-        )));
+        return Err(too_long(length));
     }
     match rest.get(..length) {
         Some(json) => Ok(Some((serde_json::from_slice(json)?, HEADER_BYTES + length))),

@@ -236,7 +236,7 @@ impl Scanner {
             && matches!(error.kind, ErrorKind::MaxFilesWatch)
         {
             let message = format!(
-                "cannot watch `{}`: too many directories for the kernel's limit",
+                "cannot watch `{}`: too many directories for the kernel's limit `fs.inotify.max_user_watches`",
                 directory.display()
             );
             return Err(Failure::new(message).hint("add large trees to `ignore`, or run `sudo sysctl fs.inotify.max_user_watches=1048576`"));

@@ -123,9 +123,10 @@ impl Source {
         let (file, kind) = (BufReader::new(file), Kind::new_v4(&Decoders));
         let image = Squashfs::from_reader_with_offset_and_kind(file, 0, kind);
         if TABLE_BYTES.take() == Some(0) {
-            return Err(io::Error::other(
-                "its tables are too large for a file of its size",
-            ));
+            return Err(io::Error::other(format!(
+                "its tables exceed {} MiB, which is the limit for a file of its size",
+                (limit / 4) >> 20
+            )));
         }
         let image = image.map_err(damaged)?;
         tree::check(&image, limit)?;

@@ -148,7 +148,7 @@ fn check_paths(files: impl Read) -> io::Result<()> {
             || entry.header().entry_type().is_gnu_sparse()
         {
             return Err(io::Error::other(format!(
-                "it has a sparse file, too many files, or more than {PATH_DEPTH} levels of directories"
+                "it has a sparse file, more than {PATH_DEPTH} levels of directories, or more than {BUNDLE_LEVELS} components in all its paths"
             )));
         }
     }
