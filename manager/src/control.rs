@@ -416,3 +416,52 @@ pub(crate) fn failure_status(failure: &Failure) -> Status {
         ),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::cipher::Cipher;
+    use crate::limits::PARALLEL_PLANS;
+
+    #[tokio::test]
+    async fn a_plan_beyond_the_limit_gets_no_copy_of_the_state_until_another_has_ended() {
+        let directory = tempfile::tempdir().unwrap();
+        let cipher = Cipher::open(directory.path()).unwrap();
+        let blobs = Blobs::open(directory.path().join("blobs"), cipher).unwrap();
+        let (events, mut requests) = mpsc::channel(16);
+        let (_, status) = watch::channel(ManagerStatus::default());
+        let service = ControlService::new(events, blobs, VersionReply::default(), status);
+        let spec = cluster::StackSpec {
+            name: StackName("shop".into()),
+            services: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+        };
+        let request = ApplyStackRequest {
+            apply_stack_json: to_json(&ApplyStack::new(spec)),
+            dry_run: true,
+        };
+        let plans =
+            (0..=PARALLEL_PLANS).map(|_| service.apply_stack(Request::new(request.clone())));
+        let mut plans = Vec::from_iter(plans);
+        let poll_all = |plans: &mut [Pin<Box<dyn Future<Output = _> + Send + '_>>]| {
+            for plan in plans {
+                let polled = plan.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                assert!(polled.is_pending());
+            }
+        };
+        poll_all(&mut plans);
+        assert_eq!(requests.len(), PARALLEL_PLANS);
+
+        let Some(Event::Copy { answer }) = requests.recv().await else {
+            panic!("a plan asks for a copy of the state");
+        };
+        let _ = answer.send((Box::new(cluster::State::new()), cluster::Timestamp(1)));
+        let _ = plans.remove(0).await;
+        poll_all(&mut plans);
+        assert_eq!(requests.len(), PARALLEL_PLANS);
+    }
+}

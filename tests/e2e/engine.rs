@@ -338,6 +338,36 @@ fn containers_leave_the_engine_enough_files_to_remove_them() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn running_containers_resolve_names_after_a_restart_near_the_limit_of_open_files() {
+    const REPLICAS: usize = 6;
+    let machine = Machine::new("few-files-dns");
+    machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
+    machine.run(&format!("up -d --scale web={REPLICAS}")).ok();
+    let engine = machine.engine().expect("an engine runs");
+    let open = machine.shell(&format!("ls /proc/{engine}/fd"));
+    // That is enough for these containers and for commands, but less than the reserve for a new container.
+    let limit = open.ok().lines().count() + 30;
+    machine.run("engine stop").ok();
+    let orc = machine.orc_path();
+    machine
+        .shell(&format!("ulimit -n {limit}; exec {orc} engine restart"))
+        .ok();
+    for slot in 1..=REPLICAS {
+        eventually("the replica resolves a name", || {
+            let resolved = machine.run(&format!("exec -T web-{slot} demo resolve web"));
+            resolved.stdout.lines().count() == REPLICAS
+        });
+    }
+    machine.run(&format!("up -d --scale web={}", REPLICAS + 1));
+    eventually("a new replica waits for open files", || {
+        let explained = machine.run("why");
+        explained.stdout.contains(&format!("{limit} open files"))
+    });
+    machine.run("down").ok();
+}
+
+#[test]
 fn the_engine_opens_many_files_and_containers_keep_the_usual_limit() {
     let machine = Machine::new("open-files");
     machine.compose("services: {web: {image: orc/demo, command: [demo, sleep]}}\n");
