@@ -85,6 +85,11 @@ def sleepers(size: int) -> None:
     write_stack({f"s{n}": {} for n in range(1, size + 1)}, [])
 
 
+def waiting(size: int) -> None:
+    """Sleeping services, the last of which exits by itself."""
+    write_stack({f"s{n}": {"command": ["sleep", "3"]} if n == size else {} for n in range(1, size + 1)}, [])
+
+
 def stack(size: int) -> None:
     """Groups of five services: one has a volume, one a published port, and the others depend on the first."""
     services: dict[str, dict[str, object]] = {}
@@ -153,7 +158,7 @@ def repository(size: int) -> None:
     subprocess.run(commit, shell=True, cwd="repository", check=True)
 
 
-FIXTURES: list[Callable[[int], None]] = [box, images, sleepers, stack, files, logs, jobs, backups, repository]
+FIXTURES: list[Callable[[int], None]] = [box, images, sleepers, waiting, stack, files, logs, jobs, backups, repository]
 
 if __name__ == "__main__":
     {fixture.__name__: fixture for fixture in FIXTURES}[sys.argv[1]](int(sys.argv[2]))

@@ -120,10 +120,14 @@ def select(scene: Scene, patterns: list[str], with_docker: bool) -> dict[str, li
     return selected
 
 
+def print_rows(rows: list[list[str]]) -> None:
+    for cells in rows:
+        print(f"| {' | '.join(cells)} |", flush=True)
+
+
 def print_table(title: str, headings: list[str], rows: list[list[str]]) -> None:
     print(f"\n## {title}\n")
-    for cells in [headings, ["---"] * len(headings), *rows]:
-        print(f"| {' | '.join(cells)} |")
+    print_rows([headings, ["---"] * len(headings), *rows])
 
 
 def print_summary(rows: list[Row]) -> None:
@@ -151,6 +155,8 @@ def main() -> None:
     arguments = parser.parse_intermixed_args()
     rows: list[Row] = []
     failed: list[str] = []
+    # A whole run is long, so the rows of each scene are printed when it ends.
+    print_table("All rows", HEADINGS, [])
     for scene in read_table()[0]:
         results: dict[str, dict[int, Figures]] = {}
         for front_end, steps in select(scene, arguments.patterns, not arguments.no_docker).items():
@@ -160,7 +166,7 @@ def main() -> None:
         for front_end in scene.front_ends:
             peer = results.get(PEERS.get(front_end, ""), {})
             rows += [Row(scene, front_end, own, peer.get(index)) for index, own in results.get(front_end, {}).items()]
-    print_table("All rows", HEADINGS, [row.cells() for row in rows])
+        print_rows([row.cells() for row in rows if row.scene is scene])
     print_summary(rows)
     if failed or not rows:
         sys.exit(f"failed: {', '.join(failed)}" if failed else "no row matches")
