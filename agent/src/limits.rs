@@ -32,6 +32,8 @@ pub const ROUTED_DRAIN_MS: u64 = 30_000;
 pub const SHORT_ROUTED_DRAIN_MS: u64 = 2_000;
 /// The recent failures of a route's backends that make a problem.
 pub(crate) const ROUTE_FAILURES: u64 = 5;
+/// Bytes of the error pages of all stacks. Even with JSON's escapes, they fit into one message to the proxy.
+pub(crate) const ERROR_PAGES_BYTES: usize = 16 << 20;
 /// The pause between two looks at the connections of such a replica.
 pub const DRAIN_PAUSE: Duration = Duration::from_millis(25);
 /// The time for fetching the secrets of new routes. After it, the routes are served without those that are missing.

@@ -116,6 +116,7 @@ impl WatchUpdate {
             Self::Stack(view) => {
                 view.services.values_mut().for_each(ServiceView::reduce);
                 view.volumes.clear();
+                view.maintenance = None;
             }
             Self::Service {
                 view: Some(view), ..

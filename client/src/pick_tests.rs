@@ -25,6 +25,7 @@ fn view(services: &[(&str, &[&str])]) -> StackView {
         networks: Default::default(),
         volumes: Default::default(),
         config_files: Vec::new(),
+        maintenance: None,
     }
 }
 

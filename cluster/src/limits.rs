@@ -152,6 +152,10 @@ pub const ROUTES: usize = 10_000;
 pub const ROUTE_SETTINGS: usize = 256;
 /// Bytes of all settings of routes. Most are those of an authority's certificates.
 pub const ROUTE_SETTINGS_BYTES: usize = 64 << 10;
+/// Characters of the message of maintenance mode.
+pub const MAINTENANCE_MESSAGE: usize = 1_000;
+/// Its longest `Retry-After`.
+pub(crate) const MAINTENANCE_RETRY_SECONDS: u64 = 86_400;
 /// Jobs of all stacks together. A backup counts as three.
 pub const JOBS: usize = 2_000;
 /// Results that a job keeps, beside its last success.

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Step, conflict};
+use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::rows::{Rows, RowsError};
 use crate::{Event, Import, Node, Refusal, State, Timestamp, legacy};
 
@@ -152,6 +152,17 @@ impl State {
     pub fn has_trash(&self, node: crate::NodeId) -> bool {
         let is_full = self.stores.get(&node).is_some_and(|store| store.is_full);
         !self.predates(ClusterVersion::V0_6) && !is_full
+    }
+
+    /// Refuses maintenance mode while a node may run release 0.5, whose proxy would let all visitors through.
+    pub(crate) fn check_knows_maintenance(&self) -> Result<(), Refusal> {
+        match self.predates(ClusterVersion::V0_6) {
+            true => Err(conflict_with_hint(
+                "maintenance mode needs orc 0.6 on all nodes".to_owned(),
+                "finish the upgrade; `orc node ls` shows the version of each node",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns the version that all nodes support, if the cluster has not reached it. Nodes that are down count, because

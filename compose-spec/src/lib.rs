@@ -148,6 +148,7 @@ pub use diagnostic::source::{FileId, Sources, Span};
 pub use diagnostic::suggest::{nearest, unknown_name_hint};
 pub use diagnostic::{Code, Diagnostic, Severity};
 pub use format::json_schema::json_schema;
+pub use limits::ERROR_PAGE_BYTES;
 pub use load::{declared_name, load};
 pub use project::device_name::is_device_name;
 pub use project::graph::{Cycle, DependencyGraph};

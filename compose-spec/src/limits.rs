@@ -51,6 +51,8 @@ pub(crate) const RULE_TEXT_BYTES: usize = 4_096;
 pub(crate) const ROUTES: usize = 1_000;
 /// Entries of a list or a mapping in a route.
 pub(crate) const ROUTE_ENTRIES: usize = 256;
+/// Bytes of a stack's error page.
+pub const ERROR_PAGE_BYTES: usize = 256 << 10;
 /// Rules in the `rewrite` of a route.
 pub(crate) const REWRITES: usize = 32;
 /// Bytes of the compiled pattern of a `rewrite` rule.

@@ -318,6 +318,9 @@ fn build_project(
     select::remove_dependencies(&mut project, &loaded.skipped_dependencies);
     if !loader.request.no_requirements {
         loaded.unstartable.extend(preflight::check(&project, tree));
+        let directory = &loaded.project_directory;
+        let page = preflight::error_page::check(&project, tree, directory, loader.files);
+        loaded.unstartable.extend(page);
     }
     loaded.project = Some(project);
     Some(())

@@ -63,7 +63,9 @@ function ask(button) {
   const [dialog, count] = [find("dialog", HTMLDialogElement), find("#count input", HTMLInputElement)];
   const [confirm, refusal] = [find("#confirm", HTMLButtonElement), find("#refusal", HTMLElement)];
   const [title, row] = [button.getAttribute("aria-label"), button.parentElement];
-  const fields = () => ({ action, stack, name, replicas: count.value });
+  const visitors = find("#visitors", HTMLFieldSetElement);
+  const [message, allow] = [find("#visitors [name=message]", HTMLInputElement), find("#visitors [name=allow]", HTMLInputElement)];
+  const fields = () => ({ action, stack, name, replicas: count.value, message: message.value, allow: allow.value });
   /** @type {Plan | undefined} */
   let plan;
   let requests = 0;
@@ -105,7 +107,9 @@ function ask(button) {
   find("#cancel", HTMLElement).onclick = () => dialog.close();
   find("#count", HTMLElement).hidden = count.disabled = replicas === undefined;
   count.value = replicas ?? "";
-  count.oninput = () => {
+  visitors.hidden = visitors.disabled = action !== "maintenance-on";
+  message.value = allow.value = "";
+  count.oninput = visitors.oninput = () => {
     refusal.textContent = "";
     showPlan();
   };

@@ -13,12 +13,13 @@ use client::convergence::Goal;
 use client::failure::{Failure, Outcome};
 use client::ops::lifecycle::{self, OneOffs, Target};
 use client::ops::rollback::{self, Rollback};
-use client::ops::{availability, restore, trash};
+use client::ops::{availability, maintenance, restore, trash};
 use client::project::Stack;
 use client::report::{Message, Messages, Report};
 use client::requests::membership::find_node;
 use client::status::nodes::Nodes;
 use cluster::jobs::{JobKey, RESTORE, Snapshot, Verdict};
+use cluster::routes::Maintenance;
 use cluster::{Availability, Retry, ServiceKey, StackName, StopOptions, VolumeName};
 use serde_json::{Value, json};
 
@@ -140,6 +141,12 @@ impl<'a> Action<'a> {
             }
             "start-stack" => self.change_services("start", &[], "The stack").await,
             "stop-stack" => self.change_services("stop", &[], "The stack").await,
+            "maintenance-on" => {
+                let (message, allow) = (self.form.get("message"), self.form.get("allow"));
+                let mode = maintenance::settings(message, allow, None)?;
+                self.set_maintenance(Some(mode)).await
+            }
+            "maintenance-off" => self.set_maintenance(None).await,
             "scale" => self.scale().await,
             "rollback" => self.roll_back().await,
             "run" => self.run_job().await,
@@ -185,6 +192,16 @@ impl<'a> Action<'a> {
             return Err(Failure::new(format!("{subject} was {done}, but {reason}")));
         }
         Ok(format!("{subject} has {done}."))
+    }
+
+    async fn set_maintenance(mut self, wanted: Option<Maintenance>) -> Outcome<String> {
+        let (client, stack) = (&mut self.client, &self.stack.name);
+        let verb = if wanted.is_some() { "started" } else { "ended" };
+        match self.dry_run {
+            true => maintenance::plan(client, stack, wanted.as_ref(), self.output).await?,
+            false => maintenance::set(client, stack, wanted, self.output).await?,
+        }
+        Ok(format!("Maintenance has {verb}."))
     }
 
     async fn scale(mut self) -> Outcome<String> {

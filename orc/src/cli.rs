@@ -9,10 +9,10 @@ use clap::{Arg, ArgAction, Args as _, CommandFactory, FromArgMatches, Parser, Su
 use crate::command::{
     access, attach, audit, backup, build, bundle, cluster, commit, completion, config, context, cp,
     df, diff, docker, doctor, down, engine, events, exec, export, forward, git, graph, history,
-    image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls, network,
-    node, notify, pause, port, prune, ps, publish, pull, push, registry, rollback, route, run,
-    scale, secret, server, stats, status, top, trash, trust, ui, unshare, up, version, volume,
-    volumes, wait, watch, why,
+    image, images, import, inspect, job, join, kill, leave, lifecycle, login, logs, ls,
+    maintenance, network, node, notify, pause, port, prune, ps, publish, pull, push, registry,
+    rollback, route, run, scale, secret, server, stats, status, top, trash, trust, ui, unshare, up,
+    version, volume, volumes, wait, watch, why,
 };
 use crate::effect::{Description, Effect};
 use crate::global::Global;
@@ -53,7 +53,7 @@ pub(crate) struct Cli {
 }
 
 /// The commands of each group, which [`Lazy`] leaves out.
-const GROUPS: [(&str, lazy::Definition); 19] = [
+const GROUPS: [(&str, lazy::Definition); 20] = [
     ("access", access::Command::augment_subcommands),
     ("backup", backup::Command::augment_subcommands),
     ("cluster", cluster::Command::augment_subcommands),
@@ -64,6 +64,7 @@ const GROUPS: [(&str, lazy::Definition); 19] = [
     ("image", image::Command::augment_subcommands),
     ("import", import::Command::augment_subcommands),
     ("job", job::Command::augment_subcommands),
+    ("maintenance", maintenance::Command::augment_subcommands),
     ("network", network::Command::augment_subcommands),
     ("node", node::Command::augment_subcommands),
     ("notify", notify::Command::augment_subcommands),
@@ -306,6 +307,9 @@ pub(crate) enum Command {
     /// Manage the reverse proxy and its HTTPS routes
     #[command(subcommand)]
     Route(Lazy<route::Command>),
+    /// Show visitors a maintenance page instead of the stack
+    #[command(subcommand)]
+    Maintenance(Lazy<maintenance::Command>),
     /// Show and run the scheduled jobs of a stack
     #[command(subcommand)]
     Job(Lazy<job::Command>),

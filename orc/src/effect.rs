@@ -5,8 +5,8 @@ use Effect::{Changes, Local, Manual, Plans, Reads};
 
 use crate::cli::Command;
 use crate::command::{
-    access, backup, cluster, context, docker, engine, git, image, import, job, network, node,
-    notify, registry, route, secret, server, trash, trust, volume,
+    access, backup, cluster, context, docker, engine, git, image, import, job, maintenance,
+    network, node, notify, registry, route, secret, server, trash, trust, volume,
 };
 
 /// The effect of a command.
@@ -118,7 +118,7 @@ describe! {
         groups: Access(access::Command), Backup(backup::Command), Job(job::Command),
             Cluster(cluster::Command), Context(context::Command), Docker(docker::Command), Engine(engine::Command),
             Git(git::Command), Image(image::Command), Import(import::Command), Network(network::Command), Node(node::Command),
-            Notify(notify::Command), Registry(registry::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trash(trash::Command), Trust(trust::Command), Volume(volume::Command);
+            Maintenance(maintenance::Command), Notify(notify::Command), Registry(registry::Command), Route(route::Command), Secret(secret::Command), Server(server::Command), Trash(trash::Command), Trust(trust::Command), Volume(volume::Command);
     }
     access::Command {
         [Grant, Revoke, Unconfine] => Changes;
@@ -188,6 +188,10 @@ describe! {
         [Activate, Drain] => Plans;
         [Cordon, Demote, Promote, Rm, Set] => Changes;
         [Inspect, Ls] => Reads;
+    }
+    maintenance::Command {
+        [Off, On] => Plans;
+        [Ls] => Reads;
     }
     route::Command {
         [Retry, Set] => Changes;

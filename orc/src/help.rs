@@ -25,7 +25,17 @@ pub(crate) const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Manage services",
         &[
-            "start", "stop", "restart", "scale", "pause", "unpause", "kill", "wait", "create", "rm",
+            "start",
+            "stop",
+            "restart",
+            "scale",
+            "pause",
+            "unpause",
+            "kill",
+            "wait",
+            "create",
+            "rm",
+            "maintenance",
         ],
     ),
     (

@@ -21,6 +21,8 @@ pub(crate) struct Balancer<T = Rc<Pool>> {
     /// A point on the line of all weights, as a fraction of 2^32. It advances by the golden ratio, which spreads any run of requests
     /// evenly. Unlike the state of a round robin it stays valid when weights change, so frequent tables starve no backend.
     position: Cell<u32>,
+    /// Whether all its services were stopped on purpose.
+    pub(crate) is_stopped: Cell<bool>,
 }
 
 impl<T> Default for Balancer<T> {
@@ -28,6 +30,7 @@ impl<T> Default for Balancer<T> {
         Self {
             choices: RefCell::default(),
             position: Cell::new(0),
+            is_stopped: Cell::new(false),
         }
     }
 }
@@ -41,7 +44,10 @@ impl<T: Clone> Balancer<T> {
     ) {
         let mut choices = self.choices.borrow_mut();
         choices.clear();
-        for target in targets.iter().filter(|target| target.share > 0) {
+        let targets = targets.iter().filter(|target| target.share > 0);
+        let is_stopped = |target: &Target| table.stopped.contains(&target.service);
+        self.is_stopped.set(targets.clone().all(is_stopped));
+        for target in targets {
             let backends = table
                 .services
                 .get(&target.service)

@@ -42,6 +42,13 @@ impl Upload {
             limit,
         )
     }
+
+    /// See [`discard`].
+    pub(crate) fn discard(&mut self) {
+        if let Some((body, _)) = self.0.take() {
+            discard(body);
+        }
+    }
 }
 
 impl Body for Upload {
@@ -60,9 +67,7 @@ impl Body for Upload {
         if let Some((limit, data)) = self.1.as_ref().zip(data) {
             limit.0.update(|left| left?.checked_sub(data.len() as u64));
             if limit.is_exceeded() {
-                if let Some((body, _)) = self.0.take() {
-                    discard(body);
-                }
+                self.discard();
                 return Poll::Ready(Some(Err("the body is too large".into())));
             }
         }

@@ -211,6 +211,8 @@ async fn serve(client: &Rc<Client>, stream: impl AsyncRead + AsyncWrite + Unpin 
 pub(crate) struct Exchange {
     pub(crate) client: Rc<Client>,
     pub(crate) site: Option<Rc<Site>>,
+    /// Whether the route's counters include the request. Those that maintenance mode turns away are neither traffic nor errors.
+    pub(crate) is_counted: bool,
     /// The first part of the line for the access log, if that is on.
     pub(crate) line: Option<String>,
     /// The backend that has responded or failed, for the access log.
@@ -230,6 +232,7 @@ impl Exchange {
             started: client.last_progress(),
             client,
             site: None,
+            is_counted: false,
             line: None,
             backend: None,
             cause: String::new(),
@@ -241,7 +244,9 @@ impl Exchange {
     pub(crate) fn note_status(&mut self, status: u16) {
         self.status = Some(status);
         self.client.note_progress();
-        if let Some(site) = &self.site {
+        if self.is_counted
+            && let Some(site) = &self.site
+        {
             let latency = self.client.last_progress() - self.started;
             let mut counters = site.state.counters.borrow_mut();
             counters.record(status, latency);

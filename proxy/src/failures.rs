@@ -12,7 +12,7 @@ use crate::limits::{ERROR_LOG_PAUSE, ERROR_MEMORY};
 use crate::pool::Pool;
 
 /// A response of the proxy itself. Its text is constant, so it reflects nothing and reveals no name or address.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
 
 /// A refusal with the details that only operators see.

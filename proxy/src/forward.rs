@@ -4,6 +4,7 @@
 //! bodies are never stored.
 
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use http::{Request, Response, StatusCode, Version, header};
@@ -15,6 +16,7 @@ use crate::body::{Content, Upload};
 use crate::connection::Client;
 use crate::failures::{self, Failure, Refusal};
 use crate::limits::{CONNECT_PAUSE, RETRIES, expiry};
+use crate::page::MAINTENANCE;
 use crate::pool::{Lease, Pool};
 use crate::request::NO_ROUTE;
 use crate::table::Protocol;
@@ -24,6 +26,7 @@ const NOT_READY: Refusal = Refusal(
     StatusCode::SERVICE_UNAVAILABLE,
     "the service has no ready replica\n",
 );
+const STOPPED: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service is stopped\n");
 const TOO_MANY: Refusal = Refusal(
     StatusCode::SERVICE_UNAVAILABLE,
     "too many requests are waiting for the service\n",
@@ -53,7 +56,7 @@ const INCOMPLETE: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is inc
 /// Sends a request to one of the balancer's backends, and returns when the headers of the response have arrived.
 /// `wanted` is the [`Pool::tag`] of the backend to prefer.
 pub(crate) async fn forward(
-    client: &Client,
+    (client, address): (&Client, IpAddr),
     route: &RouteState,
     balancer: &Balancer,
     wanted: Option<&str>,
@@ -68,8 +71,10 @@ pub(crate) async fn forward(
         let is_other = |pool: &Rc<Pool>| failed.as_ref().is_none_or(|f| !Rc::ptr_eq(f, pool));
         let Some(choice) = choose(balancer, wanted, is_other, now).filter(|_| now < deadline)
         else {
-            let waited = Box::pin(hold(client, route, balancer, deadline)).await;
-            waited.map_err(|refusal| explain(refusal, balancer, failed.as_ref()))?;
+            if let Err(refusal) = Box::pin(hold(client, address, route, balancer, deadline)).await {
+                request.body_mut().discard();
+                return Err(explain(refusal, balancer, failed.as_ref()));
+            }
             now = Instant::now();
             continue;
         };
@@ -192,6 +197,7 @@ fn without_body(request: &Request<Upload>) -> Request<Upload> {
 /// while all backends refuse connections.
 async fn hold(
     client: &Client,
+    address: IpAddr,
     route: &RouteState,
     balancer: &Balancer,
     deadline: Instant,
@@ -211,6 +217,10 @@ async fn hold(
     };
     if route.is_removed.get() {
         return Err(NO_ROUTE);
+    } else if route.excludes(address) {
+        return Err(MAINTENANCE);
+    } else if balancer.is_empty() && balancer.is_stopped.get() {
+        return Err(STOPPED);
     } else if deadline <= now {
         return Err(refusal);
     } else if route.held.get() >= worker.limits().held_requests {
@@ -219,7 +229,11 @@ async fn hold(
     route.held.update(|held| held + 1);
     let _held = Held(&route.held);
     let _ = timeout_at(wake_at, worker.table_changed.notified()).await;
-    Ok(())
+    // The table that begins maintenance mode may also bring a replica.
+    match route.excludes(address) {
+        true => Err(MAINTENANCE),
+        false => Ok(()),
+    }
 }
 
 /// Waits until a backend has been silent for too long. The time does not run while the body of the request is arriving.

@@ -11,7 +11,7 @@
 //!
 //! Invariant: a connection stays on one thread, which has its own counters and its own connections to services. Workers share
 //! the compiled table, which they read without a lock. Only routes with a rate limit or compression share more.
-//! Invariant: a new table closes no connection that is in use.
+//! Invariant: a new table closes no connection that is in use, except for the WebSockets that maintenance mode excludes.
 //! Invariant: a route with an invalid setting refuses its requests. They do not reach a route with a shorter path.
 //!
 //! Invariant: a new table is acknowledged only when every thread uses it.
@@ -34,6 +34,7 @@ mod headers;
 mod host;
 mod limits;
 mod link;
+mod page;
 mod path;
 mod pool;
 mod proxy_protocol;

@@ -24,6 +24,8 @@ pub(crate) const SMALLEST_COMPRESSED_BYTES: u64 = 1_024;
 pub(crate) const RATE_LIMITED_CLIENTS: NonZeroUsize = NonZeroUsize::new(100_000).unwrap();
 /// Bytes of a compiled pattern, and of its cache in each worker. Compose files have a lower limit.
 pub(crate) const PATTERN_BYTES: usize = 256 << 10;
+/// Placeholders that are filled in on one error page, so that a long message cannot make it huge.
+pub(crate) const PLACEHOLDERS: usize = 32;
 /// The least time between two lines of a worker about the errors of a route.
 pub(crate) const ERROR_LOG_PAUSE: Duration = Duration::from_secs(1);
 /// The time without an error after which the earlier errors of a route no longer count.

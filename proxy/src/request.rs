@@ -19,6 +19,7 @@ use crate::connection::{Client, Exchange};
 use crate::failures::{Failure, Refusal};
 use crate::forward::{BROKEN, forward};
 use crate::headers::{self, Origin};
+use crate::page::{self, MAINTENANCE};
 use crate::rewrite::Rewritten;
 use crate::routing::Match;
 use crate::rule::Policy;
@@ -84,15 +85,17 @@ pub(crate) async fn answer(
     let compresses =
         (exchange.site.as_ref()).is_some_and(|site| site.rule.route.options.compresses);
     let negotiation = compresses.then(|| Negotiation::of(&head.headers));
+    let accept = head.headers.get(header::ACCEPT).cloned();
     let mut cookies = Vec::new();
     let result = match step {
         Ok(Continue(routed)) => serve(&exchange.client, routed, (head, body), &mut cookies).await,
         Ok(Break(response)) => Ok(response),
         Err(failure) => Err(failure),
     };
+    let is_maintenance = matches!(&result, Err(failure) if failure.refusal == MAINTENANCE);
     let mut response = result.unwrap_or_else(|failure| {
         let Refusal(status, reason) = failure.refusal;
-        if status.is_server_error() {
+        if status.is_server_error() && !is_maintenance {
             exchange.note_failure(failure);
         }
         text(status, reason)
@@ -106,6 +109,9 @@ pub(crate) async fn answer(
         if let Some(cors) = &policy.cors {
             cors.apply(origin, response.headers_mut());
         }
+    }
+    if let Some(site) = &exchange.site {
+        page::apply(site, is_maintenance, accept.as_ref(), &mut response);
     }
     for cookie in cookies {
         response.headers_mut().append(header::SET_COOKIE, cookie);
@@ -159,7 +165,8 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
         (names, Match::Rule(index, rest)) => (names, view.sites[index].clone(), rest),
         (_, Match::Ambiguous) => return Err(BAD_PATH.into()),
     };
-    site.state.counters.borrow_mut().requests += 1;
+    exchange.is_counted = !site.state.excludes(origin.address);
+    site.state.counters.borrow_mut().requests += u64::from(exchange.is_counted);
     exchange.site = Some(site.clone());
     if !site.rule.allows(origin.address) {
         return Err(FORBIDDEN.into());
@@ -230,6 +237,11 @@ async fn serve(
         *response.headers_mut() = headers;
         return Ok(response);
     }
+    // This comes before the login, whose service may be down, too.
+    if site.state.excludes(routed.address) {
+        discard(body);
+        return Err(MAINTENANCE.into());
+    }
     if let Some(limit) = &policy.rate_limit
         && let Err(wait) =
             (client.worker.view.borrow().routing.buckets).admit(limit, routed.address)
@@ -290,7 +302,14 @@ async fn pass_on(
     }
     let allowance = limit.map(Allowance::new);
     let request = Request::from_parts(head, Upload::new(body, client, allowance.clone()));
-    let result = forward(client, state, &state.backends, wanted, request).await;
+    let result = forward(
+        (client, routed.address),
+        state,
+        &state.backends,
+        wanted,
+        request,
+    )
+    .await;
     if allowance.is_some_and(|allowance| allowance.is_exceeded()) {
         return Err(TOO_LARGE.into());
     }
@@ -303,7 +322,8 @@ async fn pass_on(
         let ((front, _), protocols) = agreed.ok_or_else(|| unexpected_switch(&response))?;
         let back = hyper::upgrade::on(&mut response);
         headers::set_upgrade(response.headers_mut(), protocols);
-        tokio::task::spawn_local(tunnel::carry(client.clone(), front, back));
+        let tunnel = tunnel::carry(client.clone(), routed.address, state.clone(), front, back);
+        tokio::task::spawn_local(tunnel);
     }
     Ok(response)
 }
@@ -339,7 +359,14 @@ async fn authenticate(
             .insert(header::PROXY_AUTHORIZATION, credentials);
     }
     let state = &routed.site.state;
-    let answer = forward(client, state, &state.logins, None, question).await;
+    let answer = forward(
+        (client, routed.address),
+        state,
+        &state.logins,
+        None,
+        question,
+    )
+    .await;
     let mut answer = answer.map_err(Failure::of_login)?;
     headers::clean_response(answer.headers_mut());
     match answer.status().as_u16() {

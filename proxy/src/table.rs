@@ -3,7 +3,7 @@
 //! Unknown fields are errors, because an ignored field could be a restriction. Values are in `Arc`s, so that tables share their
 //! unchanged parts and compare them by address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,6 +25,26 @@ pub struct Table {
     pub certificates: BTreeMap<String, Arc<Certificate>>,
     /// The answers to HTTP-01 challenges, by their token.
     pub challenges: BTreeMap<String, Arc<str>>,
+    /// The HTML pages for errors, by an id of the engine's choice. This and the following fields need version 3 of the link.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pages: BTreeMap<String, Arc<str>>,
+    /// The maintenance modes, by an id of the engine's choice.
+    #[serde(skip_serializing_if = "is_default")]
+    pub maintenance: BTreeMap<String, Arc<Maintenance>>,
+    /// The services that were stopped on purpose. No request waits for them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopped: BTreeSet<String>,
+}
+
+/// The answer of routes that serve only a few clients for a while.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Maintenance {
+    /// Plain text for the other clients; empty means the proxy's own.
+    pub message: String,
+    /// The clients that are served, as far as the route itself admits them.
+    pub allow: Vec<IpNet>,
+    pub retry_after_seconds: u64,
 }
 
 /// The settings for all routes.
@@ -81,6 +101,12 @@ pub struct Route {
     pub response_headers: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
     pub options: Options,
+    /// A key of [`Table::pages`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub page: Option<String>,
+    /// A key of [`Table::maintenance`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub maintenance: Option<String>,
 }
 
 /// The settings of a route that need version 2 of the link.
@@ -234,9 +260,33 @@ impl fmt::Debug for Certificate {
 }
 
 impl Table {
+    /// Returns the table for a proxy with version 2 of the link. In maintenance mode, it answers visitors with status 403.
+    pub(crate) fn for_version_2(&self) -> Self {
+        let mut table = self.clone();
+        (table.pages, table.maintenance, table.stopped) = Default::default();
+        for route in table.routes.values_mut() {
+            if let Some(mode) = self.maintenance_of(route) {
+                let allow = match &route.allow {
+                    Some(allow) => intersection(allow, &mode.allow),
+                    None => mode.allow.clone(),
+                };
+                Arc::make_mut(route).allow = Some(allow);
+            }
+            if route.page.is_some() || route.maintenance.is_some() {
+                let route = Arc::make_mut(route);
+                (route.page, route.maintenance) = (None, None);
+            }
+        }
+        table
+    }
+
+    pub(crate) fn maintenance_of(&self, route: &Route) -> Option<&Arc<Maintenance>> {
+        self.maintenance.get(route.maintenance.as_ref()?)
+    }
+
     /// Returns the table for a proxy with version 1 of the link. A route that needs more refuses all clients.
     pub(crate) fn for_version_1(&self) -> Self {
-        let mut table = self.clone();
+        let mut table = self.for_version_2();
         table.settings.front = Front::default();
         for backends in table.services.values_mut() {
             let plain = |backend: &Backend| Backend {
@@ -265,6 +315,14 @@ impl Table {
     }
 }
 
+/// Returns the subnets of each list that are inside the other list.
+fn intersection(one: &[IpNet], other: &[IpNet]) -> Vec<IpNet> {
+    let is_in = |list: &[IpNet], subnet: &IpNet| list.iter().any(|outer| outer.contains(subnet));
+    let both = one.iter().chain(other).copied();
+    both.filter(|subnet| is_in(one, subnet) && is_in(other, subnet))
+        .collect()
+}
+
 /// The new value of each changed entry, or `None` for a removed entry.
 type Entries<T> = BTreeMap<String, Option<T>>;
 
@@ -277,6 +335,12 @@ pub(crate) struct Change {
     services: Entries<Arc<[Backend]>>,
     certificates: Entries<Arc<Certificate>>,
     challenges: Entries<Arc<str>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pages: Entries<Arc<str>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    maintenance: Entries<Arc<Maintenance>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    stopped: BTreeSet<String>,
 }
 
 impl Change {
@@ -287,6 +351,9 @@ impl Change {
             services: difference(&old.services, &new.services),
             certificates: difference(&old.certificates, &new.certificates),
             challenges: difference(&old.challenges, &new.challenges),
+            pages: difference(&old.pages, &new.pages),
+            maintenance: difference(&old.maintenance, &new.maintenance),
+            stopped: new.stopped.clone(),
         }
     }
 
@@ -297,6 +364,9 @@ impl Change {
             services: patched(&old.services, self.services),
             certificates: patched(&old.certificates, self.certificates),
             challenges: patched(&old.challenges, self.challenges),
+            pages: patched(&old.pages, self.pages),
+            maintenance: patched(&old.maintenance, self.maintenance),
+            stopped: self.stopped,
         }
     }
 }

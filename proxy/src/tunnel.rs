@@ -1,6 +1,7 @@
-//! Carries a WebSocket or another upgraded connection. It depends on no table, so it lasts until one of its ends closes it.
+//! Carries a WebSocket or another upgraded connection. It lasts until one of its ends closes it, or maintenance mode begins.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -11,8 +12,15 @@ use tokio::time::timeout;
 
 use crate::connection::Client;
 use crate::limits::{Limits, TUNNEL_BYTES, expiry};
+use crate::worker::RouteState;
 
-pub(crate) async fn carry(client: Rc<Client>, front: OnUpgrade, back: OnUpgrade) {
+pub(crate) async fn carry(
+    client: Rc<Client>,
+    address: IpAddr,
+    route: Rc<RouteState>,
+    front: OnUpgrade,
+    back: OnUpgrade,
+) {
     let Ok((front, back)) = tokio::try_join!(front, back) else {
         return;
     };
@@ -30,6 +38,8 @@ pub(crate) async fn carry(client: Rc<Client>, front: OnUpgrade, back: OnUpgrade)
         _ = &mut up => drop(timeout(linger, down).await),
         _ = &mut down => drop(timeout(linger, up).await),
         () = expiry(silence, || client.last_progress() + silence) => {}
+        // An open WebSocket would let a visitor keep changing data.
+        () = route.exclusion(address) => {}
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -22,7 +22,7 @@ use crate::pool::Pool;
 use crate::routing::Routing;
 use crate::rule::Rule;
 use crate::server::Accepted;
-use crate::table::{Action, Auth, Backend, Protocol, Target};
+use crate::table::{Action, Auth, Backend, Maintenance, Protocol, Target};
 use crate::{Counters, connection};
 
 pub(crate) enum Command {
@@ -64,6 +64,8 @@ pub(crate) struct View {
 pub(crate) struct Site {
     pub(crate) rule: Arc<Rule>,
     pub(crate) state: Rc<RouteState>,
+    /// See [`crate::table::Route::page`].
+    pub(crate) page: Option<Arc<str>>,
 }
 
 /// The state of a route that passes from table to table.
@@ -79,9 +81,31 @@ pub(crate) struct RouteState {
     /// The number of requests that wait for a backend.
     pub(crate) held: Cell<usize>,
     pub(crate) is_removed: Cell<bool>,
+    pub(crate) maintenance: RefCell<Option<Arc<Maintenance>>>,
+    maintenance_changed: Notify,
 }
 
 impl RouteState {
+    /// Returns whether maintenance mode keeps a client away.
+    pub(crate) fn excludes(&self, client: IpAddr) -> bool {
+        let mode = self.maintenance.borrow();
+        mode.as_ref()
+            .is_some_and(|mode| !mode.allow.iter().any(|subnet| subnet.contains(&client)))
+    }
+
+    /// Waits until it does.
+    pub(crate) async fn exclusion(&self, client: IpAddr) {
+        while !self.excludes(client) {
+            self.maintenance_changed.notified().await;
+        }
+    }
+
+    fn set_maintenance(&self, mode: Option<&Arc<Maintenance>>) {
+        if self.maintenance.replace(mode.cloned()).as_ref() != mode {
+            self.maintenance_changed.notify_waiters();
+        }
+    }
+
     /// Returns whether the last errors came from a replica that has left, so that they say nothing about the others.
     pub(crate) fn has_lost_failed_backend(&self) -> bool {
         let backend = self.failed_backend.borrow();
@@ -192,7 +216,7 @@ impl Worker {
             pool.clone()
         };
         let site = |rule: &Arc<Rule>| {
-            let state = states.remove(&rule.id).cloned().unwrap_or_default();
+            let state: Rc<RouteState> = states.remove(&rule.id).cloned().unwrap_or_default();
             let targets = match &rule.route.action {
                 Action::Forward(targets) => targets.as_slice(),
                 Action::Redirect(_) => &[],
@@ -202,8 +226,11 @@ impl Worker {
             state
                 .logins
                 .set(login.as_slice(), &routing.table, &mut pool);
+            state.set_maintenance(routing.table.maintenance_of(&rule.route));
+            let page = rule.route.page.as_ref();
+            let page = page.and_then(|id| routing.table.pages.get(id)).cloned();
             let rule = rule.clone();
-            Rc::new(Site { rule, state })
+            Rc::new(Site { rule, state, page })
         };
         let sites = routing.rules.iter().map(site).collect();
         for state in states.into_values() {

@@ -199,7 +199,7 @@ impl World {
             .enumerate()
             .filter(|(host, _)| !self.is_broken(*host));
         let plans = (working.clone()).map(|(host, agent)| (node_of(host), &*agent.routes));
-        crate::check::check_routes(self.leader_state()?, plans)?;
+        crate::check::check_routes(self.leader_state()?, plans, &self.user.maintenance)?;
         let machines: BTreeMap<_, _> = working
             .map(|(host, agent)| (node_of(host), &agent.machine))
             .collect();

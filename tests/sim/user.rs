@@ -44,6 +44,20 @@ pub(crate) enum UserRequest {
     Restart,
     Stop,
     Start,
+    Maintenance {
+        is_on: bool,
+    },
+}
+
+impl UserRequest {
+    /// Returns the maintenance mode after the request, if the request may change it.
+    fn maintenance(&self) -> Option<bool> {
+        match self {
+            Self::Maintenance { is_on } => Some(*is_on),
+            Self::Down { .. } => Some(false),
+            _ => None,
+        }
+    }
 }
 
 /// A request that was not answered yet.
@@ -66,6 +80,8 @@ pub(crate) struct User {
     changes: BTreeMap<usize, Vec<Version>>,
     /// The last confirmed request for each stack.
     pub(crate) goals: BTreeMap<usize, UserRequest>,
+    /// Whether each stack is in maintenance mode, unless a request that could change that got no confirmation.
+    pub(crate) maintenance: BTreeMap<usize, bool>,
 }
 
 impl User {
@@ -115,6 +131,9 @@ impl User {
             return Ok(());
         };
         let Ok(applied) = result else { return Ok(()) };
+        if let Some(is_on) = sent.request.maintenance() {
+            self.maintenance.insert(sent.stack, is_on);
+        }
         let changes = self.changes.entry(sent.stack).or_default();
         if let UserRequest::Up {
             expected: Some(expected),
@@ -150,7 +169,11 @@ impl User {
 impl World {
     pub(crate) fn send_random_requests(&mut self) {
         if self.faults {
-            let (stack, request) = self.user.choose_request(&mut self.rng);
+            let (stack, mut request) = self.user.choose_request(&mut self.rng);
+            if self.setup.has_routes && self.rng.percent(25) {
+                let is_on = self.rng.percent(70);
+                request = UserRequest::Maintenance { is_on };
+            }
             self.send_request(stack, request);
             self.within(6_000, Self::send_random_requests);
         }
@@ -167,6 +190,9 @@ impl World {
                 RequestId(FIRST_ID + self.user.requests),
                 change(stack, &request, self.setup.has_routes),
             );
+            if request.maintenance().is_some() {
+                self.user.maintenance.remove(&stack);
+            }
             self.user.sent = Some(Sent {
                 id,
                 leader: (host, self.managers[host].stops),
@@ -284,6 +310,10 @@ fn change(stack: usize, request: &UserRequest, has_routes: bool) -> ChangeKind {
             services: all(&name),
             action: RunAction::Start,
         },
+        UserRequest::Maintenance { is_on } => {
+            let action = cluster::routes::Action::Maintenance(name, is_on.then(Default::default));
+            ChangeKind::SetResource(ResourceAction::Routes(Box::new(action)))
+        }
     }
 }
 

@@ -118,6 +118,7 @@ fn stack<'v>(
         networks: BTreeMap::new(),
         volumes: BTreeMap::new(),
         config_files: Vec::new(),
+        maintenance: None,
     })
 }
 

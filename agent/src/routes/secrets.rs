@@ -1,4 +1,4 @@
-//! The certificates and passwords of routes. A copy stays on the disk, so that a node serves after a reboot without a manager.
+//! The certificates, passwords and error pages of routes. A copy stays on the disk, so that a node serves after a reboot without a manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};

@@ -1,20 +1,27 @@
 //! Translates orders, their secrets and the addresses of services into the table of a proxy.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::compose_spec::ERROR_PAGE_BYTES;
 use cluster::routes::{self, Orders, Served};
 use cluster::{Timestamp, Version, compose_spec};
 use proxy::table::{
-    Action, Auth, Backend, Certificate, Cors, Front, Options, Protocol, RateLimit, Rewrite, Route,
-    Settings, Table, Target,
+    Action, Auth, Backend, Certificate, Cors, Front, Maintenance, Options, Protocol, RateLimit,
+    Rewrite, Route, Settings, Table, Target,
 };
 
 use super::secrets::Secrets;
 use crate::core::RoutePlan;
+use crate::limits::ERROR_PAGES_BYTES;
 
 const MISSING: &str = "its secret has not arrived from a manager";
+const LOOPBACK: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::LOCALHOST),
+    IpAddr::V6(Ipv6Addr::LOCALHOST),
+];
 
 /// A table, and what users may ask about it.
 #[derive(Clone, Default)]
@@ -52,6 +59,7 @@ impl Built {
             https_port: Some(orders.https_port).filter(|port| *port != 443),
             front: front(orders),
         };
+        built.table.maintenance = maintenance(orders);
         let challenges = orders.challenges.iter();
         built.table.challenges = challenges
             .map(|(token, answer)| (token.clone(), answer.as_str().into()))
@@ -84,10 +92,14 @@ impl Built {
                     .map_err(|problem| built.problems.insert(id.clone(), problem))
                     .unwrap_or_default()
             });
-            built
-                .table
-                .routes
-                .insert(id.clone(), Arc::new(route(served, users)));
+            if let Some(digest) = &served.route.error_page
+                && let Err(reason) = built.add_page(digest, secrets)
+            {
+                let problem = format!("cannot use its error page: {reason}");
+                built.problems.entry(id.clone()).or_insert(problem);
+            }
+            let route = route(served, users, orders);
+            built.table.routes.insert(id.clone(), Arc::new(route));
             // Any machine can send a `.localhost` name as its `Host`, so the name alone keeps nobody out.
             let is_local = routes::is_local(&served.route.host) && served.route.allow.is_none();
             if served.is_alias || is_local {
@@ -97,8 +109,39 @@ impl Built {
         built
     }
 
+    fn add_page(&mut self, digest: &str, secrets: &Secrets) -> Result<(), String> {
+        let pages = &mut self.table.pages;
+        if pages.contains_key(digest) {
+            return Ok(());
+        }
+        let page = (secrets.texts.get(digest)).ok_or("it has not arrived from a manager")?;
+        if page.len() > ERROR_PAGE_BYTES {
+            return Err(format!("it is larger than {} KiB", ERROR_PAGE_BYTES >> 10));
+        }
+        if pages.values().map(|page| page.len()).sum::<usize>() + page.len() > ERROR_PAGES_BYTES {
+            let limit = ERROR_PAGES_BYTES >> 20;
+            return Err(format!("the pages of all stacks exceed {limit} MiB"));
+        }
+        pages.insert(digest.to_owned(), page.clone());
+        Ok(())
+    }
+
     pub(super) fn with_addresses(&self, plan: &RoutePlan) -> Self {
         let mut built = self.clone();
+        // The proxy must learn that a service has stopped or started together with its addresses.
+        built.table.stopped = plan
+            .orders
+            .stopped
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        for mode in built.table.maintenance.values_mut() {
+            let is_allowed = |address| mode.allow.iter().any(|subnet| subnet.contains(address));
+            // The proxy runs in a container, so it sees the programs on this host under other addresses.
+            if LOOPBACK.iter().any(is_allowed) {
+                Arc::make_mut(mode).allow.extend(&plan.local_clients);
+            }
+        }
         let backend = |&(address, weight): &(_, u8)| Backend {
             address,
             weight: weight.into(),
@@ -147,7 +190,20 @@ fn front(orders: &Orders) -> Front {
     }
 }
 
-fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
+fn maintenance(orders: &Orders) -> BTreeMap<String, Arc<Maintenance>> {
+    let translate = |mode: &routes::Maintenance| Maintenance {
+        message: mode.message.clone(),
+        allow: mode.allow.clone(),
+        retry_after_seconds: mode.retry_after_seconds,
+    };
+    let modes = orders.maintenance.iter();
+    modes
+        .map(|(stack, mode)| (stack.to_string(), Arc::new(translate(mode))))
+        .collect()
+}
+
+fn route(served: &Served, users: Option<BTreeMap<String, String>>, orders: &Orders) -> Route {
+    let stack = &served.owner.stack;
     let own = served.route.clone();
     let target = |target: &routes::Target| Target {
         service: target.service.to_string(),
@@ -184,6 +240,8 @@ fn route(served: &Served, users: Option<BTreeMap<String, String>>) -> Route {
         request_headers: own.request_headers,
         response_headers: own.response_headers,
         options: options(&served.route),
+        page: own.error_page,
+        maintenance: (orders.maintenance.contains_key(stack)).then(|| stack.to_string()),
     }
 }
 

@@ -5,7 +5,7 @@
 use cluster::access::{self, Role, Target};
 use cluster::jobs::{self, Cause};
 use cluster::{
-    ApplyStack, DataAction, ResourceAction, Retry, RevisionOrigin, SourceAction, StackName,
+    ApplyStack, DataAction, ResourceAction, Retry, RevisionOrigin, SourceAction, StackName, routes,
 };
 use prost::bytes::Bytes;
 use tonic::Status;
@@ -167,8 +167,21 @@ pub(super) fn resource(bytes: &Bytes, demand: Demand) -> Demanded {
             .stack(key.stack.0)
             .detail(key.service),
         Action::Trust(prefix, _) => admin("change trust").detail(prefix),
-        Action::Routes(_) => admin("route set"),
+        Action::Routes(action) => routing(*action, demand),
     })
+}
+
+fn routing(action: routes::Action, demand: Demand) -> Demand {
+    let routes::Action::Maintenance(stack, mode) = action else {
+        return demand.named("route set");
+    };
+    let demand = demand.stack(stack.0);
+    match mode {
+        Some(mode) if mode.allow.is_empty() => demand.needs(Role::Operate, "maintenance on"),
+        Some(mode) => (demand.needs(Role::Operate, "maintenance on"))
+            .detail(format!("allow {}", mode.allowed().join(" "))),
+        None => demand.needs(Role::Operate, "maintenance off"),
+    }
 }
 
 /// Describes a change of nodes or managers by the name of its variant, because the other fields can hold tokens.

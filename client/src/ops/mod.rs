@@ -10,6 +10,7 @@ pub mod images;
 pub mod import;
 pub mod lifecycle;
 pub mod load;
+pub mod maintenance;
 pub mod offline;
 mod other_project;
 pub mod restore;

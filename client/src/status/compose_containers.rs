@@ -86,6 +86,7 @@ pub(crate) fn merge(
         networks: BTreeMap::new(),
         volumes: BTreeMap::new(),
         config_files: Vec::new(),
+        maintenance: None,
     });
     for container in containers {
         let mut added = in_project(container);

@@ -200,6 +200,7 @@ mod tests {
             networks: BTreeMap::new(),
             volumes: BTreeMap::new(),
             config_files: Vec::new(),
+            maintenance: None,
         }
     }
 

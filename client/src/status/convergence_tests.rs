@@ -180,6 +180,7 @@ fn stack(services: Vec<(&str, ServiceView)>) -> StackView {
         networks: BTreeMap::new(),
         volumes: BTreeMap::new(),
         config_files: Vec::new(),
+        maintenance: None,
     }
 }
 

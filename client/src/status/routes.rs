@@ -198,6 +198,13 @@ pub(crate) fn secret_problem<'a>(
 }
 
 impl Routes {
+    /// Returns whether every proxy serves the newest change.
+    #[must_use]
+    pub fn are_confirmed(&self) -> bool {
+        let is_current = |status: &ProxyStatus| status.version >= self.overview.version;
+        (self.overview.proxies.keys()).all(|node| self.statuses.get(node).is_some_and(is_current))
+    }
+
     /// Returns the routes that files declare, by their host and path.
     pub fn declared(&self) -> impl Iterator<Item = (&String, &RouteView)> {
         self.overview
@@ -281,7 +288,8 @@ impl Routes {
             )
         };
         let redirect = route.redirect.iter().map(|to| format!("redirect to {to}"));
-        Vec::from_iter(redirect.chain(route.targets.iter().map(text))).join(", ")
+        let mode = route.is_in_maintenance.then(|| "in maintenance".to_owned());
+        Vec::from_iter(redirect.chain(route.targets.iter().map(text)).chain(mode)).join(", ")
     }
 
     /// Returns the problems of a route that `orc ps` does not show.

@@ -105,6 +105,7 @@ pub fn stack(services: Vec<(&str, ServiceView)>) -> StackView {
         networks: Default::default(),
         volumes: Default::default(),
         config_files: Vec::new(),
+        maintenance: None,
     }
 }
 

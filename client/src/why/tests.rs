@@ -19,6 +19,7 @@ fn stack(services: Vec<(&str, ServiceView)>) -> StackView {
         networks: Default::default(),
         volumes: Default::default(),
         config_files: Vec::new(),
+        maintenance: None,
     }
 }
 

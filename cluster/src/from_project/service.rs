@@ -62,7 +62,7 @@ pub(super) fn service_spec(
         }
     }
     let relative_paths = mounts_relative_path(names, &service, &volumes);
-    let mut marks = marks(&service, files)?;
+    let mut marks = marks(names.project, &service, files)?;
     marks.has_underscore_names = names.project.has_underscore_names;
     let files = file_mounts(names.project, &service, files)?;
     let hash = container_hash(names, name, &joined, &volumes, &files)?;
@@ -106,8 +106,9 @@ fn check_extensions(spec: &ServiceSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the routes of a service, and returns the digests of their secrets if it has any routes.
+/// Checks the routes of a service, and returns the digests of their secrets and error page if it has any routes.
 fn route_secrets(
+    project: &compose_spec::Project,
     service: &compose_spec::Service,
     files: &FileDigests,
 ) -> Result<Option<BTreeMap<String, String>>, String> {
@@ -120,12 +121,24 @@ fn route_secrets(
             .ok_or_else(|| format!("the content of secret `{name}` is missing"))?;
         secrets.insert(name.clone(), digest.clone());
     }
-    Ok((!routes.is_empty()).then_some(secrets))
+    if routes.is_empty() {
+        return Ok(None);
+    }
+    if let Some(name) = project.error_page() {
+        let digest = (files.configs.get(name))
+            .ok_or_else(|| format!("the content of config `{name}` is missing"))?;
+        secrets.insert(crate::routes::ERROR_PAGE_KEY.to_owned(), digest.clone());
+    }
+    Ok(Some(secrets))
 }
 
 /// Checks the routes, the jobs and the backup of a service, and returns its marks.
-fn marks(service: &compose_spec::Service, files: &FileDigests) -> Result<crate::Marks, String> {
-    let route_secrets = route_secrets(service, files)?;
+fn marks(
+    project: &compose_spec::Project,
+    service: &compose_spec::Service,
+    files: &FileDigests,
+) -> Result<crate::Marks, String> {
+    let route_secrets = route_secrets(project, service, files)?;
     let jobs = service.jobs().map_err(|error| error.to_string())?;
     let backup = service.backup().map_err(|error| error.to_string())?;
     Ok(crate::Marks {

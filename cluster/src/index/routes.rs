@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use compose_spec::Route;
 
-use crate::{Service, ServiceKey, StackName};
+use crate::{RunState, Service, ServiceKey, StackName};
 
 /// The parsed routes of all services.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -12,6 +12,8 @@ pub(crate) struct Routes {
     by_service: BTreeMap<ServiceKey, OfService>,
     /// The ports of each service, each with the service whose route needs it.
     ports: BTreeMap<ServiceKey, BTreeSet<(u16, ServiceKey)>>,
+    /// The services that are meant to have no running replica, with or without routes.
+    stopped: BTreeSet<ServiceKey>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -60,16 +62,28 @@ impl OfService {
     }
 }
 
+/// A global service may lack slots only because no node fits at the moment.
+fn is_stopped(service: &Service) -> bool {
+    match service.spec.is_global() {
+        true => service.run != RunState::Started,
+        false => service.started_slots().next().is_none(),
+    }
+}
+
 impl Routes {
-    /// Notes a changed service. If its routes have changed, returns the services whose ports may have.
+    /// Notes a changed service. If that changes the orders of the proxies, returns the services whose ports may have changed.
     pub(crate) fn update(
         &mut self,
         key: &ServiceKey,
         service: Option<&Service>,
     ) -> Option<Vec<ServiceKey>> {
+        let has_stopped_or_started = match service.is_some_and(is_stopped) {
+            true => self.stopped.insert(key.clone()),
+            false => self.stopped.remove(key),
+        };
         let new = service.and_then(OfService::of);
         if self.by_service.get(key) == new.as_ref() {
-            return None;
+            return (has_stopped_or_started && self.ports.contains_key(key)).then(Vec::new);
         }
         let before = self
             .by_service
@@ -102,6 +116,11 @@ impl Routes {
         services.sort_by_key(|(_, own)| own.rank);
         (services.into_iter())
             .flat_map(|(key, own)| own.routes.iter().map(move |route| (key, route)))
+    }
+
+    /// Returns the services behind routes that are meant to have no running replica.
+    pub(crate) fn stopped(&self) -> impl Iterator<Item = &ServiceKey> {
+        (self.stopped.iter()).filter(|key| self.ports.contains_key(key))
     }
 
     /// Returns the services whose routes send requests to this one, which need not exist.

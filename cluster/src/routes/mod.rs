@@ -7,6 +7,7 @@
 //! reach exactly the IP addresses and ports that routes point to.
 
 mod coverage;
+mod maintenance;
 mod orders;
 mod proxy;
 mod responses;
@@ -22,14 +23,17 @@ use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::wildcard_of;
+pub use self::maintenance::Maintenance;
 pub use self::orders::{Orders, Served, Target};
 pub use self::proxy::{HEALTH_PORT, HTTP_PORT, HTTPS_PORT, SOCKET};
 pub use self::responses::{Errors, Responses};
 pub use self::view::{Overview, ProxyStatus, RouteView, TargetView, Traffic};
-use crate::{ServiceSpec, Timestamp, Version};
+use crate::{ServiceSpec, StackName, Timestamp, Version};
 
 /// The default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+/// The entry for the stack's error page in [`crate::Marks::route_secrets`]. No secret can have this name.
+pub(crate) const ERROR_PAGE_KEY: &str = ":error-page";
 
 /// The part of the state that all routes share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,7 +148,7 @@ pub struct Issued {
     pub expires_at: Timestamp,
 }
 
-/// A change of [`Routing`], or of a host's certificate.
+/// A change of [`Routing`], of a host's certificate, or of a stack's maintenance mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -156,6 +160,8 @@ pub enum Action {
     Account(String, Option<String>),
     /// Replaces or removes the record of a host. Only the leader sends it.
     Certificate(String, Option<Certificate>),
+    /// `orc maintenance on`, or with `None` `orc maintenance off`.
+    Maintenance(StackName, Option<Maintenance>),
 }
 
 impl Settings {
@@ -297,6 +303,9 @@ impl ServiceSpec {
             .flat_map(|route| route.users.iter_mut().chain(&mut route.certificate));
         for name in names {
             *name = secrets.get(name).cloned().unwrap_or_default();
+        }
+        for route in &mut routes {
+            route.error_page = secrets.get(ERROR_PAGE_KEY).cloned();
         }
         routes
     }

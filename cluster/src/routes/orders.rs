@@ -6,8 +6,8 @@ use compose_spec::Route;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::claim_of;
-use crate::{NodeId, ServiceKey, State, Version};
+use super::{Maintenance, claim_of};
+use crate::{NodeId, ServiceKey, StackName, State, Version};
 
 /// Everything that a proxy needs, except the addresses of services and the contents of secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,12 @@ pub struct Orders {
     pub certificates: BTreeMap<String, String>,
     /// The answers to HTTP-01 challenges, by their token.
     pub challenges: BTreeMap<String, String>,
+    /// The stacks that are in maintenance mode.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub maintenance: BTreeMap<StackName, Maintenance>,
+    /// The services that were stopped on purpose, so that no request waits for them.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub stopped: BTreeSet<ServiceKey>,
 }
 
 /// A route with all services that share it.
@@ -95,10 +101,11 @@ impl Served {
 }
 
 impl Orders {
-    /// Returns the digests of all secrets.
+    /// Returns the digests of all secrets and error pages.
     pub fn digests(&self) -> impl Iterator<Item = &String> {
-        let users = self.routes.values().flat_map(|served| &served.route.users);
-        users.chain(self.certificates.values())
+        let routes = self.routes.values().map(|served| &served.route);
+        let files = routes.flat_map(|route| route.users.iter().chain(&route.error_page));
+        files.chain(self.certificates.values())
     }
 }
 
@@ -124,6 +131,10 @@ impl State {
             challenges: of_hosts()
                 .filter_map(|(_, own)| own.challenge.clone())
                 .collect(),
+            maintenance: (self.stacks.iter())
+                .filter_map(|(name, stack)| Some((name.clone(), stack.maintenance.clone()?)))
+                .collect(),
+            stopped: self.lookup.routes.stopped().cloned().collect(),
             routes,
         }
     }
@@ -179,7 +190,8 @@ impl State {
         let mut all = BTreeMap::new();
         for (key, route) in whole {
             let mut route = route.clone();
-            for file in route.users.iter_mut().chain(&mut route.certificate) {
+            let secrets = route.users.iter_mut().chain(&mut route.certificate);
+            for file in secrets.chain(&mut route.error_page) {
                 *file = self.digest_of(file).to_owned();
             }
             all.entry(route.id()).or_insert(Served {

@@ -40,6 +40,9 @@ pub struct RouteView {
     pub missing_login: Option<ServiceKey>,
     /// See [`Served::is_alias`].
     pub is_alias: bool,
+    /// Whether its stack is in maintenance mode.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_in_maintenance: bool,
 }
 
 /// A service behind a route.
@@ -172,6 +175,7 @@ impl State {
             targets: served.targets.into_iter().map(view).collect(),
             host: served.route.host,
             redirect: served.route.redirect,
+            is_in_maintenance: self.maintenance_of(&served.owner.stack).is_some(),
             owner: served.owner,
             is_alias: served.is_alias,
         }

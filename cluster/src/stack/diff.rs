@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::attributes::user_namespace::OPTIONAL;
 use crate::packed;
+use crate::routes::ERROR_PAGE_KEY;
 use crate::{PinnedImage, ServiceSpec};
 
 /// Attributes whose values are never shown, because they may contain variables of the Compose file.
@@ -71,10 +72,9 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         let mut texts = Vec::new();
         if name == packed::marks::ROUTE_SECRETS {
             // It comes and goes with `x-routes`.
-            found.extend(old.and(new).map(|_| Difference {
-                attribute: "x-routes".to_owned(),
-                text: "secrets changed".to_owned(),
-            }));
+            if let Some((old, new)) = old.zip(new) {
+                found.extend(route_file_differences(old, new));
+            }
         } else if NAMED.contains(&name.as_str()) {
             compare_keys(old, new, &mut texts);
         } else if HIDDEN.contains(&name.as_str()) || name.starts_with("x-") {
@@ -206,6 +206,21 @@ fn changed_files(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
         }
     }
     found
+}
+
+/// Compares two values of [`crate::Marks::route_secrets`].
+fn route_file_differences(old: &Value, new: &Value) -> impl Iterator<Item = Difference> {
+    let [mut old, mut new] = [old, new].map(|files| files.as_object().cloned().unwrap_or_default());
+    let [old_page, new_page] = [&mut old, &mut new].map(|files| files.remove(ERROR_PAGE_KEY));
+    let page = (old_page != new_page).then(|| Difference {
+        attribute: compose_spec::ERROR_PAGE.to_owned(),
+        text: verb(old_page.as_ref(), new_page.as_ref()).to_owned(),
+    });
+    let secrets = (old != new).then(|| Difference {
+        attribute: "x-routes".to_owned(),
+        text: "secrets changed".to_owned(),
+    });
+    page.into_iter().chain(secrets)
 }
 
 fn verb(old: Option<&Value>, new: Option<&Value>) -> &'static str {

@@ -92,7 +92,7 @@ pub struct Marks {
     pub run_of_job: Option<String>,
     /// The `x-backup` of a preview, which can restore backups but makes none.
     pub restore_rule: Option<serde_json::Value>,
-    /// The digests of the routes' secrets, or the keys of external ones, by name. `x-routes` counts only if this is set.
+    /// The digests of the routes' secrets and error page, or the keys of external ones, by name. `x-routes` counts only if this is set.
     pub route_secrets: Option<BTreeMap<String, String>>,
     /// Whether a preview has deployed the service. This outlives the preview in the stack's history.
     pub is_preview: bool,
@@ -232,6 +232,9 @@ pub struct Stack {
     /// The tasks that were running a migration when the stack was last changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub migrations: BTreeMap<crate::TaskId, crate::MigrationKind>,
+    /// Set while its routes are in maintenance mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<crate::routes::Maintenance>,
 }
 
 impl Stack {
@@ -250,6 +253,7 @@ impl Stack {
             fixed_addresses: BTreeMap::new(),
             docker_grants: BTreeSet::new(),
             migrations: BTreeMap::new(),
+            maintenance: None,
         }
     }
 }

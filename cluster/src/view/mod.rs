@@ -214,6 +214,9 @@ pub struct StackView {
     /// The Compose files of the last `orc up`.
     #[serde(default)]
     pub config_files: Vec<String>,
+    /// See [`crate::Stack::maintenance`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<crate::routes::Maintenance>,
 }
 
 /// A service as users see it.

@@ -64,6 +64,7 @@ impl State {
                 .map(|(name, volume)| (name.clone(), volume.clone()))
                 .collect(),
             config_files: stack.config_files.clone(),
+            maintenance: stack.maintenance.clone(),
         })
     }
 

@@ -14,7 +14,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::{Form, Object, Rule};
 use crate::merge::{into_build, into_names};
-use crate::project::{AUTOSCALE, BALANCE, EXTENSIONS};
+use crate::project::{AUTOSCALE, BALANCE, ERROR_PAGE, EXTENSIONS};
 use crate::yaml::node::{Entry, Node, Value};
 pub(crate) use lists::canonicalize_gpus_of;
 use lists::{
@@ -111,6 +111,7 @@ impl Canonical<'_> {
         };
         let hint = match object.name {
             "project" => return,
+            _ if own == ERROR_PAGE => format!("move it to the top level, as `{own}`"),
             name if name != parent => format!("move it to `{path}.{own}`"),
             _ if own != key => format!("did you mean `{own}`?"),
             _ => return,

@@ -258,6 +258,7 @@ mod tests {
     fn orcs_own_attributes_are_there() {
         let mut found = Vec::new();
         properties(&json_schema(), "", &mut found);
+        assert!(found.contains(&(".x-error-page".to_owned(), true)));
         for path in [
             "x-routes.auth.forward",
             "x-jobs.schedule",

@@ -15,6 +15,14 @@ use super::routes::RouteFields;
 #[derive(JsonSchema)]
 #[schemars(rename_all = "kebab-case")]
 #[expect(dead_code, reason = "it only describes attributes")]
+struct ProjectExtensions {
+    /// The config with the HTML page that the stack's routes show in maintenance mode, and for errors of the reverse proxy. orc fills in `{{status}}`, `{{title}}` and `{{message}}`.
+    x_error_page: String,
+}
+
+#[derive(JsonSchema)]
+#[schemars(rename_all = "kebab-case")]
+#[expect(dead_code, reason = "it only describes attributes")]
 struct ServiceExtensions<'a> {
     /// Hostnames and paths that orc's reverse proxy routes to this service, with automatic HTTPS. The short syntax is `HOST[:PORT][/PATH]`, such as `shop.example.org:8000`.
     x_routes: Vec<Either<String, RouteFields<'a>>>,
@@ -45,6 +53,7 @@ struct DeployExtensions<'a> {
 /// Returns the schemas of orc's attributes in an object of the Compose format, by attribute name.
 pub(crate) fn extension_schemas(object: &str) -> Map<String, Value> {
     let mut schema = match object {
+        "project" => inline_schema::<ProjectExtensions>(),
         "service" => inline_schema::<ServiceExtensions<'_>>(),
         "deploy" => inline_schema::<DeployExtensions<'_>>(),
         _ => return Map::new(),

@@ -63,7 +63,7 @@ pub(crate) use probe::{ON_UNHEALTHY, PROBE};
 pub use probe::{OnUnhealthy, Probe};
 pub use pull::PullPolicy;
 pub(crate) use routes::ROUTES;
-pub use routes::{Cors, Login, RateLimit, Rewrite, Route, is_host_name};
+pub use routes::{Cors, ERROR_PAGE, Login, RateLimit, Rewrite, Route, is_host_name, parse_subnet};
 pub use run::{
     Condition, CredentialSpec, Dependency, EnvFile, Extends, Healthcheck, Logging, Provider,
 };
@@ -79,10 +79,11 @@ pub(crate) use workload::WORKLOAD;
 pub use workload::Workload;
 
 /// The `x-` keys that orc reads.
-pub(crate) const EXTENSIONS: [&str; 9] = [
+pub(crate) const EXTENSIONS: [&str; 10] = [
     AUTOSCALE,
     BALANCE,
     ROUTES,
+    ERROR_PAGE,
     JOBS,
     BACKUP,
     PROBE,

@@ -10,7 +10,7 @@ use serde_json::Value;
 use self::fields::{AuthFields, HeaderFields, Protocol};
 use super::fields::keyword;
 use super::place::Place;
-use super::{RuleError, Service};
+use super::{Project, RuleError, Service};
 use crate::limits;
 
 mod combinations;
@@ -26,6 +26,8 @@ pub use rate_limit::RateLimit;
 pub use rewrite::Rewrite;
 
 pub(crate) const ROUTES: &str = "x-routes";
+/// The top-level attribute that names the config with the error page of all routes.
+pub const ERROR_PAGE: &str = "x-error-page";
 const HOST: &str = "an ASCII hostname, such as `shop.example.org` or `*.example.org`";
 const PATH: &str = "a path prefix, such as `/admin`, without patterns or escapes";
 const EXACT_PATH: &str = "a path, such as `/admin`, without patterns or escapes";
@@ -95,6 +97,9 @@ pub struct Route {
     /// The rules that replace or redirect paths. The first one that matches applies.
     #[serde(skip_serializing_if = "super::is_default")]
     pub rewrites: Vec<Rewrite>,
+    /// The content of the stack's [`ERROR_PAGE`]. Only a stored spec has it, as a digest or the key of an external config.
+    #[serde(skip_serializing_if = "super::is_default")]
+    pub error_page: Option<String>,
 }
 
 /// The `auth` of a route with `forward`.
@@ -122,9 +127,18 @@ impl Route {
         format!("{mark}{}{}", self.host, self.path)
     }
 
-    /// Returns the secrets that the route needs.
+    /// Returns the secrets that the route needs, and its error page.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
-        self.users.iter().chain(&self.certificate)
+        let secrets = self.users.iter().chain(&self.certificate);
+        secrets.chain(&self.error_page)
+    }
+}
+
+impl Project {
+    /// Returns the config that [`ERROR_PAGE`] names.
+    #[must_use]
+    pub fn error_page(&self) -> Option<&str> {
+        self.extensions.0.get(ERROR_PAGE)?.as_str()
     }
 }
 
@@ -286,16 +300,20 @@ fn destination(text: &str) -> Option<String> {
     is_valid.then(|| text.to_owned())
 }
 
+/// Parses a subnet or a single IP address.
+#[must_use]
+pub fn parse_subnet(text: &str) -> Option<IpNet> {
+    let address = text.parse::<IpAddr>().ok();
+    // The proxy sees `::ffff:192.0.2.1` as an IPv4 address.
+    let single = address.map(|address| address.to_canonical().into());
+    single.or_else(|| text.parse().ok())
+}
+
 fn networks(list: &Place<'_>) -> Result<Option<Vec<IpNet>>, RuleError> {
-    let network = |text: &str| {
-        text.parse()
-            .ok()
-            .or(text.parse::<IpAddr>().ok().map(IpNet::from))
-    };
     let items = list.items(limits::ROUTE_ENTRIES)?;
     let read = items
         .iter()
-        .map(|item| item.read("an address, or a subnet such as `10.0.0.0/8`", network));
+        .map(|item| item.read("an address, or a subnet such as `10.0.0.0/8`", parse_subnet));
     list.value.map(|_| read.collect()).transpose()
 }
 

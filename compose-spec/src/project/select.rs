@@ -169,6 +169,7 @@ pub(crate) fn check_names(
 
 /// Removes resources that no service uses.
 pub(crate) fn remove_unused(project: &mut Project) {
+    let error_page = project.error_page().map(str::to_owned);
     let Project {
         services,
         networks,
@@ -185,6 +186,7 @@ pub(crate) fn remove_unused(project: &mut Project) {
     );
     let of_routes = routes.iter().flat_map(super::Route::secrets);
     let mut used = BTreeSet::from_iter(of_routes.map(|key| ("secret", key.as_str())));
+    used.extend(error_page.as_deref().map(|key| ("config", key)));
     for service in services.values() {
         used.extend(service.networks.keys().map(|key| ("network", key.as_str())));
         used.extend(service.models.keys().map(|key| ("model", key.as_str())));

@@ -240,3 +240,41 @@ fn services_that_are_not_asked_for_are_not_checked() {
     let loaded = load_fixture(fixture, |request| request.services = vec!["web".to_owned()]);
     assert!(check_support(&loaded).is_empty());
 }
+
+#[test]
+fn an_error_page_must_be_a_readable_config_of_limited_size() {
+    let line = |bytes: usize| "x".repeat(bytes - 1);
+    let (largest, too_large) = (line(256 << 10), line((256 << 10) + 1));
+    let refusals = |name: &str, config: &str, content: &str| {
+        let services = "services: {web: {image: a, x-routes: [a.test]}}";
+        let fixture = format!(
+            "x-error-page: {name}\nconfigs: {{page: {config}}}\n{services}\n--- a.html\n{content}"
+        );
+        let loaded = load_fixture(&fixture, |_| {});
+        unwrapped(&render(&check_support(&loaded), &loaded.sources, false))
+    };
+    for config in ["{file: a.html}", "{content: text}", "{external: true}"] {
+        assert_eq!(refusals("page", config, &largest), "");
+    }
+    for (name, config, line, expect) in [
+        ("page", "{file: a.html}", 2, "larger than 256 KiB"),
+        ("page", "{file: absent.html}", 2, "check the path"),
+        ("pag", "{file: a.html}", 1, "did you mean `page`?"),
+        (
+            "./a.html",
+            "{file: a.html}",
+            1,
+            "configs: {page: {file: FILE}}",
+        ),
+        (
+            "[page]",
+            "{file: a.html}",
+            1,
+            "must be the name of a config",
+        ),
+    ] {
+        let found = refusals(name, config, &too_large);
+        let place = format!("--> compose.yaml:{line}:");
+        assert!(found.contains(expect) && found.contains(&place), "{found}");
+    }
+}

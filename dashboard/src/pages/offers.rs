@@ -108,11 +108,29 @@ impl View<'_> {
                 .filter(|db| db.spec.one_off.is_none() && !db.removing)
         };
         html! {
+            @if stack.maintenance.is_none() && services().any(|service| service.spec.has_routes()) && !stack.name.is_system() {
+                (self.maintenance_button(stack))
+            }
             @if services().any(|service| can_start(stack, service)) { (button("start-stack", "Start")) }
             @if services().any(can_stop) && self.allows(stack, ManualCommand::Stop) {
                 (button("stop-stack", "Stop"))
             }
         }
+    }
+
+    /// Returns the button that starts or ends maintenance mode, which a Git-managed stack allows, too.
+    pub(super) fn maintenance_button(&self, stack: &StackView) -> Markup {
+        let (kind, label) = match stack.maintenance {
+            None => ("maintenance-on", "Start maintenance"),
+            Some(_) => ("maintenance-off", "End maintenance"),
+        };
+        self.button(&Action {
+            kind,
+            label,
+            stack: &stack.name.0,
+            object: Some(&format!("of stack {}", stack.name)),
+            ..Action::default()
+        })
     }
 
     pub(super) fn service_buttons(

@@ -6,7 +6,7 @@ use cluster::short_commit;
 use cluster::view::StackView;
 use maud::{Markup, html};
 
-use super::parts::{badge, nothing};
+use super::parts::{badge, maintenance_badge, nothing};
 use super::problems::Stacks;
 use super::{Tab, View};
 use client::status::summary::{Health, Tone};
@@ -97,7 +97,7 @@ impl View<'_> {
         html! {
             tr {
                 th { a href=(self.link(&stack.name, Tab::Overview, "")) { (stack.name) } }
-                td { (badge(sum.tone, sum.word)) }
+                td { (badge(sum.tone, sum.word)) @if stack.maintenance.is_some() { " " (maintenance_badge()) } }
                 td { (sum.ready) " of " (sum.wanted) }
                 td.wide.chips {
                     @for (name, health) in services.iter().take(8) { a.chip.(health.tone.name()) href=(self.link(&stack.name, Tab::Overview, name)) title=(health.word) { (name) } }

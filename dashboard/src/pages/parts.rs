@@ -11,6 +11,10 @@ pub(super) fn dialog() -> Markup {
             form {
                 h2 #question {}
                 label #count { "Replicas" input name="replicas" type="number" min="0" max=(cluster::limits::REPLICAS) required; }
+                fieldset #visitors {
+                    label { "Message for visitors (optional)" input name="message" maxlength=(cluster::limits::MAINTENANCE_MESSAGE); }
+                    label { "Allowed IP addresses and subnets (optional)" input name="allow" placeholder="203.0.113.7, 10.0.0.0/8"; }
+                }
                 div #plan aria-live="polite" {}
                 p #refusal role="alert" {}
                 footer { button #cancel type="button" { "Cancel" } button.primary #confirm { "Confirm" } }
@@ -22,6 +26,11 @@ pub(super) fn dialog() -> Markup {
 
 pub(super) fn badge(tone: Tone, text: &str) -> Markup {
     html! { span.badge.(tone.name()) { (text) } }
+}
+
+/// Maintenance mode is neither a failure nor progress, so it has a tone of its own.
+pub(super) fn maintenance_badge() -> Markup {
+    html! { span.badge.planned { "maintenance" } }
 }
 
 /// Returns a message of the engine, with its `names` as code.

@@ -7,7 +7,7 @@ use cluster::{ServiceKey, SourceView, StackName, short_commit};
 use maud::{Markup, html};
 
 use super::offers::Action;
-use super::parts::{badge, nothing, prose};
+use super::parts::{badge, maintenance_badge, nothing, prose};
 use super::plot::Plotted;
 use super::{Tab, View};
 use crate::limits::LOG_TASKS;
@@ -39,7 +39,7 @@ impl View<'_> {
                 @if is_confined { span.tag title="Its containers have no access to their host." { "confined" } }
                 @if self.place.tab == Tab::Overview { div.actions { (self.stack_buttons(stack)) } }
             }
-            div { @if let Some(source) = self.model.source_of(&stack.name) { (self.commit(stack, source)) } }
+            div { @if let Some(source) = self.model.source_of(&stack.name) { (self.commit(stack, source)) } (self.maintenance(stack)) }
             (self.tabs())
             @match self.place.tab {
                 Tab::Overview => { (self.problems(&stacks)) (self.running_restores(&stack.name)) (self.stack_overview(stack, &stacks[0].1)) }
@@ -79,6 +79,24 @@ impl View<'_> {
             .flat_map(|overview| overview.of(stack));
         let restores = jobs.filter(|view| view.key.name == RESTORE && view.job.running.is_some());
         html! { section #restores { @for view in restores { (self.job(view, false)) } } }
+    }
+
+    fn maintenance(&self, stack: &StackView) -> Markup {
+        html! {
+            @if let Some(mode) = &stack.maintenance {
+                div #maintenance .card.commit {
+                    (maintenance_badge())
+                    div {
+                        p { strong { "Visitors get status 503" } @if !mode.message.is_empty() { " " q { (mode.message) } } }
+                        p.muted {
+                            "Started " (span(self.now, mode.since)) " ago"
+                            @if !mode.allow.is_empty() { " · open to " (mode.allowed().join(", ")) }
+                        }
+                    }
+                    (self.maintenance_button(stack))
+                }
+            }
+        }
     }
 
     fn commit(&self, stack: &StackView, source: &SourceView) -> Markup {

@@ -39,6 +39,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod ls;
+pub(crate) mod maintenance;
 mod moves;
 pub(crate) mod network;
 pub(crate) mod node;
@@ -217,6 +218,7 @@ pub(crate) fn dispatch(command: Command, global: &Global, output: &Output) -> Ou
         Command::Ui(args) => run_async(ui::run(&args, global, output)),
         Command::Backup(command) => run_async(backup::run(&command, global, output)),
         Command::Job(command) => run_async(job::run(&command, global, output)),
+        Command::Maintenance(command) => run_async(maintenance::run(&command, global, output)),
         Command::Route(command) => run_async(route::run(&command, global, output)),
         Command::Access(command) => run_async(access::run(&command, global, output)),
         Command::Trash(command) => run_async(trash::run(&command, global, output)),

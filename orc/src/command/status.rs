@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let problems = client.problems().await?;
     let views = client.projects().await?;
     let mut stacks = Vec::from_iter(views.iter().map(|view| StackSummary::of(view, &problems)));
-    stacks.sort_by_key(|stack| (stack.worst.is_none(), stack.worst));
+    stacks.sort_by_key(|stack| (stack.worst.is_none(), stack.worst, !stack.is_in_maintenance));
     let cluster = match client.site().is_node() {
         true => Some(client.cluster().await?),
         false => None,
@@ -85,6 +85,7 @@ struct StackSummary<'a> {
     worst: Option<Severity>,
     /// Without a leader, nodes cannot report what happens to their containers.
     is_stale: bool,
+    is_in_maintenance: bool,
 }
 
 impl<'a> StackSummary<'a> {
@@ -103,6 +104,7 @@ impl<'a> StackSummary<'a> {
             ready: 0,
             wanted: 0,
             worst,
+            is_in_maintenance: stack.maintenance.is_some(),
             is_stale: problems
                 .iter()
                 .any(|problem| matches!(problem.kind, Kind::QuorumLost | Kind::NoLeader)),
@@ -130,7 +132,10 @@ impl<'a> StackSummary<'a> {
     }
 
     fn to_json(&self) -> Value {
-        json!({"Name": self.name, "Status": self.status(), "ReadyReplicas": self.ready, "Replicas": self.wanted})
+        json!({
+            "Name": self.name, "Status": self.status(), "ReadyReplicas": self.ready, "Replicas": self.wanted,
+            "Maintenance": self.is_in_maintenance,
+        })
     }
 }
 
@@ -160,7 +165,10 @@ fn print_stacks(stacks: &[StackSummary<'_>], limit: usize, output: &Output) {
     for stack in stacks.iter().take(limit) {
         table.row([
             stack.name.to_owned(),
-            stack.status(),
+            match stack.is_in_maintenance {
+                true => format!("{}, in maintenance", stack.status()),
+                false => stack.status(),
+            },
             format!("{}/{}", stack.ready, stack.wanted),
         ]);
     }

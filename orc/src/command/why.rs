@@ -84,12 +84,17 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     for problem in &unexplained {
         output.problem(problem);
     }
+    let maintenance = client::ops::maintenance::notice(&view);
     if !args.format.is_table() {
         let replicas = found
             .iter()
             .map(|replica| replica_json(replica, &lines(replica), &problems, &view));
         let others = unexplained.iter().map(|problem| subject_json(problem));
+        let others = others.chain(maintenance.map(|text| maintenance_json(&view, text)));
         return (args.format).array(&Vec::from_iter(replicas.chain(others)), output);
+    }
+    if let Some(notice) = maintenance {
+        output.line(&notice);
     }
     if found.is_empty() {
         output.line(verdict(&problems));
@@ -262,6 +267,16 @@ fn subject_json(problem: &Problem) -> Value {
         "LastLines": [],
         "Problems": [problem_json(problem)],
     })
+}
+
+/// Gives maintenance mode the same fields. It is no failure.
+fn maintenance_json(view: &StackView, text: String) -> Value {
+    let stage = Stage {
+        stage: "maintenance",
+        state: StageState::Ok,
+        text,
+    };
+    json!({"Name": view.name, "Ok": true, "Stages": [stage], "LastLines": [], "Problems": []})
 }
 
 /// Returns the last lines of the logs of some tasks. In a crash loop, those are the lines before the last crash.

@@ -51,6 +51,7 @@ impl Link {
     pub async fn apply(&mut self, table: &Table) -> io::Result<Vec<Problem>> {
         let table = match self.version {
             FIRST_VERSION => table.for_version_1(),
+            2 => table.for_version_2(),
             _ => table.clone(),
         };
         let request = match self.live.take() {

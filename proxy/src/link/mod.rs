@@ -28,7 +28,7 @@ use crate::table::Change;
 use crate::{Counters, Problem, Table};
 
 /// The newest version of the messages. Each version includes the earlier ones.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 const FIRST_VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]

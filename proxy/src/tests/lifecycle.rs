@@ -28,11 +28,11 @@ async fn the_proxy_speaks_version_1_and_refuses_what_it_does_not_know() {
     let process = Process::start(directory.path(), limited(LIMITS));
     let greet = async |version: u32| {
         let mut engine = Wire::new(soon(listener.accept()).await.unwrap().0);
-        assert_eq!(engine.until("\n").await, "{\"version\":2}\n");
+        assert_eq!(engine.until("\n").await, "{\"version\":3}\n");
         engine.write(&format!("{{\"version\":{version}}}\n")).await;
         engine
     };
-    greet(3).await.closed().await;
+    greet(4).await.closed().await;
     let mut engine = greet(1).await;
     let change = r#"{"change":{"settings":{},"routes":{"b":null},"services":{},"certificates":{},"challenges":{}}}"#;
     for (request, answer) in [
@@ -62,7 +62,7 @@ async fn the_engine_speaks_its_own_version_to_a_newer_proxy() {
     let mut proxy = Wire::new(far);
     proxy.write("{\"version\":9,\"more\":1}\n").await;
     let mut link = Link::accept(near).await.unwrap();
-    assert_eq!(proxy.until("\n").await, "{\"version\":2}\n");
+    assert_eq!(proxy.until("\n").await, "{\"version\":3}\n");
     // The answer to a cancelled call must not pass for that of the next call.
     tokio::select! {
         _ = link.counters() => unreachable!(),

@@ -7,6 +7,7 @@ mod failures;
 mod front;
 mod lifecycle;
 mod limits;
+mod maintenance;
 mod options;
 mod protocols;
 mod responses;

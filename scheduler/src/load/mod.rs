@@ -27,6 +27,8 @@ pub struct Watched {
     replicas: u32,
     /// Whether all its tasks are ready and current. Replicas that find no node do not count, or it could never shrink.
     is_steady: bool,
+    /// Whether its visitors are kept away, so that a low load says nothing about the need after that.
+    is_in_maintenance: bool,
     autoscale: Option<Autoscale>,
     balance: Option<Metric>,
     /// Its ready tasks.
@@ -58,6 +60,7 @@ impl Watched {
                         .filter(|task| task.desired == DesiredState::Run)
                         .count()
                     && ready.iter().all(|task| service.is_current(task)),
+                is_in_maintenance: state.maintenance_of(&key.stack).is_some(),
                 autoscale: service.spec.autoscale(),
                 balance: service.spec.compose.balance().ok().flatten(),
                 tasks: ready.iter().map(|task| (task.id, task.node)).collect(),

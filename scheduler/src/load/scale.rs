@@ -52,7 +52,7 @@ impl Scaler {
             replicas
         };
         let mut outlook = String::new();
-        if is_complete && count(need) < replicas {
+        if is_complete && count(need) < replicas && !service.is_in_maintenance {
             let (since, peak) = self.low.get_or_insert((now_ms, 0));
             *peak = count(need).max(*peak);
             match (*since + rule.shrink_after_ms).saturating_sub(now_ms) {
@@ -70,6 +70,8 @@ impl Scaler {
                 outlook = format!("; a value is missing: {problem}");
             } else if need > f64::from(rule.max) && replicas == rule.max {
                 outlook = "; this is the maximum".to_owned();
+            } else if service.is_in_maintenance {
+                outlook = "; does not shrink in maintenance mode".to_owned();
             }
         }
         let text = |value| value_text(&rule.metric, value, rule.whole);

@@ -106,6 +106,28 @@ fn noise(seed: u64) -> impl FnMut() -> f64 {
 }
 
 #[test]
+fn a_service_does_not_shrink_in_maintenance_mode() {
+    let mut simulation = Simulation::new(2);
+    simulation.run(4, |_| 51.0);
+    let set = |simulation: &mut Simulation, mode| {
+        let stack = simulation.bench.state.stacks.get_mut(&key("web").stack);
+        stack.unwrap().maintenance = mode;
+    };
+    set(&mut simulation, Some(Default::default()));
+    simulation.run(120, |_| 0.0);
+    assert!(
+        simulation
+            .text()
+            .ends_with("does not shrink in maintenance mode")
+    );
+    set(&mut simulation, None);
+    simulation.run(58, |_| 0.0);
+    assert_eq!(simulation.counts, [2, 6]);
+    simulation.run(6, |_| 0.0);
+    assert_eq!(simulation.counts, [2, 6, 2]);
+}
+
+#[test]
 fn a_step_grows_at_once_and_shrinks_after_the_delay() {
     let mut simulation = Simulation::new(2);
     simulation.run(4, |_| 51.0);

@@ -107,6 +107,7 @@ fn changed_keys(old: &Route, new: &Route) -> String {
         ("compress", old.compresses != new.compresses),
         ("rate_limit", old.rate_limit != new.rate_limit),
         ("rewrite", old.rewrites != new.rewrites),
+        ("x-error-page", old.error_page != new.error_page),
     ];
     let changed = Vec::from_iter(
         keys.iter()

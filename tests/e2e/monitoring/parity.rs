@@ -46,12 +46,31 @@ const STATES: [(&str, &str, &str, &str); 6] = [
 ];
 
 /// Commands that lead to a state, a command with the form of the same action, and a text that both must show.
-const ACTIONS: [(&str, &str, &str, &str); 17] = [
+const ACTIONS: [(&str, &str, &str, &str); 21] = [
     ("", "stop web", "stop&name=web", "stop  web-1"),
     ("", "stop", "stop-stack", "stop  db-1"),
     ("", "restart db", "restart&name=db", "restart  web-1"),
     ("", "start db", "start&name=db", "nothing to do"),
     ("", "stop absent", "stop&name=absent", "no such service"),
+    ("", "maintenance off", "maintenance-off", "nothing to do"),
+    (
+        "",
+        "maintenance on --allow x",
+        "maintenance-on&allow=x",
+        "not an IP address",
+    ),
+    (
+        "",
+        "maintenance on -m soon --allow 10.0.0.0/8",
+        "maintenance-on&message=soon&allow=10.0.0.0/8",
+        "close  http://shop.localhost",
+    ),
+    (
+        "maintenance on",
+        "maintenance off",
+        "maintenance-off",
+        "open  http://shop.localhost",
+    ),
     ("pause web", "start web", "start&name=web", "paused"),
     ("", "unpause web", "unpause&name=web", "unpause  web-1"),
     (

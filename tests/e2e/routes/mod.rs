@@ -5,6 +5,7 @@ mod clients;
 mod cluster;
 mod dashboard;
 mod load_balancers;
+mod maintenance;
 mod one_machine;
 mod options;
 mod webhooks;

@@ -1,17 +1,20 @@
 //! Checks what the proxies know when a cluster has converged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use agent::core::RoutePlan;
-use cluster::{NodeId, ServiceKey, State, Task};
+use cluster::{NodeId, ServiceKey, StackName, State, Task};
 
 use super::Violation;
+use crate::user::STACKS;
 
 /// Checks that the proxy exists while a route does, and that each node sends the requests to exactly the ready replicas.
+/// Their orders must have the maintenance modes that the user has asked for last.
 pub(crate) fn check_routes<'a>(
     state: &State,
     plans: impl Iterator<Item = (NodeId, &'a RoutePlan)>,
+    maintenance: &BTreeMap<usize, bool>,
 ) -> Result<(), Violation> {
     let (orders, proxy) = (state.proxy_orders(), ServiceKey::proxy());
     if orders.routes.is_empty() == state.stacks.contains_key(&proxy.stack) {
@@ -19,6 +22,12 @@ pub(crate) fn check_routes<'a>(
             "the proxy does not fit {} routes",
             orders.routes.len()
         ));
+    }
+    for (index, is_on) in maintenance {
+        let stack = StackName(STACKS[*index].to_owned());
+        if orders.maintenance.contains_key(&stack) != *is_on {
+            return Err(format!("the maintenance mode of {stack} should be {is_on}"));
+        }
     }
     for (node, plan) in plans.filter(|(node, _)| state.runs_proxy(*node)) {
         let own = state.tasks_of(&proxy).filter(|task| task.node == node);

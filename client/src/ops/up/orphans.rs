@@ -141,6 +141,7 @@ mod tests {
             networks: Default::default(),
             volumes: Default::default(),
             config_files: Vec::new(),
+            maintenance: None,
         };
         let mut add = |name: &str, orphan: bool, removing: bool, state: Option<ContainerState>| {
             let tasks = state

@@ -165,6 +165,9 @@ pub(crate) async fn wait(
     if keys.is_empty() {
         return Ok(());
     }
+    if let Some(notice) = crate::ops::maintenance::notice(view) {
+        output.note(&notice);
+    }
     client.await_proxy().await?;
     let (deadline, mut has_said) = (Instant::now() + ROUTES_WAIT, false);
     while condition.goal == Goal::Healthy && Instant::now() < deadline {

@@ -146,6 +146,7 @@ impl Step<'_> {
             Action::Account(directory, None) => _ = self.state.routing.accounts.remove(&directory),
             Action::Certificate(host, Some(new)) => _ = self.state.certificates.insert(host, new),
             Action::Certificate(host, None) => _ = self.state.certificates.remove(&host),
+            Action::Maintenance(stack, mode) => return self.set_maintenance(&stack, mode),
         }
         self.events.insert(Event::Files);
         self.touch_routes();

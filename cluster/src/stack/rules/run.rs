@@ -84,6 +84,9 @@ impl Step<'_> {
             self.touch_stack(name);
         }
         self.state.rollbacks.remove(name);
+        if self.state.maintenance_of(name).is_some() {
+            self.store_maintenance(name, None);
+        }
         self.remove_services(name, options);
         for network in networks {
             self.adopt_network(&network, name, None);

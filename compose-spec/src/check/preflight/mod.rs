@@ -1,6 +1,7 @@
 //! Finds values that docker compose loads, but with which a container cannot start. `up` rejects them before it starts
 //! anything.
 
+pub(crate) mod error_page;
 mod image;
 mod network;
 mod process;

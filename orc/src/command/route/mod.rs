@@ -112,6 +112,7 @@ fn list(routes: &Routes, format: &Form, all: bool, output: &Output) -> Outcome {
             "URL": route.url, "Host": route.host, "Stack": stack, "Service": route.owner.service, "To": to,
             "Requests": traffic.requests, "Errors": traffic.errors, "Certificate": certificate,
             "ExpiresAt": routes.expiry(&route.host).map(client::docker::rfc3339), "Problem": problem,
+            "Maintenance": route.is_in_maintenance,
         }));
         let counts = [traffic.requests, traffic.errors].map(|count| count.to_string());
         let exact = if id.starts_with('=') { " (exact)" } else { "" };

@@ -1,6 +1,5 @@
 //! `orc route set`: reads its flags, and shows the settings.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -268,10 +267,12 @@ fn set_value<T>(
 }
 
 fn set_subnets(list: &mut Vec<IpNet>, flag: &Option<Vec<String>>) -> Outcome {
-    set_list(list, flag, "an address or a subnet", |text| {
-        let address = text.parse::<IpAddr>().ok().map(IpNet::from);
-        text.parse().ok().or(address)
-    })
+    set_list(
+        list,
+        flag,
+        "an address or a subnet",
+        compose_spec::parse_subnet,
+    )
 }
 
 fn set_list<T>(

@@ -19,6 +19,7 @@ pub(crate) fn confine(import: &mut Import, node: NodeId) {
     let own = BTreeSet::from_iter(services(import).map(|(key, _)| key));
     for stack in import.stacks.values_mut() {
         stack.docker_grants.retain(|key| own.contains(key));
+        stack.maintenance = None;
         for service in stack.services.values_mut() {
             let previous = (service.update.as_mut()).map(|update| &mut update.previous_spec);
             let former = service.former.as_mut().map(|former| &mut former.spec);
