@@ -139,14 +139,41 @@ fn find_free_subnet(
         .into_iter()
         .flat_map(|(first, last)| subnets(first.into(), last.into(), salt))
         .map(|subnet| Ipv4Net::new_assert(subnet.addr(), prefix).trunc());
+    let taken = Ranges::of(taken);
     subnets
-        .find(|subnet| !taken.iter().any(|other| overlap(*other, (*subnet).into())))
+        .find(|subnet| !taken.overlap((*subnet).into()))
         .ok_or_else(|| {
             WaitReason::transient(format!(
                 "network `{}` is waiting for a free subnet",
                 spec.name
             ))
         })
+}
+
+/// Subnets in order. The search for a free one passes all that were chosen before, so it must not compare each with all.
+struct Ranges(Vec<(IpAddr, IpAddr)>);
+
+impl Ranges {
+    /// Keeps the first address of each subnet, with the highest address of it and all earlier ones.
+    fn of(subnets: &[IpNet]) -> Self {
+        let mut ranges = Vec::from_iter(subnets.iter().map(|net| (net.network(), net.broadcast())));
+        ranges.sort_unstable();
+        let mut highest = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        for (_, last) in &mut ranges {
+            highest = highest.max(*last);
+            *last = highest;
+        }
+        Self(ranges)
+    }
+
+    fn overlap(&self, subnet: IpNet) -> bool {
+        let begun = self
+            .0
+            .partition_point(|(first, _)| *first <= subnet.broadcast());
+        self.0[..begun]
+            .last()
+            .is_some_and(|(_, highest)| *highest >= subnet.network())
+    }
 }
 
 /// Returns the /24 subnets of a pool. The salt selects the first one.
@@ -243,4 +270,24 @@ fn unique_local(
                 spec.name
             ))
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ordered_ranges_find_the_same_overlaps_as_a_comparison_of_all_pairs() {
+        let all = "10.0.0.0/8 10.1.0.0/24 10.1.0.255/32 10.1.1.0/24 10.1.0.0/22 10.200.0.0/24 11.0.0.0/24 fd00::/8 fd00:1::/64";
+        let all = Vec::from_iter(all.split(' ').map(|text| text.parse::<IpNet>().unwrap()));
+        for selection in 0..1 << all.len() {
+            let selected = (0..all.len()).filter(|index| selection >> index & 1 == 1);
+            let taken = Vec::from_iter(selected.map(|index| all[index]));
+            let ranges = Ranges::of(&taken);
+            for subnet in &all {
+                let expected = taken.iter().any(|other| overlap(*other, *subnet));
+                assert_eq!(ranges.overlap(*subnet), expected, "{subnet} in {taken:?}");
+            }
+        }
+    }
 }
