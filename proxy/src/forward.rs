@@ -29,7 +29,7 @@ const NOT_READY: Refusal = Refusal(
 const STOPPED: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service is stopped\n");
 const TOO_MANY: Refusal = Refusal(
     StatusCode::SERVICE_UNAVAILABLE,
-    "too many requests are waiting for the service\n",
+    "too many requests are waiting for the service; the limit is 4096 per proxy thread\n",
 );
 const UNREACHABLE: Refusal = Refusal(
     StatusCode::BAD_GATEWAY,

@@ -46,7 +46,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     let [command, family, length @ ..] = fields;
     let length = usize::from(u16::from_be_bytes(length));
     if length > PROXY_HEADER_BYTES {
-        return Err(invalid("the PROXY header is too long"));
+        return Err(invalid("the PROXY header is too long; the limit is 4 KiB"));
     }
     let mut addresses = vec![0; length];
     stream.read_exact(&mut addresses).await?;

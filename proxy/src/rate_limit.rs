@@ -18,6 +18,8 @@ pub(crate) struct RateLimit {
     /// Identifies the route and its limit. Clients therefore keep their state when another setting of the route changes.
     key: u64,
     quota: Quota,
+    /// The text for a client beyond the limit.
+    pub(crate) refusal: hyper::body::Bytes,
 }
 
 impl RateLimit {
@@ -29,7 +31,12 @@ impl RateLimit {
         let (quota, burst) = quota
             .zip(NonZeroU32::new(limit.burst))
             .ok_or("a value in `rate_limit` is zero")?;
+        let (requests, period) = (limit.requests, limit.period);
+        let refusal = format!(
+            "too many requests; the limit is {requests} in {period:?}, and {burst} at once\n"
+        );
         Ok(Self {
+            refusal: refusal.into(),
             key: hasher.finish(),
             quota: quota.allow_burst(burst),
         })

@@ -20,6 +20,7 @@ use crate::failures::{Failure, Refusal};
 use crate::forward::{BROKEN, forward};
 use crate::headers::{self, Origin};
 use crate::page::{self, MAINTENANCE};
+use crate::rate_limit::RateLimit;
 use crate::rewrite::Rewritten;
 use crate::routing::Match;
 use crate::rule::Policy;
@@ -43,13 +44,9 @@ const FORBIDDEN: Refusal = Refusal(StatusCode::FORBIDDEN, "this address is not a
 const NO_PASSWORD: Refusal = Refusal(StatusCode::UNAUTHORIZED, "a valid password is required\n");
 const BUSY: Refusal = Refusal(
     StatusCode::TOO_MANY_REQUESTS,
-    "too many passwords are being checked\n",
+    "too many passwords are being checked; the limit for the wait is 30 seconds\n",
 );
 const BAD_ROUTE: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route is invalid\n");
-const TOO_LARGE: Refusal = Refusal(
-    StatusCode::PAYLOAD_TOO_LARGE,
-    "the request's body is too large\n",
-);
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
@@ -246,7 +243,7 @@ async fn serve(
         && let Err(wait) =
             (client.worker.view.borrow().routing.buckets).admit(limit, routed.address)
     {
-        return Ok(rate_limited(wait));
+        return Ok(rate_limited(limit, wait));
     }
     if let Some(uri) = &routed.full_uri {
         match Box::pin(authenticate(client, &routed, policy, &mut head, uri)).await? {
@@ -289,9 +286,11 @@ async fn pass_on(
         &routed.site.state,
         routed.site.rule.route.options.max_body_bytes,
     );
-    if limit.is_some_and(|limit| body.size_hint().lower() > limit) {
+    if let Some(limit) = limit
+        && body.size_hint().lower() > limit
+    {
         discard(body);
-        return Err(TOO_LARGE.into());
+        return Ok(too_large(limit));
     }
     if let Some(prefix) = &policy.stripped {
         head.headers.insert(headers::PREFIX, prefix.clone());
@@ -310,8 +309,10 @@ async fn pass_on(
         request,
     )
     .await;
-    if allowance.is_some_and(|allowance| allowance.is_exceeded()) {
-        return Err(TOO_LARGE.into());
+    if let Some((limit, allowance)) = limit.zip(allowance)
+        && allowance.is_exceeded()
+    {
+        return Ok(too_large(limit));
     }
     let mut response = result?;
     let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -378,8 +379,13 @@ async fn authenticate(
     }
 }
 
-fn rate_limited(wait: Duration) -> Response<Content> {
-    let mut response = text(StatusCode::TOO_MANY_REQUESTS, "too many requests\n");
+fn too_large(limit: u64) -> Response<Content> {
+    let reason = format!("the request's body is too large; the limit is {limit} bytes\n");
+    text(StatusCode::PAYLOAD_TOO_LARGE, reason)
+}
+
+fn rate_limited(limit: &RateLimit, wait: Duration) -> Response<Content> {
+    let mut response = text(StatusCode::TOO_MANY_REQUESTS, limit.refusal.clone());
     let seconds = HeaderValue::from(wait.as_secs() + 1);
     response.headers_mut().insert(header::RETRY_AFTER, seconds);
     response

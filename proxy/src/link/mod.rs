@@ -71,7 +71,10 @@ impl Lines {
         match line.last() {
             Some(b'\n') => serde_json::from_slice(&line)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
-            _ if line.len() == TABLE_BYTES => Err(io::Error::other("a message is too large")),
+            _ if line.len() == TABLE_BYTES => Err(io::Error::other(format!(
+                "a message exceeds the limit of {} MiB",
+                TABLE_BYTES >> 20
+            ))),
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }

@@ -40,7 +40,7 @@ async fn a_body_beyond_the_limit_never_arrives_whole() {
     let large = 8 << 20;
     let mut client = proxy.send(&format!("POST /|content-length: {large}")).await;
     client.write(&"a".repeat(large)).await;
-    assert_has(&client.message().await, &[" 413 "]);
+    assert_has(&client.message().await, &[" 413 ", "the limit is 4 bytes"]);
 
     let mut client = proxy.send("POST /|content-length: 4").await;
     client.write("four").await;
@@ -53,7 +53,7 @@ async fn a_body_beyond_the_limit_never_arrives_whole() {
         .await;
     backend.until("four\r\n").await;
     client.write("1\r\n!\r\n0\r\n\r\n").await;
-    assert_has(&client.message().await, &[" 413 "]);
+    assert_has(&client.message().await, &[" 413 ", "the limit is 4 bytes"]);
     backend.closed().await;
 }
 
@@ -167,7 +167,10 @@ async fn a_client_beyond_its_rate_learns_when_to_retry() {
     route["response_headers"] = json!({"a": "b"});
     proxy.route("app", route).await;
     for request in ["GET /login", "GET /login|x-forwarded-for: 192.0.2.1"] {
-        assert_has(&proxy.ask(request).await, &[" 429 ", "retry-after: 3"]);
+        assert_has(
+            &proxy.ask(request).await,
+            &[" 429 ", "retry-after: 3", "1 in 3600s, and 2 at once"],
+        );
     }
     // Neither does another spelling of the path.
     let open = json!({"action": to(echo("open"), "http1")});
