@@ -113,6 +113,8 @@ class Machine:
         shell("cd .. && ssh-keygen -qt ed25519 -N '' -f key && cp key.pub authorized_keys")
         shell("mount --bind ../ssh_config /etc/ssh/ssh_config")
         command = [str(ROOT / "tests/git/ssh-server"), str(self.work), "127.0.0.1:22"]
+        # Docker Compose opens a connection for each container at once.
+        os.environ["SSHD_MAX_STARTUPS"] = "1000"
         self.ssh_server = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         wait_for("ssh root@127.0.0.1 true")
 
@@ -136,8 +138,7 @@ class Machine:
             "compose": {"compose": f"{self.work}/as-compose/docker-compose"},
             "docker": {"compose": "docker-compose"},
             "docker-ssh": {
-                # More connections at once would exceed the SSH server's `MaxStartups`.
-                "compose": f"DOCKER_HOST={remote}/docker.sock docker-compose --parallel 8",
+                "compose": f"DOCKER_HOST={remote}/docker.sock docker-compose",
                 "docker": f"docker -H {remote}/docker.sock",
             },
         }
