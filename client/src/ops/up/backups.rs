@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cluster::jobs::{Call, Location, RepositoryName, Snapshot};
 use cluster::view::{Resources, StackView};
-use cluster::{ApplyStack, RevisionOrigin, ServiceKey, ServiceSpec, VolumeName, age};
+use cluster::{ApplyStack, RevisionOrigin, ServiceKey, ServiceSpec, Timestamp, VolumeName, age};
 
 use crate::Client;
 use crate::report::Report;
@@ -67,7 +67,7 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         let Some(newest) = backups.unwrap_or_default().pop() else {
             continue;
         };
-        if let Some(id) = trash_entry_of(client, spec, &resources).await {
+        if let Some(id) = trash_entry_of(client, spec, &resources, newest.at).await {
             output.warning(&format!(
                 "`{name}` starts on {storage}; to bring its previous data back, run `orc trash restore {id}`, or `orc backup restore {name}` for its last backup"
             ));
@@ -96,11 +96,12 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
     }
 }
 
-/// Returns the ID of the newest entry that has a deleted volume of a service. It has later writes than any backup.
+/// Returns the ID of the newest entry that has a deleted volume of a service, if that has later writes than a backup.
 async fn trash_entry_of(
     client: &mut Client,
     spec: &ServiceSpec,
     resources: &Resources,
+    saved_at: Timestamp,
 ) -> Option<String> {
     let exists = |name: &VolumeName| {
         let mut volumes = resources.volumes.iter().map(|view| &view.volume);
@@ -110,7 +111,11 @@ async fn trash_entry_of(
         |volume: &str| (spec.volumes.values()).any(|name| name.0 == volume && !exists(name));
     let (entries, _) = crate::ops::trash::list(client).await.ok()?;
     let mut entries = entries.into_iter().map(|entry| entry.details);
-    Some(entries.find(|entry| is_missing(&entry.volume))?.id)
+    Some(
+        entries
+            .find(|entry| is_missing(&entry.volume) && entry.deleted_at_ms >= saved_at.0)?
+            .id,
+    )
 }
 
 /// Returns whether the engine may back up a service before it applies a request.
