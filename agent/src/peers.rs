@@ -225,6 +225,15 @@ impl Peers {
                 let reason = match copy(store, &offer, others, name.clone(), progress).await {
                     Ok(Ok(())) => {
                         self.turns.note_new_image();
+                        // Without its digest, the copy of a pulled image would pass for a build, whose tag never moves.
+                        if from == From::Managers
+                            && !offer.image.is_local
+                            && let Some(digest) = offer.image.digests.first()
+                            && let Some((name, digest)) = name.zip(digest.parse().ok())
+                        {
+                            let store = store.clone();
+                            images::blocking(move || store.set_digest(&name, digest)).await?;
+                        }
                         return Ok(true);
                     }
                     Ok(Err(error)) if error.is_out_of_space() => return Err(error),

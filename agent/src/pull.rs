@@ -90,7 +90,9 @@ pub(crate) async fn resolve(
     reference: String,
     credentials: Credentials,
 ) -> Result<Reference, Error> {
-    on_own_thread(async move || images.resolve(&reference, &credentials).await).await
+    let resolving =
+        on_own_thread(async move || images.resolve(&reference, None, &credentials).await);
+    Ok(resolving.await?.0)
 }
 
 /// Talks to a registry on its own thread, because the compiler cannot prove that the future is

@@ -97,6 +97,7 @@ mod state;
 pub mod step;
 mod task;
 mod time;
+pub mod updates;
 mod upgrade;
 pub mod view;
 

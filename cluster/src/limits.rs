@@ -55,6 +55,10 @@ pub const VOTERS: usize = 5;
 pub const REMEMBERED_REQUESTS: usize = 4_096;
 /// Revisions in the history of a stack.
 pub const REVISIONS: usize = 20;
+/// The rolled-back images that a stack remembers.
+pub const REJECTED_IMAGES: usize = 100;
+/// The time limit of a run of `x-update`, which includes backups, builds and the updates of other services.
+pub const UPDATE_RUN_MS: u64 = 12 * 3_600_000;
 /// Milliseconds for which the history of a removed stack is kept: 30 days.
 pub const HISTORY_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Milliseconds that a container without a health check must run before it counts as ready. The time doubles with each

@@ -287,6 +287,7 @@ fn build_project(
     project.relative_sources = std::mem::take(&mut loader.relative_sources);
     project.has_underscore_names = loaded.is_enabled("COMPOSE_COMPATIBILITY");
     loaded.disabled = disabled;
+    let invalid_update = preflight::share_update_rule(&mut project, tree);
     if !loader.request.no_consistency {
         consistency::check(
             &project,
@@ -318,6 +319,7 @@ fn build_project(
     select::remove_dependencies(&mut project, &loaded.skipped_dependencies);
     if !loader.request.no_requirements {
         loaded.unstartable.extend(preflight::check(&project, tree));
+        loaded.unstartable.extend(invalid_update);
         let directory = &loaded.project_directory;
         let page = preflight::error_page::check(&project, tree, directory, loader.files);
         loaded.unstartable.extend(page);

@@ -139,6 +139,7 @@ impl Follower {
         }
         up.resolve_images(&mut prepared.request.put, MovedTags::Ignore, &hidden)
             .await?;
+        prepared.apply_update(&mut up.client).await;
         prepared.upload(&mut up.client).await?;
         up.apply(&prepared.request, &hidden).await.map(|()| None)
     }

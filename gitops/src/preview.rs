@@ -139,6 +139,8 @@ fn remove_schedules(service: &mut Service) -> Vec<String> {
             .remove("x-backup")
             .map(|_| "make backups".to_owned()),
     );
+    // A preview lives too briefly to miss an update, so this needs no warning.
+    extensions.remove("x-update");
     let jobs = extensions.get_mut("x-jobs").and_then(Value::as_object_mut);
     for (name, job) in jobs.into_iter().flatten() {
         if let Some(job) = job.as_object_mut()

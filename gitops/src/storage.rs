@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use cluster::{Place, Source, StackName, State, VolumeSpec};
 
 use crate::load::KnownStacks;
+use crate::prepare::Deployed;
 
 /// The data that exists when a commit is read.
 pub(crate) struct Storage {
@@ -18,6 +19,8 @@ pub(crate) struct Storage {
     pub(crate) copies: BTreeMap<[String; 3], String>,
     /// The paths in the working directory that containers can write to. Each loaded stack adds its own.
     pub(crate) written: RefCell<BTreeSet<PathBuf>>,
+    /// The images that its stacks have built, by stack.
+    pub(crate) builds: BTreeMap<String, Deployed>,
 }
 
 impl Storage {
@@ -46,6 +49,7 @@ impl Storage {
             volumes,
             copies,
             written: written.into(),
+            builds: Deployed::of_source(state, source),
         }
     }
 

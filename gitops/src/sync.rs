@@ -136,7 +136,16 @@ impl Follower {
         let (known, snapshot) = known
             .zip(snapshot)
             .ok_or_else(|| Status::aborted("the source has changed during the sync"))?;
-        if let Some(prepared) = known.prepared.take().filter(|_| earlier.is_empty()) {
+        let key = (name.to_owned(), stack.clone());
+        let update = self.0.sources.read(move |state| {
+            let followed = state.sources.get(&key.0)?.stacks.get(&key.1)?;
+            followed.update.clone()
+        });
+        let update = update.await?;
+        if let Some(prepared) = known.prepared.take()
+            && earlier.is_empty()
+            && prepared.request.put.update == update
+        {
             return Ok(prepared);
         }
         let (stack, entry) = (stack.clone(), known.entry.clone());

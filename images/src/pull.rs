@@ -121,12 +121,17 @@ impl ImageStore {
     }
 
     /// Returns the reference with the digest that the registry currently has for it. Does not pull anything, and
-    /// ignores the images in the store.
+    /// ignores the images in the store. With an `architecture`, also returns the id of the image for it.
     ///
     /// # Errors
     /// [`Error::Reference`]. [`Error::Registry`] if the registry does not respond or does not have the image.
     /// [`Error::BuiltIn`] for [`super::DEMO_REFERENCE`], which is not in any registry.
-    pub async fn resolve(&self, reference: &str, credentials: &Credentials) -> Result<Reference> {
+    pub async fn resolve(
+        &self,
+        reference: &str,
+        architecture: Option<&str>,
+        credentials: &Credentials,
+    ) -> Result<(Reference, Option<Digest>)> {
         let reference: Reference = reference.parse()?;
         if is_demo(&reference) && self.demo_executable().is_some() {
             return Err(Error::BuiltIn {
@@ -137,10 +142,14 @@ impl ImageStore {
         let sources = blocking(move || Ok(Sources::of(target, &settings))).await?;
         let ask = |source| async move {
             let registry = Registry::of_source(source, credentials, &|_| {}).await?;
-            registry.digest().await
+            let Some(architecture) = architecture else {
+                return Ok((registry.digest().await?, None));
+            };
+            let resolved = registry.resolve(architecture).await?;
+            Ok((resolved.digest, Some(resolved.manifest.config.digest)))
         };
-        let digest = sources.try_each(&|_| {}, ask).await?;
-        Ok(reference.pinned(digest))
+        let (digest, id) = sources.try_each(&|_| {}, ask).await?;
+        Ok((reference.pinned(digest), id))
     }
 
     async fn pull_from(

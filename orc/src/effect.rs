@@ -175,7 +175,7 @@ describe! {
         [Build] => Plans;
         [Load, Prune, Pull, Push, Rm, Tag] => Changes;
         [Save] => Local;
-        [History, Inspect, Ls] => Reads;
+        [History, Inspect, Ls, Outdated] => Reads;
     }
     import::Command {
         [Docker] => Local;

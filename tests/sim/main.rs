@@ -29,6 +29,7 @@ mod runs;
 mod sabotage;
 mod sessions;
 mod stores;
+mod updates;
 mod upgrade;
 mod user;
 mod world;

@@ -2,6 +2,7 @@
 
 use api::node::build_progress::Kind;
 use api::node::{BuildProgress, RunningPull};
+use cluster::updates::SCRATCH;
 use dockerfile::{Base, Diagnostic, Location, Plan, Source};
 use images::{CommitOptions, DEMO_REFERENCE, Image, PullPolicy, PullProgress, Reference, Variant};
 
@@ -20,7 +21,11 @@ impl Build {
         let mut processor = locked(&self.target).clone();
         let (name, files) = match plan.base(number).map_err(|problem| vec![problem])? {
             Base::Stage(base) => return self.stage(plan, base).await,
-            Base::Scratch => ("scratch".to_owned(), self.empty_image(location)),
+            Base::Scratch => {
+                // A build without any record of its bases is one of an earlier release.
+                locked(&self.bases).insert(SCRATCH.to_owned(), String::new());
+                (SCRATCH.to_owned(), self.empty_image(location))
+            }
             Base::Image { name, platform } => {
                 if let Some(text) = platform {
                     let own = platform::parse(&text, location).map_err(|problem| vec![problem])?;
@@ -55,7 +60,7 @@ impl Build {
         let raw = self.builder.images.raw_config(&files);
         let raw = raw.map_err(|error| vec![Diagnostic::error(location, chain(&error))])?;
         let mut config = config::from_json(&raw["config"]);
-        if name == "scratch" {
+        if name == SCRATCH {
             "/".clone_into(&mut config.working_dir);
         }
         if config.env.iter().all(|(name, _)| name != "PATH") {
@@ -164,44 +169,30 @@ impl Build {
         pull: bool,
         location: Location,
     ) -> Result<String, Diagnostic> {
-        let id = self.obtain(name, processor, pull, location).await?;
-        let checked = self.builder.check_signature(name, id.clone(), processor);
-        (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
-        let foreign = (processor != images::ARCHITECTURE).then_some(processor);
-        locked(&self.bases).insert(units::variant(name, foreign), id.clone());
-        Ok(id)
-    }
-
-    /// Returns the id of an image. Pulls it if it is missing, or if `pull` is set.
-    async fn obtain(
-        &self,
-        name: &str,
-        processor: &str,
-        pull: bool,
-        location: Location,
-    ) -> Result<String, Diagnostic> {
         self.check_base(name, location).await?;
-        let (images, variant) = (
-            self.builder.images.clone(),
-            units::variant(name, Some(processor)),
+        let key = units::variant(
+            name,
+            (processor != images::ARCHITECTURE).then_some(processor),
         );
-        if !pull {
-            self.copy_from_managers(&variant, location).await?;
+        let wanted = |name: &str| units::variant(name, Some(processor));
+        let mut pull =
+            pull || self.request.refreshes_bases && !self.is_local(&wanted(name), location).await?;
+        let mut found = None;
+        if let Some(digest) = self.request.base_digests.get(&key) {
+            let pinned = wanted(&format!("{name}@{digest}"));
+            match self.obtain(&pinned, false, location).await? {
+                // The registry has deleted it, and the tag on this node may have an even older image.
+                Err(images::Error::Registry {
+                    is_missing: true, ..
+                }) => pull = true,
+                result => found = Some(result),
+            }
         }
-        let (credentials, report) = (self.credentials.clone(), self.pull_reporter(name));
-        let policy = if pull {
-            PullPolicy::Always
-        } else {
-            PullPolicy::Missing
+        let found = match found {
+            Some(found) => found,
+            None => self.obtain(&wanted(name), pull, location).await?,
         };
-        let pulling = on_own_thread(async move || {
-            images.ensure(&variant, policy, &credentials, report).await
-        });
-        let pulled = tokio::select! {
-            pulled = pulling => pulled,
-            () = self.stopped() => return Err(Diagnostic::error(location, "the build was cancelled")),
-        };
-        let image = pulled.map_err(|error| {
+        let image = found.map_err(|error| {
             let diagnostic = Diagnostic::error(location, chain(&error));
             match error {
                 images::Error::Registry {
@@ -211,9 +202,51 @@ impl Build {
             }
         })?;
         let reference = |text: &str| text.parse::<Reference>().ok();
-        match self.builder.is_node && reference(name) == reference(DEMO_REFERENCE) {
-            true => self.portable_demo(&image, location),
-            false => Ok(image.id),
+        let id = match self.builder.is_node && reference(name) == reference(DEMO_REFERENCE) {
+            true => self.portable_demo(&image, location)?,
+            false => image.id,
+        };
+        let checked = self.builder.check_signature(name, id.clone(), processor);
+        (checked.await).map_err(|status| Diagnostic::error(location, status.message()))?;
+        let pinned = match image.digest {
+            Some(digest) if !name.contains('@') => format!("{name}@{digest}"),
+            _ => id.clone(),
+        };
+        locked(&self.bases).insert(key, pinned);
+        Ok(id)
+    }
+
+    /// Returns whether a name was set by a build, a load or a tag, here or on a manager.
+    async fn is_local(&self, variant: &str, location: Location) -> Result<bool, Diagnostic> {
+        self.copy_from_managers(variant, location).await?;
+        let present = self.builder.images.get(variant).ok().flatten();
+        Ok(present.is_some_and(|image| image.digest.is_none()))
+    }
+
+    /// Returns an image, or the error of its pull. Pulls it if it is missing, or if `pull` is set.
+    async fn obtain(
+        &self,
+        variant: &str,
+        pull: bool,
+        location: Location,
+    ) -> Result<images::Result<Image>, Diagnostic> {
+        if !pull {
+            self.copy_from_managers(variant, location).await?;
+        }
+        let (images, credentials) = (self.builder.images.clone(), self.credentials.clone());
+        let report = self.pull_reporter(Variant::split(variant).0);
+        let policy = if pull {
+            PullPolicy::Always
+        } else {
+            PullPolicy::Missing
+        };
+        let variant = variant.to_owned();
+        let pulling = on_own_thread(async move || {
+            images.ensure(&variant, policy, &credentials, report).await
+        });
+        tokio::select! {
+            pulled = pulling => Ok(pulled),
+            () = self.stopped() => Err(Diagnostic::error(location, "the build was cancelled")),
         }
     }
 

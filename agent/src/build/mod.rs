@@ -106,7 +106,7 @@ struct Build {
     context_ignores: BTreeMap<String, IgnoreFile>,
     /// The paths and patterns that steps read from the context.
     read: Mutex<BTreeSet<String>>,
-    /// The ids of the images that stages build on or copy from, by their names.
+    /// The images that stages build on or copy from, by their names.
     bases: Mutex<BTreeMap<String, String>>,
     /// The processor that is being built for, and its stages.
     target: Mutex<String>,

@@ -13,7 +13,7 @@ pub(crate) struct Sources {
     image: String,
     /// The paths and patterns of files.
     pub(crate) patterns: BTreeSet<String>,
-    /// The ids of images by their names.
+    /// Images by their names: `NAME@DIGEST` for those of a registry, or else their ids.
     #[serde(default)]
     pub(crate) bases: BTreeMap<String, String>,
 }

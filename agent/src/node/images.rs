@@ -105,9 +105,18 @@ pub(super) async fn resolve(
     if let Some(logins) = stored_logins {
         credentials = logins.add_to(credentials, &request.reference).await;
     }
-    let pinned = crate::pull::resolve(images, request.reference, credentials).await;
+    let resolving = crate::pull::on_own_thread(async move || {
+        let architecture = match request.architecture.as_str() {
+            "" => images::ARCHITECTURE,
+            other => other,
+        };
+        let architecture = request.finds_id.then_some(architecture);
+        (images.resolve(&request.reference, architecture, &credentials)).await
+    });
+    let (pinned, id) = resolving.await.map_err(|error| status(&error))?;
     Ok(ImageResolveReply {
-        pinned: pinned.map_err(|error| status(&error))?.to_string(),
+        pinned: pinned.to_string(),
+        id: id.map(|id| id.to_string()).unwrap_or_default(),
     })
 }
 
@@ -158,6 +167,7 @@ pub(super) async fn list(
 ) -> Result<ImageListReply, Status> {
     blocking(move || {
         let store = &images;
+        let mut is_local = false;
         let (all, labels) = match &request.reference {
             None => (images.list()?, Vec::new()),
             Some(reference) => match images.get(reference)? {
@@ -168,6 +178,7 @@ pub(super) async fn list(
                         .labels
                         .iter()
                         .map(|(name, value)| format!("{name}={value}"));
+                    is_local = image.digest.is_none();
                     let mut found = images.list_one(&image.id)?;
                     // A summary has the first name's digest, and that name may belong to a build.
                     for summary in &mut found {
@@ -186,6 +197,7 @@ pub(super) async fn list(
             Ok(Image {
                 layer_bytes: layers.and_then(Result::ok).unwrap_or_default(),
                 labels: labels.clone(),
+                is_local,
                 config_json: config.unwrap_or_default(),
                 ..message(summary)
             })

@@ -326,7 +326,12 @@ pub(super) fn sync(bytes: &Bytes, demand: Demand) -> Demanded {
     let role = match retry {
         // The client chooses the ids of these images, also for privileged services.
         Retry { ref images, .. } if !images.is_empty() => Role::Admin,
-        Retry { prune: true, .. } => Role::Deploy,
+        Retry { ref updates, .. } if updates.values().any(|it| !it.replacements.is_empty()) => {
+            Role::Admin
+        }
+        Retry {
+            ref updates, prune, ..
+        } if prune || !updates.is_empty() => Role::Deploy,
         _ => demand.role,
     };
     Ok(of_source(

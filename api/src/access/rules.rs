@@ -212,6 +212,10 @@ fn of_images(method: &str) -> Option<Rule> {
             .about(demands::image_list)
             .narrowed_by(images, filters::images),
         "WatchPulls" => query(Read, "watch pulls").narrowed_by(images, filters::pulls),
+        // The two requests have the same field.
+        "BuildSources" => query(Deploy, "read context")
+            .about(demands::unchanged)
+            .checked(Check::BuildLog),
         "BuildLog" => query(Read, "logs")
             .about(demands::unchanged)
             .checked(Check::BuildLog),
@@ -234,7 +238,7 @@ fn of_images(method: &str) -> Option<Rule> {
             .checked(Check::Build)
             .filtered(filters::remember_build),
         "RestrictedBuild" => change(Admin, "build"),
-        "OpenContext" | "BuildSources" => query(Admin, "read context"),
+        "OpenContext" => query(Admin, "read context"),
         "ImageFromDocker" | "ImageLoad" => change(Admin, "image load"),
         "ImageSave" => change(Admin, "image save"),
         "ImageTag" => change(Admin, "image tag"),

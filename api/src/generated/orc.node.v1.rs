@@ -502,12 +502,20 @@ pub struct ImageResolveRequest {
     >,
     #[prost(string, tag = "4")]
     pub stack: ::prost::alloc::string::String,
+    /// download the manifest, which registries count as a pull
+    #[prost(bool, tag = "5")]
+    pub finds_id: bool,
+    /// of that image; empty: the one of this host
+    #[prost(string, tag = "6")]
+    pub architecture: ::prost::alloc::string::String,
 }
 /// The full name with the digest: `registry.example/app:1@sha256:...`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageResolveReply {
     #[prost(string, tag = "1")]
     pub pinned: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchPullsRequest {}
@@ -625,6 +633,15 @@ pub struct ImageBuildRequest {
     >,
     #[prost(string, tag = "28")]
     pub stack: ::prost::alloc::string::String,
+    /// by name: the digest to use in place of a base image's tag
+    #[prost(map = "string, string", tag = "29")]
+    pub base_digests: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// like `pull`, except for names that were set on this host
+    #[prost(bool, tag = "30")]
+    pub refreshes_bases: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Restriction {
@@ -759,7 +776,7 @@ pub struct BuildSourcesReply {
     /// paths and patterns in the build's context
     #[prost(string, repeated, tag = "1")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// the id of each image that the build has used, by its name
+    /// each image that the build has used, by its name: `NAME@DIGEST`, or else its id
     #[prost(map = "string, string", tag = "2")]
     pub bases: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -939,6 +956,9 @@ pub struct Image {
     /// from bottom to top; only with `with_config`
     #[prost(uint64, repeated, tag = "9")]
     pub layer_bytes: ::prost::alloc::vec::Vec<u64>,
+    /// the requested name was not set by a pull or a push
+    #[prost(bool, tag = "10")]
+    pub is_local: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageListReply {

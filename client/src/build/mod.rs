@@ -49,6 +49,10 @@ pub struct BuildOptions {
     pub no_cache_stages: Vec<String>,
     /// Ask the registry for newer base images.
     pub pull: bool,
+    /// Like `pull`, except for the images that were built, loaded or tagged on a node.
+    pub refreshes_bases: bool,
+    /// The digests to use in place of the tags of base images, by name.
+    pub base_digests: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// Sockets of SSH agents, by id.
     pub ssh: BTreeMap<String, String>,
@@ -247,6 +251,8 @@ false => format!("`orc build --shell {name}` opens a shell in the state before t
             names: self.names.clone(),
             no_cache: self.no_cache,
             pull: self.pull,
+            refreshes_bases: self.refreshes_bases,
+            base_digests: self.base_digests.clone().into_iter().collect(),
             docker_config: docker_config_text(),
             stack: String::new(),
             environment: Default::default(),

@@ -121,6 +121,7 @@ impl NeededImages<'_> {
         }
         for (build, _) in &mut builds {
             build.dry_run = self.dry_run;
+            build.refreshes_bases = !self.dry_run && self.options.pull.as_deref() == Some("always");
             let own = project.services[&build.name].platform.as_deref();
             if platforms == Platforms::Needed || own.is_some() {
                 build.keep_needed_platforms(own, client).await?;

@@ -13,6 +13,7 @@ pub mod load;
 pub mod maintenance;
 pub mod offline;
 mod other_project;
+pub mod outdated;
 pub mod restore;
 pub mod rollback;
 pub mod scope;

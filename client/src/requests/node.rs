@@ -266,7 +266,14 @@ impl Client {
     }
 
     /// Returns the full name of an image with its current digest from the registry.
-    pub async fn resolve_image(&mut self, mut request: ImageResolveRequest) -> Outcome<String> {
+    pub async fn resolve_image(&mut self, request: ImageResolveRequest) -> Outcome<String> {
+        Ok(self.resolve(request).await?.pinned)
+    }
+
+    pub(crate) async fn resolve(
+        &mut self,
+        mut request: ImageResolveRequest,
+    ) -> Outcome<api::node::ImageResolveReply> {
         request.environment = self.environment();
         request.stack.clone_from(&self.logins_of);
         remote::send_logins(
@@ -278,7 +285,7 @@ impl Client {
         .await;
         let doing = format!("cannot find the digest of `{}`", request.reference);
         let reply = self.node.image_resolve(self.request(request)).await;
-        Ok(reply.or_refused(&doing)?.pinned)
+        reply.or_refused(&doing)
     }
 
     /// Returns the images on this host.

@@ -84,6 +84,11 @@ impl Step<'_> {
         // The new revision continues the release that the engine is supervising.
         if let Some(policy) = policy {
             self.guard_rollout(name, policy);
+            if let Some(history) = self.state.histories.get_mut(name)
+                && before.is_some_and(|number| history.updates.is_automatic(number))
+            {
+                history.mark_automatic_update();
+            }
         }
         self.record_migrations(request, migrations);
         let mut sources = self.state.sources.iter();

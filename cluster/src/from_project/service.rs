@@ -141,9 +141,10 @@ fn marks(
     let route_secrets = route_secrets(project, service, files)?;
     let jobs = service.jobs().map_err(|error| error.to_string())?;
     let backup = service.backup().map_err(|error| error.to_string())?;
+    let update = service.update_rule().map_err(|error| error.to_string())?;
     Ok(crate::Marks {
         route_secrets,
-        has_jobs: !jobs.is_empty() || backup.is_some(),
+        has_jobs: !jobs.is_empty() || backup.is_some() || update.is_some(),
         ..crate::Marks::default()
     })
 }

@@ -26,7 +26,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use compose_spec::{Backup, Schedule};
+use compose_spec::{Backup, Schedule, UpdateRule};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::copy::SUFFIX as COPY_SUFFIX;
@@ -47,6 +47,7 @@ pub use self::source::NoBackup;
 pub use self::spared::WithoutProject;
 pub use self::times::UsedTimes;
 pub use self::view::{JobView, Overview};
+use crate::updates::{Replacement, TaggedImage};
 use crate::{ServiceKey, ServiceSpec, StackName, State, TaskId, Timestamp};
 
 /// The job of `x-backup` that saves the data.
@@ -55,6 +56,8 @@ pub const BACKUP: &str = "backup";
 pub const RESTORE: &str = "restore";
 /// The job that tests the backups of a stack.
 pub const VERIFY: &str = "verify";
+/// The job of `x-update`.
+pub const UPDATE: &str = "update";
 /// The progress of a run of [`VERIFY`] while a user can work in its copy.
 pub const COPY_IS_OPEN: &str = "the copy is running";
 /// The progress of a run of [`RESTORE`] that has begun during a backup.
@@ -173,6 +176,21 @@ pub enum Action {
         number: u64,
         rejected: Vec<crate::VolumeName>,
     },
+    /// Records what the tags of a service point to, by name.
+    RecordTags {
+        job: JobKey,
+        number: u64,
+        tags: BTreeMap<String, TaggedImage>,
+    },
+    /// Deploys the images that a run has pulled for the stack's newest revision.
+    DeployUpdate {
+        job: JobKey,
+        number: u64,
+        revision: u64,
+        replacements: Vec<Replacement>,
+        /// See [`crate::ApplyStack::images`].
+        images: crate::KnownImages,
+    },
 }
 
 /// The work of a job.
@@ -186,6 +204,8 @@ pub enum Work {
     Restore(Backup),
     /// Tests the backups of the stack.
     Verify(Backup),
+    /// Looks for newer images of the service, and may deploy them.
+    Update(UpdateRule),
     /// Saves the state in a target.
     State,
     /// Checks the repositories in a target.
@@ -197,6 +217,7 @@ impl Work {
         match self {
             Self::Command(job) => job.schedule.clone(),
             Self::Backup(rule) => Some(rule.schedule.clone()),
+            Self::Update(rule) => Some(rule.schedule.clone()),
             Self::Restore(_) => None,
             Self::Verify(rule) => rule.verify.clone(),
             // Backups of services start it, too.
@@ -211,6 +232,7 @@ impl Work {
         match self {
             Self::Command(job) => job.timeout_ms,
             Self::Backup(rule) | Self::Restore(rule) | Self::Verify(rule) => rule.timeout_ms,
+            Self::Update(_) => crate::limits::UPDATE_RUN_MS,
             Self::State => crate::limits::STATE_BACKUP_MS,
             Self::Check => crate::limits::TARGET_CHECK_MS,
         }
@@ -356,6 +378,9 @@ impl State {
             .then(|| spec.compose.jobs().unwrap_or_default());
         let jobs = jobs.into_iter().flatten();
         let mut all = BTreeMap::from_iter(jobs.map(|(name, job)| (name, Work::Command(job))));
+        if let Some(rule) = spec.update_rule().filter(|_| spec.has_tags()) {
+            all.insert(UPDATE.to_owned(), Work::Update(rule));
+        }
         if let Some(rule) = spec.backup() {
             all.insert(BACKUP.to_owned(), Work::Backup(rule.clone()));
             all.insert(RESTORE.to_owned(), Work::Restore(rule.clone()));

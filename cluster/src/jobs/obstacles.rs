@@ -17,7 +17,7 @@ impl crate::State {
         Some(
             match work {
                 _ if runs(key) => "its previous run has not ended",
-                Work::Command(_) | Work::Backup(_) | Work::State | Work::Check
+                Work::Command(_) | Work::Backup(_) | Work::Update(_) | Work::State | Work::Check
                     if self.is_drill() =>
                 {
                     "this machine runs a restore drill"

@@ -38,6 +38,9 @@ pub struct Run {
     /// What a backup has noticed.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub warnings: BackupWarnings,
+    /// Set if it belongs to `x-update`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<Box<crate::updates::UpdateRun>>,
 }
 
 /// The signs that a successful backup may not have the right data.
@@ -160,6 +163,16 @@ impl Run {
     /// Returns whether a restore has replaced the data, or lost its node while that may have been happening.
     pub(crate) fn may_have_switched(&self) -> bool {
         self.has_switched || self.verdict() == Some(Verdict::Unknown)
+    }
+
+    /// Returns when it began. That is a whole minute for a scheduled run, so that two days of a daily job are never a
+    /// moment less than `2d`.
+    #[must_use]
+    pub fn nominal_time(&self) -> Timestamp {
+        match self.cause {
+            Cause::Due(_) => Timestamp(self.began_at.0 - self.began_at.0 % 60_000),
+            _ => self.began_at,
+        }
     }
 
     /// Returns the name under which nodes know the run. Numbers alone begin again after `down`.

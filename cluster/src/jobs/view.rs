@@ -229,7 +229,7 @@ impl State {
             });
             let is_backup = matches!(work, Some(Work::Backup(_)));
             let target = work.and_then(|work| match work {
-                Work::Command(_) => None,
+                Work::Command(_) | Work::Update(_) => None,
                 Work::Backup(rule) | Work::Restore(rule) | Work::Verify(rule) => Some(rule.to),
                 Work::State | Work::Check => Some(key.service.service.clone()),
             });

@@ -1,8 +1,9 @@
 //! The problems of jobs, backups and rollbacks with data.
 
 use super::{Kind, Problem, Subject, Survey};
-use crate::jobs::{Cause, Job, JobKey, RESTORE, RollbackStatus, Verdict};
+use crate::jobs::{Cause, Job, JobKey, RESTORE, RollbackStatus, UPDATE, Verdict};
 use crate::limits::HARMLESS_FAILURE_MS;
+use crate::updates::Hold;
 use crate::{RevisionOrigin, ServiceKey, StackName, State};
 
 impl Survey {
@@ -40,13 +41,47 @@ impl Survey {
         if has_left_data_alone && self.has_passed(ended_at.plus_ms(HARMLESS_FAILURE_MS)) {
             return;
         }
-        let problem = Problem::new(
-            Kind::JobFailed,
-            Subject::Job { key: key.clone() },
-            ended_at,
-            message,
-        );
+        let (kind, hint) = match run.update {
+            Some(_) => (
+                Kind::UpdateFailed,
+                format!(
+                    "to check again, run `orc -p {stack} job run {}`",
+                    key.short()
+                ),
+            ),
+            None => (Kind::JobFailed, hint),
+        };
+        let problem = Problem::new(kind, Subject::Job { key: key.clone() }, ended_at, message);
         self.add(problem.hint(hint).only_warn_if(has_left_data_alone));
+    }
+
+    /// Checks for newer images that only a user can deploy.
+    pub(super) fn check_updates(&mut self, state: &State) {
+        for stack in state.histories.keys() {
+            for update in state.pending_updates(stack, self.now) {
+                let hint = match update.hold {
+                    None | Some(Hold::TooNew(_)) => continue,
+                    Some(Hold::Rejected) => "to try it anyway, run",
+                    Some(_) => "to deploy it, run",
+                };
+                let jobs = update.replacements.iter().filter_map(|replacement| {
+                    let service = ServiceKey::new(stack, &replacement.old.service);
+                    state.jobs.get_key_value(&JobKey::new(&service, UPDATE))
+                });
+                let jobs = Vec::from_iter(jobs);
+                let is_reported = jobs.iter().any(|(_, job)| job.failure().is_some());
+                if let Some((key, _)) = jobs.first().filter(|_| !is_reported) {
+                    let command = state.update_command(stack, &update.replacements);
+                    let subject = Subject::Job {
+                        key: (*key).clone(),
+                    };
+                    let since = update.replacements[0].new.since;
+                    let message = format!("stack {stack}: {}", update.describe());
+                    let problem = Problem::new(Kind::UpdateAvailable, subject, since, message);
+                    self.add(problem.hint(format!("{hint} `{command}`")));
+                }
+            }
+        }
     }
 
     fn check_backup_size(&mut self, key: &JobKey, job: &Job) {

@@ -48,6 +48,7 @@ pub enum Kind {
     CertificateFailing,
     CertificateExpired,
     JobFailed,
+    UpdateFailed,
     BackupMissing,
     BackupShrunk,
     VolumeDiverged,
@@ -59,6 +60,7 @@ pub enum Kind {
     SyncSuspended,
     CommitWarning,
     PreviewSkipped,
+    UpdateAvailable,
     ReceiverFailing,
     CheckIncomplete,
     /// A problem that only a later release knows.
@@ -124,6 +126,7 @@ impl Kind {
             | Self::SyncSlow
             | Self::SyncSuspended
             | Self::CommitWarning
+            | Self::UpdateAvailable
             | Self::ReceiverFailing
             | Self::CheckIncomplete
             | Self::Other => Severity::Warning,
@@ -185,6 +188,8 @@ impl Kind {
             Self::LogsNotForwarded => return None,
             // It is only looked for on request. If a backup is affected, its job fails.
             Self::MountReplaced => return None,
+            // Each run of `x-update` has its own event.
+            Self::UpdateFailed | Self::UpdateAvailable => return None,
             // It describes the list itself. A node that stays silent is reported as such.
             Self::CheckIncomplete => return None,
             // The events about the service or the commit report the effects of these.

@@ -89,6 +89,7 @@ impl Survey {
             self.check_job(key, job);
         }
         self.check_backups(state);
+        self.check_updates(state);
         for (stack, rollback) in &state.rollbacks {
             self.check_rollback(stack, &rollback.status);
         }
@@ -151,6 +152,7 @@ impl Survey {
                 && let Some(newest) = history.newest()
                 && let Some(failure) = &newest.note.failure
                 && state.owner_of(name).is_none()
+                && !history.updates.is_automatic(newest.number - 1)
             {
                 let failed = newest.number - 1;
                 let message =

@@ -39,6 +39,9 @@ pub struct History {
     /// The images between which its data may have moved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) images: crate::KnownImages,
+    /// What is known about the tags of its images.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub updates: crate::updates::UpdateRecord,
 }
 
 /// A revision of a stack.

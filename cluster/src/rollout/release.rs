@@ -30,7 +30,7 @@ impl ServiceSpec {
     /// Returns the spec with another value of `x-backup`.
     pub(crate) fn with_backup_rule(mut self, rule: Option<&Value>) -> Self {
         let has_jobs = self.has_jobs() && self.compose.jobs().is_ok_and(|jobs| !jobs.is_empty());
-        self.marks.has_jobs = has_jobs || rule.is_some();
+        self.marks.has_jobs = has_jobs || self.update_rule().is_some() || rule.is_some();
         let extensions = &mut self.compose.extensions.0;
         extensions.remove(BACKUP);
         extensions.extend(rule.map(|rule| (BACKUP.to_owned(), rule.clone())));

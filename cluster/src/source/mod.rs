@@ -29,6 +29,7 @@ pub use settings::*;
 pub use sync::{SyncDecision, SyncStep};
 pub use view::{FollowedView, SourceView, SyncState};
 
+use crate::updates::ImageUpdate;
 use crate::{NodeId, RolloutPolicy, StackName, Timestamp, Version};
 
 /// Number of characters of a commit's id that are shown.
@@ -107,8 +108,11 @@ pub struct Followed {
     pub applied: Option<AppliedCommit>,
     /// Whether it must be applied although its files are unchanged, because a user changed it or asked for that.
     pub is_outdated: bool,
-    /// The ids of the images that `orc git sync --pull` has requested, by service.
+    /// The ids of the images that `orc git sync --pull` of release 0.5 has requested, by service.
     pub images: BTreeMap<String, String>,
+    /// The other images to apply its commit with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<Box<ImageUpdate>>,
     /// Why the engine could not apply the definition.
     pub rejection: Option<Rejection>,
     /// Set if the newest commit no longer defines it.
@@ -236,6 +240,9 @@ pub struct Retry {
     pub prune: bool,
     /// See [`Followed::images`].
     pub images: BTreeMap<StackName, BTreeMap<String, String>>,
+    /// See [`Followed::update`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub updates: BTreeMap<StackName, ImageUpdate>,
 }
 
 impl Source {
@@ -299,8 +306,20 @@ impl Followed {
     /// Returns whether these inputs were applied, and need not be applied again. That stays true after a rollback.
     #[must_use]
     pub fn has_applied(&self, inputs: &str) -> bool {
-        let applied = self.applied.as_ref().filter(|_| !self.is_outdated);
-        applied.is_some_and(|applied| applied.inputs == inputs)
+        (self.standing_commit()).is_some_and(|applied| applied.inputs == inputs)
+    }
+
+    /// Returns the applied commit, unless somebody has asked to apply it again.
+    fn standing_commit(&self) -> Option<&AppliedCommit> {
+        let stands = !self.is_outdated && self.update.is_none();
+        self.applied.as_ref().filter(|_| stands)
+    }
+
+    /// Allows another attempt. An update that has failed must not block later commits.
+    fn forget_rejection(&mut self) {
+        if self.rejection.take().is_some() {
+            self.update = None;
+        }
     }
 }
 

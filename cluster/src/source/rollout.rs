@@ -68,7 +68,11 @@ impl State {
         let commit = short_commit(&applied.commit);
         let stalls_at = history.guard().and_then(Guard::stalls_at);
         let own = history.revision(applied.revision);
-        if own.is_none_or(|own| !history.has_same_content(own, newest)) {
+        // The rollback of a scheduled update returns to the same commit.
+        let before_update = (history.last_success_before(applied.revision))
+            .filter(|_| history.updates.is_automatic(applied.revision));
+        let mut of_commit = own.into_iter().chain(before_update);
+        if !of_commit.any(|revision| history.has_same_content(revision, newest)) {
             let note = &history.deployment().unwrap_or(newest).note;
             let mut detail = match &note.failure {
                 Some(failure) => format!("{commit}: {failure}"),

@@ -67,7 +67,7 @@ pub(crate) struct Status {
     pub(crate) state: SyncState,
     pub(super) detail: String,
     /// Whether the state will change without the help of a user.
-    pub(super) is_progressing: bool,
+    pub(crate) is_progressing: bool,
     /// When it may change only because time has passed.
     pub(super) look_again: Option<Timestamp>,
 }

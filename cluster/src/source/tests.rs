@@ -400,3 +400,37 @@ fn only_the_changed_stacks_of_a_source_are_written() {
     bench.act(SourceAction::Rename("other".into()));
     assert_eq!(written(&mut bench), 8);
 }
+
+#[test]
+fn a_scheduled_update_gives_way_to_a_rollback_and_to_its_own_failure() {
+    for is_rollback in [true, false] {
+        let mut bench = Bench::new("a1");
+        bench.push("a2");
+        bench.converge();
+        let source = bench.state.sources.get_mut("infra").unwrap();
+        source.stacks.get_mut(&name("a")).unwrap().update = Some(Box::new(ImageUpdate {
+            automatic: Some(RolloutPolicy::default()),
+            ..ImageUpdate::default()
+        }));
+        assert_eq!(bench.problems(), "a applying");
+        if is_rollback {
+            let history = &bench.state.histories[&name("a")];
+            let note = crate::RevisionNote {
+                origin: RevisionOrigin::Rollback,
+                ..Default::default()
+            };
+            let request = history.restore(&name("a"), history.rollback_target().unwrap(), note);
+            bench
+                .change(ChangeKind::ApplyStack(Box::new(request)))
+                .unwrap();
+        } else {
+            bench.act(SourceAction::Reject {
+                stack: name("a"),
+                inputs: "2".to_owned(),
+                reason: "the build has failed".to_owned(),
+            });
+        }
+        assert_eq!(bench.converge(), "");
+        assert_eq!(bench.problems().is_empty(), !is_rollback);
+    }
+}

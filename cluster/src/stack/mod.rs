@@ -67,7 +67,8 @@ pub struct ServiceSpec {
     /// The same for the images that its hooks and mounts name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_images: BTreeMap<String, crate::PinnedImage>,
-    /// The images from which its own was built, if the deploying node knows them. No container needs them.
+    /// The images from which its own was built, if the deploying node knows them. No container needs them, so those
+    /// of a registry are named by their digests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub base_images: BTreeMap<String, crate::PinnedImage>,
     /// Whether the service mounts paths that the file gives relative to its own directory.
@@ -86,7 +87,7 @@ pub struct ServiceSpec {
 pub struct Marks {
     /// Set if the containers are confined.
     pub confinement: Option<HostAccess>,
-    /// Whether `x-jobs` and `x-backup` count. They do not in a spec that was stored before orc knew them.
+    /// Whether `x-jobs`, `x-backup` and `x-update` count. They do not in a spec that was stored before orc knew them.
     pub has_jobs: bool,
     /// The name of the job, in the container of one of its runs.
     pub run_of_job: Option<String>,

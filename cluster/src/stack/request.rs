@@ -78,6 +78,9 @@ pub struct ApplyStack {
     /// The old and new images of the services whose data the request may move.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: crate::KnownImages,
+    /// The update that the request deploys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<Box<crate::updates::ImageUpdate>>,
     /// For a rollback: the services whose one-time work runs again. The state fills this in.
     #[serde(skip)]
     pub repeated: BTreeSet<String>,
@@ -130,6 +133,7 @@ impl ApplyStack {
             left_data: Vec::new(),
             written_paths: BTreeSet::new(),
             images: BTreeMap::new(),
+            update: None,
             repeated: BTreeSet::new(),
             is_withdrawal: false,
             finds_data: false,

@@ -264,6 +264,7 @@ mod tests {
             "x-jobs.schedule",
             "x-backup.keep.daily",
             "x-backup.consistency.dump",
+            "x-update.min_age",
             "x-probe.http",
             "x-on-rollback",
             "x-on-unhealthy",

@@ -6,16 +6,19 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
 
-use super::fields::{Either, Keyword};
+use super::fields::{Either, Flag, Keyword};
 use super::jobs::{BackupFields, JobFields};
 use super::load_rules::{AutoscaleFields, BalanceFields};
 use super::probe::{OnUnhealthyKeyword, ProbeFields};
 use super::routes::RouteFields;
+use super::update::UpdateFields;
 
 #[derive(JsonSchema)]
 #[schemars(rename_all = "kebab-case")]
 #[expect(dead_code, reason = "it only describes attributes")]
-struct ProjectExtensions {
+struct ProjectExtensions<'a> {
+    /// Scheduled checks for newer images of all services. A service can override single keys, or set `x-update: false`.
+    x_update: UpdateFields<'a>,
     /// The config with the HTML page that the stack's routes show in maintenance mode, and for errors of the reverse proxy. orc fills in `{{status}}`, `{{title}}` and `{{message}}`.
     x_error_page: String,
 }
@@ -30,6 +33,8 @@ struct ServiceExtensions<'a> {
     x_jobs: BTreeMap<String, JobFields<'a>>,
     /// Scheduled backups of the volumes and bind mounts of this service.
     x_backup: BackupFields<'a>,
+    /// Scheduled checks for newer images of this service and of its build, which orc reports or deploys. `false` turns off those of the stack.
+    x_update: Either<Flag, UpdateFields<'a>>,
     /// A health check that orc sends from outside the container, so the image needs no tool for it. Set exactly one key.
     x_probe: ProbeFields<'a>,
     /// What to do with an unhealthy container that has a restart policy. By default, only `deploy.restart_policy` restarts it.
@@ -53,7 +58,7 @@ struct DeployExtensions<'a> {
 /// Returns the schemas of orc's attributes in an object of the Compose format, by attribute name.
 pub(crate) fn extension_schemas(object: &str) -> Map<String, Value> {
     let mut schema = match object {
-        "project" => inline_schema::<ProjectExtensions>(),
+        "project" => inline_schema::<ProjectExtensions<'_>>(),
         "service" => inline_schema::<ServiceExtensions<'_>>(),
         "deploy" => inline_schema::<DeployExtensions<'_>>(),
         _ => return Map::new(),

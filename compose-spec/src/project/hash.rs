@@ -8,7 +8,7 @@ impl Project {
     /// The hash changes if the containers must be replaced. It does not depend on the order of keys. As in docker
     /// compose, it does not depend on attributes that only affect when, how often or from which sources containers are
     /// created (`build`, `pull_policy`, `scale`, `deploy.replicas`, `depends_on`, `profiles`), nor on how they are
-    /// replaced (`deploy.update_config`, `deploy.rollback_config`), nor on `x-routes`, `x-jobs` and `x-backup`.
+    /// replaced (`deploy.update_config`, `deploy.rollback_config`), nor on `x-routes`, `x-jobs`, `x-backup` and `x-update`.
     #[must_use]
     pub fn service_hash(&self, service: &str) -> Option<String> {
         self.services
@@ -33,7 +33,13 @@ fn fingerprint(service: &Service) -> String {
     service.scale = None;
     service.depends_on.clear();
     service.profiles.clear();
-    for key in [super::ROUTES, super::JOBS, super::BACKUP, super::WORKLOAD] {
+    for key in [
+        super::ROUTES,
+        super::JOBS,
+        super::BACKUP,
+        super::UPDATE,
+        super::WORKLOAD,
+    ] {
         service.extensions.0.remove(key);
     }
     if let Some(deploy) = &mut service.deploy {

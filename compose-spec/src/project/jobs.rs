@@ -232,7 +232,7 @@ fn command(place: &Place<'_>) -> Result<Vec<String>, RuleError> {
     }
 }
 
-fn duration(place: &Place<'_>, default: u64, most: &str) -> Result<u64, RuleError> {
+pub(super) fn duration(place: &Place<'_>, default: u64, most: &str) -> Result<u64, RuleError> {
     let ms = |text: &str| u64::try_from(units::parse_duration(text).ok()? / 1_000_000).ok();
     place.or(
         default,

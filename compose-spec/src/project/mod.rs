@@ -33,6 +33,7 @@ pub(crate) mod select;
 mod service;
 pub(crate) mod signal;
 mod tmpfs;
+mod update;
 mod values;
 mod volume;
 mod workload;
@@ -71,6 +72,8 @@ pub use schedule::Schedule;
 pub use security::SecurityOption;
 pub use service::Service;
 pub use tmpfs::TmpfsEntry;
+pub(crate) use update::UPDATE;
+pub use update::UpdateRule;
 pub use values::{Bytes, Duration, FileMode, Ulimit};
 pub use volume::{
     BindOptions, ImageOptions, Mount, MountKind, TmpfsOptions, Volume, VolumeOptions,
@@ -79,13 +82,14 @@ pub(crate) use workload::WORKLOAD;
 pub use workload::Workload;
 
 /// The `x-` keys that orc reads.
-pub(crate) const EXTENSIONS: [&str; 10] = [
+pub(crate) const EXTENSIONS: [&str; 11] = [
     AUTOSCALE,
     BALANCE,
     ROUTES,
     ERROR_PAGE,
     JOBS,
     BACKUP,
+    UPDATE,
     PROBE,
     ON_ROLLBACK,
     ON_UNHEALTHY,

@@ -1,5 +1,5 @@
-//! Starts jobs on schedule, and leads each run to its end: commands, backups, restores, backup tests, and rollbacks
-//! with data. [`core`] makes the decisions, and this module performs one [`Effect`] at a time.
+//! Starts jobs on schedule, and leads each run to its end: commands, backups, restores, backup tests, image updates
+//! and rollbacks with data. [`core`] makes the decisions, and this module performs one [`Effect`] at a time.
 //!
 //! Invariant: a run is in the state before any of its work begins, and a new leader continues it from there.
 //! Invariant: the end of a run undoes what it has stopped or created in the same change, or else leaves a problem.
@@ -16,12 +16,15 @@ mod maintenance;
 mod repositories;
 mod site;
 mod targets;
+mod updates;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use api::node::WorkOrder;
+use client::ops::outdated;
+use client::report::Messages;
 use cluster::jobs::{JobKey, Location, Order, OrderResult, Step, Verdict};
 use cluster::{NodeId, VolumeName};
 use manager::WholeState;
@@ -50,6 +53,7 @@ pub(crate) struct Jobs {
 }
 
 impl Executor<JobController> for Jobs {
+    #[expect(clippy::too_many_lines, reason = "one arm for each effect")]
     async fn perform(&self, effect: Effect) -> Result<Outcome, Status> {
         let state = &self.context.state;
         Ok(match effect {
@@ -106,6 +110,30 @@ impl Executor<JobController> for Jobs {
                 .save_site(&job)
                 .await
                 .map(|summary| Reply::Done { summary }),
+            Effect::CheckTags { service } => {
+                let client = self.client_of(&service.stack).await?;
+                updates::check(client, &service).await.map_err(Into::into)
+            }
+            Effect::PullImages {
+                stack,
+                replacements,
+            } => {
+                let mut client = self.client_of(&stack).await?;
+                let pulled = outdated::pull(&mut client, &replacements, &Messages::default()).await;
+                pulled.map(|()| Reply::DONE).map_err(Into::into)
+            }
+            Effect::CheckMoves { mut request } => {
+                let client = self.client_of(&request.spec.name).await?;
+                let images = client.check_data_of_update(&mut request).await;
+                images
+                    .map(|images| Reply::Described { images })
+                    .map_err(Into::into)
+            }
+            Effect::MoveTags { stack, current } => {
+                let mut client = self.client_of(&stack).await?;
+                let moved = outdated::move_tags(&mut client, &current).await;
+                moved.map(|()| Reply::DONE).map_err(Into::into)
+            }
         })
     }
 

@@ -71,7 +71,7 @@ impl View<'_> {
         let (shown, pages) = self.page_of(&own);
         html! {
             section #jobs {
-                @if own.is_empty() { (nothing("No jobs", "Add `x-jobs` to a service to run a command on a schedule, or `x-backup` to back up its data.")) }
+                @if own.is_empty() { (nothing("No jobs", "Add `x-jobs` to a service to run a command on a schedule, `x-backup` to back up its data, or `x-update` to look for newer images.")) }
                 @for view in shown { (self.job(view, !only.is_empty())) }
                 (pages)
                 @if let Some(output) = &self.details.output { (self.output(output)) }
@@ -92,6 +92,9 @@ impl View<'_> {
                         @if let Some(target) = &view.target { " · to " (target) }
                     }
                     div.actions { (self.backups_link(view)) (self.job_button(view)) }
+                }
+                @if let Some(run) = view.job.history.last().filter(|run| run.update.is_some()) {
+                    p.muted { (prose(&run.detail)) }
                 }
                 @if runs().next().is_some() {
                     details.more open[is_open] {

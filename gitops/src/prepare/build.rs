@@ -19,8 +19,8 @@ use cluster::{History, SOURCE_TAG};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::Origin;
 use super::mounts::relative;
+use super::{Deployed, Origin};
 use crate::files::{CommitFiles, Kind};
 use crate::limits::CONTEXT_BYTES;
 use crate::sha256;
@@ -31,6 +31,8 @@ use crate::snapshot::temporary_directory;
 pub(super) struct Build {
     stack: String,
     pub(super) image: String,
+    /// Whether an update has asked for it, although its files may be the same.
+    pub(super) is_requested: bool,
     /// The options, with paths relative to the root of the repository.
     options: BuildOptions,
     /// The files and directories that the build reads, and their ids.
@@ -136,6 +138,7 @@ impl Build {
         let mut build = Self {
             stack: project.name.clone(),
             image: String::new(),
+            is_requested: false,
             options,
             inputs: Vec::new(),
         };
@@ -171,13 +174,11 @@ impl Build {
             &build.options.args,
             &build.options.secrets,
         )));
-        build.image = format!(
-            "{}{SOURCE_TAG}{}",
-            project.image_name(name).to_lowercase(),
-            &hash[..16]
-        );
-        // Other names are not set: a source must not replace the images of other stacks.
-        build.options.names = vec![build.image.clone()];
+        let prefix = format!("{}{SOURCE_TAG}", project.image_name(name).to_lowercase());
+        let first = Deployed::default();
+        let deployed = origin.storage.builds.get(&project.name).unwrap_or(&first);
+        build.is_requested = deployed.complete(&mut build.options, &prefix, &hash);
+        build.image = build.options.names.concat();
         Ok(Some(build))
     }
 

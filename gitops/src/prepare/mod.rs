@@ -2,6 +2,7 @@
 //! service's hash depends on their content, and not on the commit.
 
 mod adopt;
+mod bases;
 mod build;
 mod bundle;
 mod layout;
@@ -24,6 +25,7 @@ use super::files::CommitFiles;
 use super::inputs::Recorder;
 use super::limits::{FAILED_BUILD_BYTES, FAILED_BUILD_LINES};
 use super::storage::Storage;
+pub(crate) use bases::Deployed;
 use build::Build;
 pub(crate) use build::EarlierNames;
 use mounts::Mounts;
@@ -86,6 +88,8 @@ pub(super) fn prepare(
         StackRequest::new(site, loaded, &project, files).map_err(Failure::in_one_line)?;
     // A commit removes the services that it lacks. The checks must know that, or they take a renamed database for a second one.
     request.put.remove_orphans = true;
+    let deployed = storage.builds.get(&project.name);
+    request.put.update = deployed.and_then(|deployed| deployed.update.clone());
     for (service, bundle) in &mounts.bundles {
         if let Some(spec) = request.put.spec.services.get_mut(service) {
             Arc::make_mut(spec).add_bundle(bundle.clone());
@@ -152,6 +156,25 @@ impl Prepared {
             self.unfinished_build = None;
         }
         Ok(())
+    }
+
+    /// Gives the request the images of its update, and the bases of the builds that the update has asked for.
+    pub(super) async fn apply_update(&mut self, client: &mut Client) {
+        let put = &mut self.request.put;
+        if let Some(update) = put.update.clone() {
+            update.apply_to(put);
+        }
+        // Such a build may have made the same image again, which keeps its name.
+        for build in self.builds.iter().filter(|build| build.is_requested) {
+            let bases = client.base_images(build.image.clone()).await;
+            let built = put.spec.services.get(build.service());
+            let image = built.and_then(|spec| spec.compose.image.clone());
+            for spec in put.spec.services.values_mut() {
+                if image.is_some() && spec.compose.image == image {
+                    Arc::make_mut(spec).base_images.clone_from(&bases);
+                }
+            }
+        }
     }
 
     /// Finds the builds whose images the stack knows already, as after a change to a file that no step reads.

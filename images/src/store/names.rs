@@ -34,17 +34,31 @@ impl ImageStore {
         })
     }
 
+    /// Records that a copied name came from a registry, which had this digest for it.
+    ///
+    /// # Errors
+    /// The index cannot be written.
+    pub fn set_digest(&self, name: &Variant, digest: Digest) -> Result<()> {
+        self.change_index(|index| {
+            if let Some(name) = index.names.get_mut(&name.to_string()) {
+                name.digest.get_or_insert(digest);
+            }
+            Ok(())
+        })
+    }
+
     /// Gives an image and its variants another name. If another image has this name, it loses it.
     ///
     /// # Errors
     /// [`Error::NotFound`]. [`Error::Reference`] if the name is invalid, or contains a digest.
     pub fn tag(&self, reference_or_id: &str, name: &str) -> Result<()> {
         let (name, (id, _)) = (parse_new_name(name)?, self.record(reference_or_id)?);
-        // A variant that takes its plain name is still an image of its registry.
-        let source = reference_or_id
-            .parse::<Variant>()
-            .ok()
-            .filter(|own| own.reference == name.reference);
+        // A variant or a digest that takes its plain name is still an image of its registry.
+        let source = reference_or_id.parse::<Variant>().ok().filter(|source| {
+            let source = &source.reference;
+            *source == name.reference
+                || source.digest().is_some() && source.is_same_repository(&name.reference)
+        });
         let digest =
             source.and_then(|source| self.named(&source).ok()??.digest?.parse::<Digest>().ok());
         let mut names = vec![(name.to_string(), id)];

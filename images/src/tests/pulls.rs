@@ -84,8 +84,8 @@ fn references_are_resolved_without_a_pull() {
     let test = TestStore::new();
     let resolve = |reference: &str| {
         runtime()
-            .block_on(test.store.resolve(reference, &Credentials::default()))
-            .map(|r| r.to_string())
+            .block_on(test.store.resolve(reference, None, &Credentials::default()))
+            .map(|(pinned, _)| pinned.to_string())
     };
     for (tag, digest) in [("1", image), ("2", index)] {
         let reference = server.reference(&format!("app:{tag}"));
@@ -287,10 +287,11 @@ fn mirrors_are_used_instead_of_docker_hub() {
         ["docker.io/library/app:1"]
     );
     assert!(!server.requests("/v2/library/app/manifests/1").is_empty());
-    let pinned = super::runtime().block_on(test.store.resolve("app:1", &credentials));
+    let pinned = super::runtime().block_on(test.store.resolve("app:1", None, &credentials));
     assert!(
         pinned
             .unwrap()
+            .0
             .to_string()
             .starts_with("docker.io/library/app")
     );

@@ -2,6 +2,7 @@
 
 mod archive;
 mod details;
+mod outdated;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -38,6 +39,11 @@ pub(crate) enum Command {
         /// Only show this image, or all tags of this repository
         reference: Option<String>,
     },
+    /// List the stack's deployed images whose tags have moved, without pulling them
+    ///
+    /// This includes the base images of builds, and the images of hooks and mounts. The command
+    /// fails if it cannot check an image.
+    Outdated(outdated::Args),
     /// Show details of images
     Inspect(details::InspectArgs),
     /// Show the build steps of an image
@@ -122,6 +128,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             list(&images, *quiet, format, output)?;
             output.missing(&nodes.failures("cannot list all images"))
         }
+        Command::Outdated(args) => outdated::run(args, &mut client, global, output).await,
         Command::Inspect(args) => details::inspect(args, &mut client, output).await,
         Command::History(args) => details::history(args, &mut client, output).await,
         Command::Tag(args) => details::tag(args, &mut client, output).await,

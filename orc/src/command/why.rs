@@ -221,7 +221,8 @@ fn explains(replica: &Explanation, problem: &Problem, view: &StackView) -> bool 
 
 /// Sums up a stack in which no replica needs an explanation.
 fn verdict(problems: &[Problem]) -> &'static str {
-    match problems.first().map(|problem| &problem.subject) {
+    let first = (problems.iter()).find(|problem| problem.kind != Kind::UpdateAvailable);
+    match first.map(|problem| &problem.subject) {
         None => "everything is running as configured",
         Some(Subject::Job { .. }) => "all containers are running, but jobs have failed",
         Some(Subject::Route { .. } | Subject::Certificate { .. }) => {

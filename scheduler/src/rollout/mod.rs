@@ -125,8 +125,11 @@ fn failure(
         RolloutProgress::Failed(reason) => Some(reason),
         RolloutProgress::Ready => None,
         _ if guard.paused_at.is_some() => None,
-        // A user is waiting. A commit gets more time, because it may arrive before its image.
-        RolloutProgress::Blocked(reason) if revision.note.origin == RevisionOrigin::Up => {
+        // A user is waiting. A commit or a scheduled update gets more time, because its image may still arrive.
+        RolloutProgress::Blocked(reason)
+            if revision.note.origin == RevisionOrigin::Up
+                && round.state.running_update(stack).is_none() =>
+        {
             Some(reason)
         }
         progress if guard.deadline <= round.now && guard.pause.is_none() => {

@@ -16,6 +16,7 @@ mod safeguards;
 mod schedules;
 mod site_images;
 mod targets;
+mod updates;
 mod volumes;
 mod year;
 

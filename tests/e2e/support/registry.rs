@@ -78,6 +78,12 @@ impl Registry {
         self.releases.lock().expect("no panic").push(content);
     }
 
+    /// Moves the tag to an image that lacks `/etc/hello`.
+    pub(crate) fn push_without_file(&self, machine: &Machine) {
+        let content = Arc::new(pack(machine, "rm -f image/etc/hello"));
+        self.releases.lock().expect("no panic").push(content);
+    }
+
     /// Returns a service that runs the image, which has no program of its own.
     pub(crate) fn service(&self) -> String {
         let (image, program) = (&self.image, super::program());
@@ -98,9 +104,14 @@ impl Registry {
 }
 
 fn content(machine: &Machine, print_hello: &str) -> Content {
+    pack(machine, &format!("{print_hello} > image/etc/hello"))
+}
+
+/// Makes an image of the directory `image/etc`, after a command has changed it.
+fn pack(machine: &Machine, change: &str) -> Content {
     machine
         .shell(&format!(
-            "mkdir -p image/etc && {print_hello} > image/etc/hello && tar -C image -cf layer.tar etc"
+            "mkdir -p image/etc && {change} && tar -C image -cf layer.tar etc"
         ))
         .ok();
     let read = |name: &str| std::fs::read(machine.work().join(name)).expect("it was just written");

@@ -78,6 +78,7 @@ pub(crate) struct JobDriver {
     pub(super) nodes: Nodes,
     /// Takes the place of `nodes` if backups should have contents.
     pub(crate) vault: Option<Vault>,
+    pub(crate) registry: crate::updates::Registry,
     /// The number of effects that have been started.
     pub(super) steps: u64,
 }
@@ -153,7 +154,13 @@ impl JobDriver {
             Effect::FindBackup { service, .. } => Some(Ok(Reply::Found {
                 snapshot: snapshot_of(&service.service),
             })),
-            Effect::BreakLocks { .. }
+            Effect::CheckTags { .. } => Some(self.registry.check()),
+            Effect::CheckMoves { .. } => Some(Ok(Reply::Described {
+                images: Default::default(),
+            })),
+            Effect::PullImages { .. }
+            | Effect::MoveTags { .. }
+            | Effect::BreakLocks { .. }
             | Effect::SaveNote { .. }
             | Effect::SaveSite { .. }
             | Effect::CheckTarget { .. } => Some(Ok(Reply::DONE)),

@@ -13,7 +13,7 @@ use cluster::view::{ServiceView, StackView};
 use super::data_survey::Nodes;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
-use crate::report::Report;
+use crate::report::{Messages, Report};
 
 const UPGRADE_GUIDE: &str =
     "docs/guides/restoring-backups.md#upgrade-postgresql-to-a-new-major-version";
@@ -420,6 +420,21 @@ impl Nodes<'_> {
 }
 
 impl Client {
+    /// Refuses an unattended request whose new images would part a service from its data. Returns what the images say.
+    pub async fn check_data_of_update(&self, put: &mut ApplyStack) -> Outcome<KnownImages> {
+        let before = self.clone().stack(&put.spec.name.0).await?;
+        let mut check = Check {
+            client: self.clone(),
+            before: before.as_ref(),
+            data: &mut Findings {
+                is_unattended: true,
+                ..Findings::default()
+            },
+        };
+        check.complete_data_check(put, &Messages::default()).await?;
+        Ok(std::mem::take(&mut put.images))
+    }
+
     /// Warns about the data that a rollback leaves without the engine noticing, and adds all findings to the request.
     pub(crate) async fn check_data_of_rollback(
         &self,

@@ -201,6 +201,7 @@ impl Up {
         } else {
             single_machine::pin_present(client, before, put, (tags, &self.built), output).await?;
         }
+        newer_images::skip_rejected(client, before, put, &unpinned, output).await?;
         if !put.no_recreate {
             let mut moved = match tags {
                 MovedTags::Ignore => pin::with_replaced_image(before, put),
@@ -213,7 +214,7 @@ impl Up {
         if is_alone {
             single_machine::keep_unchanged(before, put);
         }
-        base_images::record(client, before, put, &unpinned).await;
+        base_images::record(client, before, put, (&unpinned, &self.built)).await;
         crate::project::stack_request::env_files::keep_label(self.before.as_ref(), put);
         Ok(())
     }

@@ -1,12 +1,15 @@
 //! Finds services whose image tag has moved since their containers were created.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cluster::view::StackView;
 use cluster::{ApplyStack, PinnedImage, ServiceSpec};
+use compose_spec::PullPolicy;
 
 use crate::Client;
 use crate::failure::Outcome;
+use crate::report::Report;
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
 /// compose, `up` recreates them, so that `orc pull` and `orc up` install a new version.
@@ -67,6 +70,33 @@ pub(super) async fn outdated_services(
         }
     }
     Ok(newer)
+}
+
+/// Keeps services away from an image that was rolled back, unless the user pulls. `x-update` may have moved its tag here.
+pub(super) async fn skip_rejected(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &mut ApplyStack,
+    resolved: &BTreeSet<String>,
+    output: &dyn Report,
+) -> Outcome {
+    for (name, spec) in &mut put.spec.services {
+        if resolved.contains(name)
+            && spec.update_rule().is_some()
+            && !spec.is_built()
+            && spec.compose.effective_pull_policy() != Ok(PullPolicy::Always)
+            && let Some(running) = super::pin::current_image(before, name, spec, false)
+            && let Some(new) = spec.image_id.as_ref().filter(|new| **new != running)
+            && let Some(history) = client.history(&put.spec.name.0).await?
+            && history.updates.was_rejected(new)
+        {
+            output.note(&format!(
+                "`{name}` keeps its image, because the newer one was rolled back; `--pull always` deploys that"
+            ));
+            Arc::make_mut(spec).image_id = Some(running);
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a task is stuck with an image that the request no longer asks for. That image may have been removed.

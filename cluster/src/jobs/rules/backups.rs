@@ -22,7 +22,9 @@ impl State {
         }
         let others = self.jobs.len() - self.jobs_of(&request.spec.name).count();
         let new = own.iter().map(|(_, spec)| {
-            spec.compose.jobs().map_or(0, |all| all.len()) + 3 * spec.backup().iter().count()
+            spec.compose.jobs().map_or(0, |all| all.len())
+                + 3 * spec.backup().iter().count()
+                + spec.update_rule().iter().count()
         });
         if others + new.sum::<usize>() > limits::JOBS {
             return Err(conflict(format!(

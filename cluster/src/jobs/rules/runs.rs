@@ -7,6 +7,7 @@ use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, RunOptions, 
 use crate::{Event, Refusal, RunState, Service, ServiceKey, Timestamp, limits};
 
 impl Step<'_> {
+    #[expect(clippy::too_many_lines, reason = "one arm for each action")]
     pub(crate) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
             Action::Begin(key, schedule, due) => {
@@ -66,6 +67,16 @@ impl Step<'_> {
                 number,
                 rejected,
             } => self.revert_restore(&job, number, &rejected)?,
+            Action::RecordTags { job, number, tags } => self.record_tags((&job, number), tags)?,
+            Action::DeployUpdate {
+                job,
+                number,
+                revision,
+                replacements,
+                images,
+            } => {
+                self.deploy_update((&job, number), (revision, replacements), images)?;
+            }
         }
         self.events.insert(Event::Jobs);
         Ok(())
@@ -197,6 +208,7 @@ impl Step<'_> {
             return Ok(());
         }
         job.is_outdated = false;
+        run.update = matches!(work, Work::Update(_)).then(Box::default);
         let (number, is_awaited) = (job.running.insert(run).number, job.update.is_some());
         self.release_update(key, is_awaited);
         if let Work::Command(own) = work
@@ -268,6 +280,9 @@ impl Step<'_> {
                 },
             );
         }
+        if (run.update.as_ref()).is_some_and(|update| !update.replacements.is_empty()) {
+            self.withdraw_update(&key.service.stack);
+        }
         self.record_rollback_restore(key, run);
         self.clean_up_restore(key, run);
 
@@ -311,6 +326,7 @@ impl Job {
             restore: Default::default(),
             options: Default::default(),
             warnings: Default::default(),
+            update: None,
         }
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct Before {
     progress: Option<RolloutProgress>,
     /// See [`State::broken_services`].
     broken: BTreeMap<String, String>,
+    /// The services whose new containers were waiting for a backup, or could not be created.
+    untried: BTreeSet<String>,
 }
 
 impl Step<'_> {
@@ -29,8 +31,22 @@ impl Step<'_> {
             Some(history) if history.is_rolling_out() => Some(state.judged_progress(name, self.at)),
             _ => state.suspicion(name, self.at).map(RolloutProgress::Failed),
         };
+        let is_untried = |(key, service): &(ServiceKey, &crate::Service)| {
+            let mut tasks = state
+                .tasks_of(key)
+                .filter(|task| service.has_version_of(task));
+            state.awaited_backup(key).is_some()
+                || service.size() > 0
+                    && !tasks.any(|task| task.status.phase >= crate::Phase::Prepared)
+        };
+        let mut untried = BTreeSet::new();
+        if *origin == RevisionOrigin::Rollback {
+            let services = state.services_of_revision(name).filter(is_untried);
+            untried.extend(services.map(|(key, _)| key.service));
+        }
         Before {
             progress,
+            untried,
             broken: state.broken_services(name, *origin == RevisionOrigin::Rollback, self.at),
         }
     }
@@ -65,10 +81,13 @@ impl Step<'_> {
             return was_removed || was_late;
         }
         self.add_revision(name, content, new_images, request.note.clone(), before);
-        if !request.images.is_empty()
-            && let Some(history) = self.state.histories.get_mut(name)
-        {
-            history.remember_images(&request.images);
+        if let Some(history) = self.state.histories.get_mut(name) {
+            if !request.images.is_empty() {
+                history.remember_images(&request.images);
+            }
+            if request.is_automatic_update() {
+                history.mark_automatic_update();
+            }
         }
         // The rest that `down` leaves of a stack must not become the target of a rollback.
         if request.spec.services.is_empty()
@@ -131,6 +150,8 @@ impl Step<'_> {
         self.forget_old_histories();
         if note.origin == RevisionOrigin::Rollback {
             self.outdate_saved_states(name);
+            // Its sync would deploy the commit again.
+            self.withdraw_update(name);
         }
         let images = running_images(self.state, name);
 
@@ -147,6 +168,7 @@ impl Step<'_> {
         end_rollout(history, before.progress);
         history.assessment.is_late &= note.failure.is_some();
         history.add(content, new_images, note, self.at);
+        history.record_replaced_images(&before.untried);
         history.assessment.excused = excused;
         self.state
             .lookup

@@ -74,7 +74,7 @@ impl State {
     /// Returns whether a rollback has rejected the files of a stack's commit, and only its variables are new. A rollback of
     /// a mere change of variables rejects no commit.
     fn has_rejected_files(&self, name: &StackName, stack: &Followed, commit: &str) -> bool {
-        let applied = stack.applied.as_ref().filter(|_| !stack.is_outdated);
+        let applied = stack.standing_commit();
         let Some((history, applied)) = self.histories.get(name).zip(applied) else {
             return false;
         };
@@ -96,7 +96,7 @@ impl State {
     fn repeats_rolled_back(&self, source: &str, stack: &Followed, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
         let history = self.histories.get(name);
-        let applied = stack.applied.as_ref().filter(|_| !stack.is_outdated);
+        let applied = stack.standing_commit();
         let Some((history, applied)) = history.zip(applied) else {
             return false;
         };
@@ -136,12 +136,19 @@ impl Step<'_> {
     /// with two changes, a crash in between would apply the commit twice or never.
     pub(crate) fn apply_request(&mut self, request: ApplyStack) -> Result<(), Refusal> {
         let RevisionOrigin::Source { source, commit } = request.note.origin.clone() else {
-            return self.apply_stack(request, Deployer::Admin);
+            return match request.is_automatic_update() {
+                true => self.apply_stack(request, Deployer::Engine),
+                false => self.apply_stack(request, Deployer::Admin),
+            };
         };
         let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
         let stack = self
             .state
             .due_stack(&source, &request, self.at, State::sync_status)?;
+        // Its run may have ended during the build.
+        if request.is_automatic_update() && request.update != stack.update {
+            return Ok(());
+        }
         let is_unchanged = self.state.repeats_rolled_back(&source, stack, &request);
         if is_unchanged || self.state.has_rejected_files(&name, stack, &commit) {
             self.change_followed(source, &name, |stack| {
@@ -171,6 +178,7 @@ impl Step<'_> {
         {
             self.complete_request(&mut request, stack);
         }
+        let deployed_update = request.update.clone();
         let former_owner = self.state.owner_of(&name).map(|(owner, ..)| owner.clone());
         self.apply_stack(request, Deployer::Source(&source))?;
         self.audit_source(&source, "up", &name, AuditResult::Accepted);
@@ -202,6 +210,8 @@ impl Step<'_> {
             });
             *stack = Followed {
                 definition,
+                // A user may have asked for this one during the sync.
+                update: (stack.update.take()).filter(|it| Some(it) != deployed_update.as_ref()),
                 is_owned: true,
                 applied,
                 ..Followed::default()
@@ -229,7 +239,8 @@ impl Step<'_> {
     /// Adds what the state knows about a followed stack to the request of a sync.
     fn complete_request(&self, request: &mut ApplyStack, stack: &Followed) {
         request.remove_orphans = true;
-        request.rollout = Some(stack.definition.policy);
+        let of_update = request.update.as_ref().and_then(|update| update.automatic);
+        request.rollout = of_update.or(Some(stack.definition.policy));
         for (name, spec) in &mut request.spec.services {
             let old = self
                 .state

@@ -6,6 +6,7 @@ use super::preview::action_for_preview;
 use crate::access::AuditResult;
 use crate::apply::{Step, check_version, conflict, conflict_with_hint};
 use crate::source::permit::Kind;
+use crate::updates::ImageUpdate;
 use crate::{
     Definitions, Event, FailedBuild, Followed, Permit, Refusal, Rejection, Removal, Retry, Source,
     SourceAction, SourceSettings, StackName, StopOptions, SyncState, Timestamp, limits,
@@ -61,11 +62,11 @@ impl Step<'_> {
                 inputs,
                 reason,
             } => {
-                reject(
+                self.reject(
                     find(&mut source, &name, &stack)?,
-                    &inputs,
-                    (reason, None),
-                    self.at,
+                    (&stack, &inputs),
+                    reason,
+                    None,
                 );
                 self.audit_source(&name, "up", &stack, AuditResult::Failed);
             }
@@ -75,11 +76,11 @@ impl Step<'_> {
                 reason,
                 build,
             } => {
-                reject(
+                self.reject(
                     find(&mut source, &name, &stack)?,
-                    &inputs,
-                    (reason, Some(build)),
-                    self.at,
+                    (&stack, &inputs),
+                    reason,
+                    Some(build),
                 );
                 self.audit_source(&name, "build", &stack, AuditResult::Failed);
             }
@@ -217,7 +218,10 @@ impl Step<'_> {
                 self.state.owner_of(&name).is_none() && !self.state.stacks.contains_key(&name);
             let stack = source.stacks.entry(name).or_default();
             stack.is_owned |= is_free;
-            (stack.definition, stack.removal, stack.rejection) = (definition, None, None);
+            stack.forget_rejection();
+            // If a commit and an update failed together, neither would be known to be at fault.
+            stack.update.take_if(|update| update.automatic.is_some());
+            (stack.definition, stack.removal) = (definition, None);
             stack.read_at = (!stack.has_applied(&stack.definition.inputs)).then_some(self.at);
         }
     }
@@ -249,9 +253,43 @@ impl Step<'_> {
             // A commit that is still due may have the content that was rolled back, which returns only on request.
             let may_return = result == SyncState::RolledBack;
             stack.is_outdated |= has_failed || may_return || !stack.images.is_empty();
-            stack.rejection = None;
+            stack.forget_rejection();
+            if let Some(update) = retry.updates.remove(name) {
+                stack.update = Some(Box::new(ImageUpdate {
+                    at: self.at,
+                    automatic: None,
+                    ..update
+                }));
+            }
         }
         Ok(())
+    }
+
+    fn reject(
+        &mut self,
+        stack: &mut Followed,
+        (name, inputs): (&StackName, &str),
+        reason: String,
+        build: Option<FailedBuild>,
+    ) {
+        if stack.definition.inputs != inputs || stack.has_applied(inputs) {
+            return;
+        }
+        // The commit is not at fault, and the next scheduled run tries again.
+        if stack.update.take_if(|it| it.automatic.is_some()).is_some() {
+            return self.fail_update(name, &reason);
+        }
+        let before = stack
+            .rejection
+            .as_ref()
+            .map_or(0, |rejection| rejection.attempts);
+        let delay_ms = limits::APPLY_RETRY_MS << before.min(limits::APPLY_RETRY_DOUBLINGS);
+        stack.rejection = Some(Rejection {
+            reason,
+            attempts: before.saturating_add(1),
+            retry_at: self.at.plus_ms(delay_ms),
+            build,
+        });
     }
 
     fn prune(
@@ -374,26 +412,4 @@ fn end_suspensions(source: &mut Source, is_over: impl Fn(Option<Timestamp>) -> b
     for suspension in stacks.chain([&mut source.suspension]) {
         suspension.take_if(|suspension| is_over(suspension.until));
     }
-}
-
-fn reject(
-    stack: &mut Followed,
-    inputs: &str,
-    (reason, build): (String, Option<FailedBuild>),
-    at: Timestamp,
-) {
-    if stack.definition.inputs != inputs || stack.has_applied(inputs) {
-        return;
-    }
-    let before = stack
-        .rejection
-        .as_ref()
-        .map_or(0, |rejection| rejection.attempts);
-    let delay_ms = limits::APPLY_RETRY_MS << before.min(limits::APPLY_RETRY_DOUBLINGS);
-    stack.rejection = Some(Rejection {
-        reason,
-        attempts: before.saturating_add(1),
-        retry_at: at.plus_ms(delay_ms),
-        build,
-    });
 }

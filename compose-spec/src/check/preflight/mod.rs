@@ -56,6 +56,17 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
     findings
 }
 
+/// Passes the top-level `x-update` on to the services, unless it is invalid.
+pub(crate) fn share_update_rule(project: &mut Project, tree: &Node) -> Option<Diagnostic> {
+    let error = project.share_update_rule().err()?;
+    let path = Vec::from_iter(error.path.iter().map(String::as_str));
+    Some(Diagnostic::error(
+        Code::Value,
+        tree.locate(&path),
+        error.to_string(),
+    ))
+}
+
 /// Checks one service.
 struct Checker<'a> {
     name: &'a str,
@@ -114,6 +125,7 @@ impl Checker<'_> {
         let (service, backup) = (self.service, self.service.backup());
         let errors = [
             service.jobs().err(),
+            service.update_rule().err(),
             service.workload().err(),
             service.on_rollback().err(),
         ];

@@ -1,9 +1,12 @@
 //! The work that the job controller asks for, and its results.
 
+use std::collections::BTreeMap;
+
 use cluster::jobs::{
     Action, BackupWarnings, JobKey, Location, Order, Repository, RepositoryName, Snapshot, Verdict,
 };
-use cluster::{ChangeKind, NodeId, ResourceAction, ServiceKey};
+use cluster::updates::{Replacement, TaggedImage};
+use cluster::{ApplyStack, ChangeKind, KnownImages, NodeId, ResourceAction, ServiceKey, StackName};
 
 /// One piece of work. Each can be repeated without harm, by this leader or the next.
 #[derive(Clone, Debug)]
@@ -38,6 +41,20 @@ pub enum Effect {
     SaveSite { job: JobKey },
     /// Checks the repositories in the target of this job.
     CheckTarget { job: JobKey, reads_all_data: bool },
+    /// Asks the registries what the tags of a service point to.
+    CheckTags { service: ServiceKey },
+    /// Pulls the new images, and checks their signatures.
+    PullImages {
+        stack: StackName,
+        replacements: Vec<Replacement>,
+    },
+    /// Fails if the new images of a request look for their data in other places.
+    CheckMoves { request: Box<ApplyStack> },
+    /// Makes the tags on the leader point to these images.
+    MoveTags {
+        stack: StackName,
+        current: Vec<Replacement>,
+    },
 }
 
 /// The result of an [`Effect`].
@@ -60,6 +77,12 @@ pub enum Reply {
     },
     Found {
         snapshot: Snapshot,
+    },
+    Checked {
+        tags: BTreeMap<String, TaggedImage>,
+    },
+    Described {
+        images: KnownImages,
     },
 }
 

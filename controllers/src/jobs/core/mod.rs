@@ -12,6 +12,7 @@ mod revert;
 mod rollback;
 mod run;
 mod stage;
+mod update;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};

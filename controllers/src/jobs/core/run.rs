@@ -164,6 +164,7 @@ impl<'a> Runner<'a> {
             }
             Work::Restore(rule) => self.restore(&rule),
             Work::Verify(_) => self.verify(),
+            Work::Update(_) => self.update(),
             Work::Check => {
                 let check = Effect::CheckTarget {
                     job: self.job.clone(),

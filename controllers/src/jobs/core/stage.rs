@@ -60,6 +60,18 @@ pub enum Stage {
     AwaitEmptyStart {
         service: String,
     },
+    RecordTags,
+    /// These three are repeated for each state of the stack and its tags, of which they have a hash.
+    Pull {
+        update: u64,
+    },
+    CheckMoves {
+        update: u64,
+    },
+    Deploy {
+        update: u64,
+    },
+    MoveTags,
     KeepOutput,
     Cancel {
         node: NodeId,

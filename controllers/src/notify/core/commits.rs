@@ -35,11 +35,17 @@ impl Commits {
     pub(super) fn inherit(input: &Input<'_>) -> Self {
         let mut commits = Self::default();
         for (source, view) in sources(input) {
-            commits
-                .0
-                .entry(view.name.clone())
-                .or_default()
-                .update(source, &view);
+            let reported = commits.0.entry(view.name.clone()).or_default();
+            // An image update deploys a commit again.
+            for (name, stack) in &source.stacks {
+                if let Some(applied) = &stack.applied
+                    && input.state.running_update(name).is_some()
+                {
+                    let result = (Outcome::Applied, applied.inputs.clone());
+                    reported.stacks.insert(name.clone(), result);
+                }
+            }
+            reported.update(source, &view);
         }
         commits
     }

@@ -217,7 +217,7 @@ impl<'p> TroubledServices<'p> {
     }
 }
 
-/// Returns whether the message about a commit, a dependency or a lost node explains a problem.
+/// Returns whether the message about a commit, an update, a dependency or a lost node explains a problem.
 fn has_reported_cause(problem: &Problem, services: &TroubledServices<'_>, state: &State) -> bool {
     let Subject::Service { key } = &problem.subject else {
         return false;
@@ -228,7 +228,9 @@ fn has_reported_cause(problem: &Problem, services: &TroubledServices<'_>, state:
         .and_then(|history| history.guard())
         // A paused rollout may not end for days.
         .is_some_and(|guard| guard.pause.is_none());
-    let is_deploying_commit = is_guarded && state.owner_of(&key.stack).is_some();
+    let is_unattended =
+        state.owner_of(&key.stack).is_some() || state.running_update(&key.stack).is_some();
+    let is_deploying_commit = is_guarded && is_unattended;
     let mut dependencies = state
         .service(key)
         .into_iter()

@@ -5,6 +5,7 @@ mod incidents;
 mod message;
 #[cfg(test)]
 mod tests;
+mod updates;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use serde_json::Value;
 use self::commits::Commits;
 use self::incidents::Incidents;
 pub(super) use self::message::Message;
+use self::updates::Updates;
 use crate::limits::{REDELIVERY_DELAYS_MS, REDELIVERY_MS, WAITING_MESSAGES};
 use crate::problems::ProblemList;
 use crate::{Agenda, Controller, Input};
@@ -112,6 +114,8 @@ pub(super) struct NotifyController {
     pub(super) removed: Vec<String>,
     /// What the receivers have heard from the leader; `None` on a follower.
     reported: Option<(Incidents, Commits)>,
+    /// `None` until the first decision with a receiver.
+    updates: Option<Updates>,
     quorum: Incidents,
     queues: BTreeMap<Receiver, Queue>,
 }
@@ -137,11 +141,12 @@ impl Controller for NotifyController {
         self.losses
             .retain(|name, loss| input.now < loss.expires_at() && !self.removed.contains(name));
         if receivers.is_empty() {
-            self.reported = None;
+            (self.reported, self.updates) = (None, None);
             return;
         }
         let mut messages = self.quorum_messages(input, agenda);
         messages.extend(self.leader_messages(input, agenda));
+        messages.extend(self.update_messages(input.state));
         let numbered = messages.iter().enumerate();
         let bodies = Vec::from_iter(
             numbered.map(|(index, message)| message.to_json(input.state, input.now, index)),
@@ -221,6 +226,16 @@ impl NotifyController {
         let messages = self.quorum.update(&Vec::from_iter(&problems), input);
         agenda.wake_by_uptime(self.quorum.next_due(input.uptime_ms));
         messages
+    }
+
+    fn update_messages(&mut self, state: &State) -> Vec<Message> {
+        let is_first = self.updates.is_none();
+        let messages = self.updates.get_or_insert_default().advance(state);
+        let leads = (self.group.as_ref()).is_none_or(|(node, group)| group.leader == Some(*node));
+        match leads && !is_first {
+            true => messages,
+            false => Vec::new(),
+        }
     }
 
     fn leader_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {

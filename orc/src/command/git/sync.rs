@@ -1,18 +1,19 @@
 //! `orc git sync`: applies the newest commit now, and waits for the result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::cluster::{FollowedView, Retry, StackName, SyncState, has_source_tag, short_commit};
+use client::Client;
+use client::cluster::updates::{ImageUpdate, Replacement, Usage};
+use client::cluster::{FollowedView, Retry, StackName, SyncState, short_commit};
 use client::failure::{Failure, Outcome};
 use client::source::{SourceView, Sources, SyncWatch};
-use client::status::nodes::Nodes;
 
 use super::{Selection, find, ls};
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::progress::{Status, Step, Widths};
-use client::ops::transfer;
+use client::ops::outdated;
 
 /// Flags of `orc git sync`.
 #[derive(Debug, clap::Args)]
@@ -23,9 +24,12 @@ pub(crate) struct Args {
     /// Remove stacks that the source no longer defines; their volumes are kept
     #[arg(long)]
     prune: bool,
-    /// Pull images, and update services whose tag points to a new image
+    /// Update services whose tag points to a new image, and rebuild on the newest base images
     #[arg(long)]
     pull: bool,
+    /// Rebuild all images without the build cache
+    #[arg(long)]
+    no_cache: bool,
     /// Source, stack, preview or branch to sync [default: all sources]
     #[arg(value_name = "SOURCE[/STACK]")]
     selection: Option<Selection>,
@@ -64,8 +68,14 @@ pub(super) async fn run(
                 prune: args.prune,
                 ..Retry::default()
             };
-            if args.pull {
-                retry.images = pull(view, only, global, output).await?;
+            if args.pull || args.no_cache {
+                let mut client = global.connect().await?;
+                for (stack, _) in selected(view, only) {
+                    let update = update_of(args, &mut client, stack, output).await?;
+                    retry
+                        .updates
+                        .extend(update.map(|update| (stack.clone(), update)));
+                }
             }
             wait(
                 sources.sync(&view.name, Some(&retry)).await?,
@@ -89,61 +99,36 @@ fn selected<'a>(
         .filter(move |(name, _)| only.is_none_or(|only| only == *name))
 }
 
-/// Pulls the images of stacks. Returns the new id for each service whose tag has moved.
-async fn pull(
-    view: &SourceView,
-    only: Option<&StackName>,
-    global: &Global,
+/// Pulls the moved images of a stack if the flags ask for that. Returns its update, unless nothing would change.
+async fn update_of(
+    args: &Args,
+    client: &mut Client,
+    stack: &StackName,
     output: &Output,
-) -> Outcome<BTreeMap<StackName, BTreeMap<String, String>>> {
-    let mut client = global.connect().await?;
-    let mut images = Vec::new();
-    for (name, followed) in selected(view, only) {
-        let stack = client.stack(&name.0).await?;
-        for (service, (tag, id)) in &followed.images {
-            if units::is_built_in_image(tag) || has_source_tag(tag) {
-                continue;
+) -> Outcome<Option<ImageUpdate>> {
+    let history = client.history(&stack.0).await?.unwrap_or_default();
+    let mut update = ImageUpdate {
+        pulls_bases: args.pull,
+        no_cache: args.no_cache,
+        ..ImageUpdate::default()
+    };
+    if args.pull {
+        client.use_logins_of(&stack.0);
+        let mut images = history.deployed_images();
+        // The builds look up their bases, of which an earlier release may have recorded none.
+        images.retain(|image| image.usage != Usage::Base);
+        for (old, found) in outdated::check(client, &history, images).await? {
+            let new = found.map_err(Failure::new)?;
+            if !old.is(&new) {
+                update.replacements.push(Replacement { old, new });
             }
-            let tag = match stack.as_ref().and_then(|stack| stack.services.get(service)) {
-                Some(own) => units::variant(tag, own.spec.compose.platform.as_deref()),
-                None => tag.clone(),
-            };
-            images.push((name, service, tag, id));
         }
+        outdated::pull(client, &update.replacements, output).await?;
+        outdated::move_tags(client, &update.replacements).await?;
     }
-    let mut pulled = BTreeSet::new();
-    for of_stack in images.chunk_by(|a, b| a.0 == b.0) {
-        let mut tags = Vec::new();
-        for tag in BTreeSet::from_iter(of_stack.iter().map(|(_, _, tag, _)| tag)) {
-            // An image without a digest was created on this node.
-            let local = client.images(Some(tag.clone())).await?;
-            let is_pulled = local.iter().all(|image| !image.digests.is_empty());
-            tags.extend((is_pulled && pulled.insert(tag)).then(|| tag.clone()));
-        }
-        client.use_logins_of(&of_stack[0].0.0);
-        transfer::pull(&Nodes::local(&client), &tags, true, output).await?;
-    }
-    let mut moved: BTreeMap<StackName, BTreeMap<_, _>> = BTreeMap::new();
-    for (name, service, tag, old) in images {
-        let Some(image) = client.images(Some(tag)).await?.pop() else {
-            continue;
-        };
-        // A mixed cluster runs the digest of the registry.
-        let new = match (
-            old.single().and_then(|old| old.split_once('@')),
-            image.digests.first(),
-        ) {
-            (Some((tag, _)), Some(digest)) => format!("{tag}@{digest}"),
-            _ => image.id,
-        };
-        if old.ids().all(|id| id != new) {
-            moved
-                .entry(name.clone())
-                .or_default()
-                .insert(service.clone(), new);
-        }
-    }
-    Ok(moved)
+    let has_builds = (history.newest())
+        .is_none_or(|newest| history.services(newest).any(|(_, spec, _)| spec.is_built()));
+    Ok((has_builds || !update.replacements.is_empty()).then_some(update))
 }
 
 /// Shows the progress of a sync until no stack makes any. With `detach`, waits only until the specs are applied.
