@@ -141,8 +141,13 @@ impl State {
                 let volume = self.volumes.get(&name).map(|volume| &volume.spec);
                 let device = volume.filter(|spec| spec.is_remote())?.device().ok()??;
                 let mut options = device.options.split(',');
-                let server = options.find(|option| option.starts_with("addr="));
-                let export = format!("{}{}", server.unwrap_or_default(), device.source);
+                // NFS takes its server from either place.
+                let (host, path) = device
+                    .source
+                    .rsplit_once(":/")
+                    .unwrap_or(("", &device.source));
+                let server = options.find_map(|option| option.strip_prefix("addr="));
+                let export = format!("{}:/{path}", server.unwrap_or(host));
                 Some(Path::new(&export).join(subpath))
             }
         }

@@ -172,7 +172,8 @@ impl Step<'_> {
     pub(crate) fn refuse_second_server(&mut self, id: TaskId) {
         let state = &*self.state;
         let claimed = |task: &Task| {
-            let is_allowed = task.gate == Gate::Open && serves(task);
+            // A container keeps running while its gate is held for a restart.
+            let is_allowed = (task.gate == Gate::Open || task.is_alive()) && serves(task);
             is_allowed.then(|| state.shared_database(task))?
         };
         let Some(task) = state.tasks.get(&id).filter(|task| !task.is_alive()) else {
