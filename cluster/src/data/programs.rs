@@ -131,6 +131,8 @@ pub struct Process {
     working_dir: Option<String>,
     /// The server that its image is made for, as one of the image's variables says, or the command that a script replaces.
     wrapped: Option<&'static Server>,
+    /// The arguments that the image's own command gives its server.
+    image_arguments: Vec<String>,
     image_working_dir: Option<String>,
 }
 
@@ -154,8 +156,13 @@ pub fn runs_default_command(service: &compose_spec::Service) -> bool {
 fn runs_script(service: &compose_spec::Service) -> bool {
     let line = service.entrypoint.iter().chain(&service.command).flatten();
     let words = Vec::from_iter(line.flat_map(|text| text.split_whitespace()));
+    let is_tool = |path: &str| {
+        ["/bin/", "/usr/bin/"].iter().any(|it| path.starts_with(it))
+            || ["-cli", "-sentinel"].iter().any(|it| path.ends_with(it))
+    };
     let program = without_launchers(&words).first();
-    words.iter().any(|word| word.ends_with(".sh")) || program.is_some_and(|word| word.contains('/'))
+    words.iter().any(|word| word.ends_with(".sh"))
+        || program.is_some_and(|path| path.contains('/') && !is_tool(path))
 }
 
 impl ImagePaths {
@@ -193,9 +200,11 @@ impl Process {
         let is_set = |variable: &str| image.env.iter().any(|(name, _)| name == variable);
         let wrapped = WRAPPED.iter().find(|(variable, _)| is_set(variable));
         let default_line = [&image.entrypoint[..], &image.command].concat().join(" ");
-        let of_command = || runs_script(service).then(|| Some(server_in(&default_line)?.0))?;
+        let (of_image, image_arguments) = server_in(&default_line).unzip();
+        let of_command = || runs_script(service).then_some(of_image?);
         Self {
             wrapped: wrapped.map(|(_, server)| server).or_else(of_command),
+            image_arguments: image_arguments.unwrap_or_default(),
             image_working_dir: image.working_dir.clone(),
             lines: [[&entrypoint[..], &command].concat()]
                 .into_iter()
@@ -249,7 +258,10 @@ impl Process {
 
     /// Without `arguments`, the server is only assumed, and so has the directory that its image gives it.
     fn found(&self, server: &Server, program: &str, arguments: Option<&[String]>) -> FoundServer {
-        let words = arguments.into_iter().flatten();
+        let (words, working_dir) = match arguments {
+            Some(arguments) => (arguments.iter(), &self.working_dir),
+            None => (self.image_arguments.iter(), &self.image_working_dir),
+        };
         let words = words.flat_map(|word| word.splitn(2, '='));
         let mut flags = server.flags.iter();
         let of_flag = flags.find_map(|flag| words.clone().skip_while(|word| word != flag).nth(1));
@@ -262,10 +274,6 @@ impl Process {
             .into_iter()
             .filter(|_| of_flag.is_none() || server.flags == POSTGRES.flags);
         let directories = of_flag.into_iter().chain(usual);
-        let working_dir = match arguments {
-            Some(_) => &self.working_dir,
-            None => &self.image_working_dir,
-        };
         let top = Path::new("/").join(working_dir.as_deref().unwrap_or_default());
         FoundServer {
             program: program.to_owned(),

@@ -28,6 +28,7 @@ fn image(name: &str) -> images::ImageConfig {
             working_dir: Some("/data".to_owned()),
             ..official("redis-server", json!({}))
         },
+        "custom" => image_config(&json!({"cmd": ["redis-server", "--dir", "/db"]})),
         _ => official("serve", json!({})),
     }
 }
@@ -164,7 +165,10 @@ fn a_server_is_known_by_its_command_and_its_directory_by_its_settings() {
             command(&["/start.sh"]),
             "/data: docker-entrypoint.sh /start.sh",
         ),
+        ("custom", "/db", command(&["/start"]), "/db: /start"),
         ("redis", "/data", command(&["redis-cli"]), ""),
+        ("redis", "/data", command(&["/usr/local/bin/redis-cli"]), ""),
+        ("redis", "/data", command(&["/bin/sleep", "infinity"]), ""),
         (
             "redis",
             "/app",
