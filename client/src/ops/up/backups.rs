@@ -69,7 +69,8 @@ pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, outpu
         };
         if let Some(id) = trash_entry_of(client, spec, &resources, newest.at).await {
             output.warning(&format!(
-                "`{name}` starts on {storage}; to bring its previous data back, run `orc trash restore {id}`, or `orc backup restore {name}` for its last backup"
+                "`{name}` starts on {storage}; to bring its previous data back, run `orc trash restore {id}`, or `orc backup restore {name} {}` for its last backup",
+                newest.short_id()
             ));
             continue;
         }
