@@ -68,10 +68,15 @@ pub(crate) async fn forward(
     let mut now = Instant::now();
     let mut deadline = now + client.worker.limits().hold;
     loop {
+        // The mode may have begun during the login, or while the request was held.
+        if route.excludes(address) {
+            request.body_mut().discard();
+            return Err(MAINTENANCE.into());
+        }
         let is_other = |pool: &Rc<Pool>| failed.as_ref().is_none_or(|f| !Rc::ptr_eq(f, pool));
         let Some(choice) = choose(balancer, wanted, is_other, now).filter(|_| now < deadline)
         else {
-            if let Err(refusal) = Box::pin(hold(client, address, route, balancer, deadline)).await {
+            if let Err(refusal) = Box::pin(hold(client, route, balancer, deadline)).await {
                 request.body_mut().discard();
                 return Err(explain(refusal, balancer, failed.as_ref()));
             }
@@ -197,7 +202,6 @@ fn without_body(request: &Request<Upload>) -> Request<Upload> {
 /// while all backends refuse connections.
 async fn hold(
     client: &Client,
-    address: IpAddr,
     route: &RouteState,
     balancer: &Balancer,
     deadline: Instant,
@@ -217,8 +221,6 @@ async fn hold(
     };
     if route.is_removed.get() {
         return Err(NO_ROUTE);
-    } else if route.excludes(address) {
-        return Err(MAINTENANCE);
     } else if balancer.is_empty() && balancer.is_stopped.get() {
         return Err(STOPPED);
     } else if deadline <= now {
@@ -229,11 +231,7 @@ async fn hold(
     route.held.update(|held| held + 1);
     let _held = Held(&route.held);
     let _ = timeout_at(wake_at, worker.table_changed.notified()).await;
-    // The table that begins maintenance mode may also bring a replica.
-    match route.excludes(address) {
-        true => Err(MAINTENANCE),
-        false => Ok(()),
-    }
+    Ok(())
 }
 
 /// Waits until a backend has been silent for too long. The time does not run while the body of the request is arriving.

@@ -49,19 +49,21 @@ pub(crate) fn apply(
         if !is_maintenance {
             message = sentence(message);
         }
-        let page = fill(page, status, title, &message);
-        ("text/html; charset=utf-8", page)
+        let mut pages = site.filled_pages.borrow_mut();
+        let filled = (pages.entry((status, message)))
+            .or_insert_with_key(|(_, message)| fill(page, status, title, message).into());
+        ("text/html; charset=utf-8", filled.clone())
     } else if accept.contains("json") {
         let json = serde_json::json!({"status": status.as_u16(), "message": message});
-        ("application/json", format!("{json}\n"))
+        ("application/json", format!("{json}\n").into())
     } else {
-        ("text/plain; charset=utf-8", message + "\n")
+        ("text/plain; charset=utf-8", (message + "\n").into())
     };
     // These replace a route's own values, which are meant for the responses of its service.
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    *response.body_mut() = Content::Text(body.into());
+    *response.body_mut() = Content::Text(body);
 }
 
 fn sentence(mut text: String) -> String {

@@ -90,6 +90,7 @@ pub(crate) async fn answer(
         Err(failure) => Err(failure),
     };
     let is_maintenance = matches!(&result, Err(failure) if failure.refusal == MAINTENANCE);
+    exchange.is_counted &= !is_maintenance;
     let mut response = result.unwrap_or_else(|failure| {
         let Refusal(status, reason) = failure.refusal;
         if status.is_server_error() && !is_maintenance {

@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use bytes::Bytes;
+use http::StatusCode;
 use hyper_util::server::conn::auto;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -66,6 +68,8 @@ pub(crate) struct Site {
     pub(crate) state: Rc<RouteState>,
     /// See [`crate::table::Route::page`].
     pub(crate) page: Option<Arc<str>>,
+    /// The page for each status and message so far. Responses share them, because a slow client keeps its own for long.
+    pub(crate) filled_pages: RefCell<HashMap<(StatusCode, String), Bytes>>,
 }
 
 /// The state of a route that passes from table to table.
@@ -230,7 +234,12 @@ impl Worker {
             let page = rule.route.page.as_ref();
             let page = page.and_then(|id| routing.table.pages.get(id)).cloned();
             let rule = rule.clone();
-            Rc::new(Site { rule, state, page })
+            Rc::new(Site {
+                rule,
+                state,
+                page,
+                filled_pages: RefCell::default(),
+            })
         };
         let sites = routing.rules.iter().map(site).collect();
         for state in states.into_values() {

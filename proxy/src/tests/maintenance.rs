@@ -191,7 +191,7 @@ async fn a_page_replaces_the_errors_of_the_proxy_but_not_those_of_the_service() 
     let page = "<p>{{status}} {{title}}: {{message}}";
     proxy.table.pages.insert("own".into(), page.into());
     proxy.apply().await;
-    let expect = "<p>413 Payload Too Large: The request&#39;s body is too large.";
+    let expect = "<p>413 Payload Too Large: The request&#39;s body is too large;";
     assert_has(
         &proxy.ask(too_large).await,
         &[expect, "text/html", "no-store"],
