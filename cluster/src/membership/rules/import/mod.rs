@@ -281,9 +281,9 @@ fn route_conflicts(state: &State, role: Role, import: &Import) -> Vec<String> {
     let external = specs()
         .flat_map(|spec| spec.route_files())
         .filter(|key| !state.files.contains_key(*key));
-    let missing = BTreeSet::from_iter(external.filter_map(|key| Some(key.split_once('/')?.1)));
-    conflicts.extend(missing.iter().map(|name| {
-        format!("a route needs the secret `{name}`, so run `orc secret create {name}` there first")
+    conflicts.extend(BTreeSet::from_iter(external).into_iter().map(|key| {
+        let missing = crate::files::rules::missing(key).with_hint();
+        format!("a route needs a file that the cluster lacks: {missing}")
     }));
     let all = state.services().chain(services);
     let ports = state.check_proxy_ports(&state.routing.settings, Vec::new(), all);
