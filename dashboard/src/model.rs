@@ -29,6 +29,8 @@ pub(crate) struct Model {
     pub(crate) is_silent: bool,
     /// Why the last request for the problems has failed.
     pub(crate) failed_check: Option<String>,
+    /// What the leader's last answers have left out.
+    pub(crate) omissions: Vec<String>,
     /// The rights of the visitor; `None` until the engine has named them.
     pub(crate) caller: Option<Caller>,
     /// Whether the engine has refused the visitor at the last attempt to connect.

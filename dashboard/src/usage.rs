@@ -166,7 +166,6 @@ impl Ui {
                 )
             };
             if let Some(mut client) = client {
-                // The next period asks again.
                 let warnings = client::report::Messages::default();
                 let load = client.load(follows_load, &warnings).await;
                 self.model.send_modify(|model| model.load = load);
@@ -181,7 +180,9 @@ impl Ui {
                 }
 
                 let outlook = client.outlook(&warnings).await;
-                self.model.send_modify(|model| model.outlook = outlook);
+                self.model.send_modify(|model| {
+                    (model.outlook, model.omissions) = (outlook, warnings.into_texts());
+                });
                 self.read_details(client).await;
             }
             // The leader decides once in each period, and no watch carries its reasons.

@@ -106,6 +106,8 @@ impl<'a> View<'a> {
                     p.banner role="alert" { strong { "The engine does not respond. " } "This page shows the last known state." }
                 } @else if let Some(reason) = &self.model.failed_check {
                     p.banner role="alert" { strong { "The list of problems may be outdated: " } (reason) }
+                } @else if let Some(reason) = self.model.omissions.first() {
+                    p.banner role="alert" { strong { "Some details are missing: " } (reason) }
                 }
             }
             @match self.place.stack.as_ref().map(|name| (name, self.model.stacks.get(name))) {
