@@ -233,15 +233,20 @@ impl ManagerCore {
     }
 
     /// Replaces the whole state, and notifies watchers.
-    fn replace_state(&mut self, state: State, out: &mut Vec<Output>) {
+    pub(super) fn replace_state(&mut self, state: State, out: &mut Vec<Output>) {
         let old = std::mem::replace(&mut self.state, state);
         self.decide_everything();
         let stacks = &self.state.stacks;
         let removed = old.stacks.keys().filter(|name| !stacks.contains_key(*name));
-        let sources = old.sources.keys().chain(self.state.sources.keys());
+        let objects = [&old, &self.state].into_iter().flat_map(|state| {
+            (state.sources.keys().cloned().map(Event::Source))
+                .chain(state.networks.keys().cloned().map(Event::Network))
+                .chain(state.volumes.keys().cloned().map(Event::Volume))
+                .chain(state.nodes.keys().copied().map(Event::Node))
+        });
         let events = (removed.cloned().map(Event::StackGone))
             .chain(stacks.keys().cloned().map(Event::Stack))
-            .chain(sources.cloned().map(Event::Source))
+            .chain(objects)
             .chain([Event::Membership, Event::Files]);
         out.push(Output::Publish(StateChanges {
             events: events.collect(),

@@ -299,6 +299,27 @@ fn a_restart_runs_no_rule() {
 }
 
 #[test]
+fn watchers_learn_which_objects_a_snapshot_has_removed() {
+    let web = serde_json::json!({"image": "a", "networks": {"default": {}}});
+    let project = serde_json::json!({
+        "name": "shop", "services": {"web": web}, "networks": {"default": {"name": "shop_default"}},
+    });
+    let project = serde_json::from_value(project).unwrap();
+    let spec = StackSpec::from_project(&project, &FileDigests::default()).unwrap();
+    let mut bench = Bench::new();
+    bench.request(1, ChangeKind::ApplyStack(Box::new(ApplyStack::new(spec))));
+    bench.write_all();
+    let network = bench.core.state().networks.keys().next().unwrap().clone();
+
+    let mut outputs = Vec::new();
+    bench.core.replace_state(State::default(), &mut outputs);
+    let [Output::Publish(changes)] = &outputs[..] else {
+        panic!("no events");
+    };
+    assert!(changes.events.contains(&cluster::Event::Network(network)));
+}
+
+#[test]
 fn changes_wait_while_an_entry_is_being_written() {
     let mut bench = Bench::new();
     check(
