@@ -67,12 +67,7 @@ impl State {
         };
         let commit = short_commit(&applied.commit);
         let stalls_at = history.guard().and_then(Guard::stalls_at);
-        let own = history.revision(applied.revision);
-        // The rollback of a scheduled update returns to the same commit.
-        let before_update = (history.last_success_before(applied.revision))
-            .filter(|_| history.updates.is_automatic(applied.revision));
-        let mut of_commit = own.into_iter().chain(before_update);
-        if !of_commit.any(|revision| history.has_same_content(revision, newest)) {
+        if !history.has_content_of_commit(applied.revision, newest) {
             let note = &history.deployment().unwrap_or(newest).note;
             let mut detail = match &note.failure {
                 Some(failure) => format!("{commit}: {failure}"),
@@ -134,5 +129,17 @@ impl State {
                 ..Status::new(SyncState::Unhealthy, progress.reason())
             },
         }
+    }
+}
+
+impl crate::History {
+    /// Returns whether a revision equals the one that a commit has made. The rollback of an update returns to the same commit.
+    fn has_content_of_commit(&self, applied: u64, revision: &crate::Revision) -> bool {
+        let before_update = match self.updates.is_automatic(applied) {
+            true => self.last_success_before(applied),
+            false => None,
+        };
+        let mut of_commit = self.revision(applied).into_iter().chain(before_update);
+        of_commit.any(|own| self.has_same_content(own, revision))
     }
 }

@@ -210,6 +210,13 @@ impl ImageUpdate {
 }
 
 impl ApplyStack {
+    /// Returns whether a user has typed the command that deploys it.
+    pub(crate) fn is_attended(&self) -> bool {
+        self.note.origin == crate::RevisionOrigin::Up
+            && !self.reloads_files
+            && !self.is_automatic_update()
+    }
+
     /// Returns whether `x-update` has made the request.
     pub(crate) fn is_automatic_update(&self) -> bool {
         (self.update.as_ref()).is_some_and(|update| update.automatic.is_some())

@@ -70,11 +70,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         .filter_map(|replica| replica.log);
     let logs = last_lines(&client, &view, &failed.collect(), &problems).await?;
     let lines = |replica: &Explanation| {
-        replica
-            .log
-            .and_then(|task| logs.get(&task))
-            .cloned()
-            .unwrap_or_default()
+        let lines = replica.log.and_then(|task| logs.get(&task));
+        lines.cloned().unwrap_or_default()
     };
     let unexplained = Vec::from_iter(problems.iter().filter(|problem| {
         !found

@@ -7,7 +7,6 @@ use crate::jobs::{Action, Cause, Job, JobKey, RestoreProgress, Run, RunOptions, 
 use crate::{Event, Refusal, RunState, Service, ServiceKey, Timestamp, limits};
 
 impl Step<'_> {
-    #[expect(clippy::too_many_lines, reason = "one arm for each action")]
     pub(crate) fn change_jobs(&mut self, action: Action) -> Result<(), Refusal> {
         match action {
             Action::Begin(key, schedule, due) => {

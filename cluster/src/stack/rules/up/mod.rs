@@ -67,10 +67,7 @@ impl Step<'_> {
                 let key = ServiceKey::new(&name, service);
                 changed |= self.apply_service(&key, spec, &request);
                 changed |= self.skip_unselected_dependencies(&key, &request);
-                let is_attended = request.note.origin == crate::RevisionOrigin::Up
-                    && !request.reloads_files
-                    && !request.is_automatic_update();
-                self.set_consent(&key, is_attended.then_some(crate::Consent::Up));
+                self.set_consent(&key, request.is_attended().then_some(crate::Consent::Up));
             }
         }
         for key in &interrupted {
