@@ -8,6 +8,7 @@ use super::fields::{Keyword, Period, fields, keyword};
 use super::jobs::duration;
 use super::place::Place;
 use super::{JOBS, Project, RuleError, Schedule, Service};
+use crate::diagnostic::suggest::nearest;
 
 pub(crate) const UPDATE: &str = "x-update";
 /// A top-level `x-update` without any of these keys only defines an anchor, typically for `update_config`.
@@ -94,6 +95,18 @@ impl Service {
 }
 
 impl Project {
+    /// Returns whether a top-level `x-update` that does not count was probably meant to.
+    pub(crate) fn has_mistyped_update_rule(&self) -> bool {
+        match self.extensions.0.get(UPDATE) {
+            Some(Value::Bool(true) | Value::String(_)) => true,
+            Some(Value::Object(keys)) => {
+                !OWN_KEYS.iter().any(|key| keys.contains_key(*key))
+                    && keys.keys().any(|key| nearest(key, OWN_KEYS).is_some())
+            }
+            _ => false,
+        }
+    }
+
     /// Gives each service the keys of the top-level `x-update` that it does not set.
     ///
     /// # Errors
@@ -136,6 +149,21 @@ mod tests {
                 format!("{pattern} {} {}", rule.applies, rule.min_age_ms)
             }
             Err(error) => error.path.join("."),
+        }
+    }
+
+    #[test]
+    fn a_typo_is_told_from_an_anchor() {
+        for (value, is_typo) in [
+            ("{shedule: '@daily'}", true),
+            ("'@daily'", true),
+            ("{schedule: '@daily'}", false),
+            ("{order: start-first, failure_action: rollback}", false),
+        ] {
+            let text = format!("{{name: shop, services: {{}}, x-update: {value}}}");
+            let value: Value = serde_yaml::from_str(&text).unwrap();
+            let project: Project = serde_json::from_value(value).unwrap();
+            assert_eq!(project.has_mistyped_update_rule(), is_typo, "{text}");
         }
     }
 

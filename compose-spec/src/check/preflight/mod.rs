@@ -58,6 +58,11 @@ pub(crate) fn check(project: &Project, tree: &Node) -> Vec<Diagnostic> {
 
 /// Passes the top-level `x-update` on to the services, unless it is invalid.
 pub(crate) fn share_update_rule(project: &mut Project, tree: &Node) -> Option<Diagnostic> {
+    if project.has_mistyped_update_rule() {
+        let message = "`x-update` has no `schedule`, so orc checks for no image updates";
+        let warning = Diagnostic::warning(Code::Suspicious, tree.locate(&["x-update"]), message);
+        return Some(warning.hint("write `x-update: {schedule: \"@daily\"}`"));
+    }
     let error = project.share_update_rule().err()?;
     let path = Vec::from_iter(error.path.iter().map(String::as_str));
     Some(Diagnostic::error(
