@@ -94,7 +94,7 @@ impl View<'_> {
                     div.actions { (self.backups_link(view)) (self.job_button(view)) }
                 }
                 @if let Some(run) = view.job.history.last().filter(|run| run.update.is_some()) {
-                    p.muted { (prose(&run.detail)) }
+                    p.muted.result { (prose(&run.detail)) }
                 }
                 @if runs().next().is_some() {
                     details.more open[is_open] {

@@ -56,7 +56,7 @@ impl View<'_> {
                 header {
                     h2 { (name) } (badge(tone, result))
                     @for remark in history::remarks(history, revision) { span.tag { (prose(&remark)) } }
-                    strong { (if revision.note.message.is_empty() { &revision.change } else { &revision.note.message }) }
+                    strong { (prose(if revision.note.message.is_empty() { &revision.change } else { &revision.note.message })) }
                     span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
                     div.actions {
                         @if is_current { span.tag { "current" } } @else {
