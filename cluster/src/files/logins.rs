@@ -118,7 +118,10 @@ impl State {
     #[must_use]
     pub fn needs_stored_logins(&self, stack: &StackName) -> bool {
         let mut sources = self.sources.values();
-        sources.any(|source| source.stacks.contains_key(stack)) || !self.logins_of(stack).is_empty()
+        let mut services = self.services_of_revision(stack);
+        sources.any(|source| source.stacks.contains_key(stack))
+            || !self.logins_of(stack).is_empty()
+            || services.any(|(_, service)| service.spec.update_rule().is_some())
     }
 
     fn stored_logins(&self) -> impl Iterator<Item = (LoginScope<'_>, &String)> {

@@ -272,6 +272,18 @@ impl History {
         running.map_or_else(Vec::new, |revision| self.images_of(revision))
     }
 
+    /// Returns when `x-update` first gave a service this image.
+    #[must_use]
+    pub fn updated_at(&self, service: &str, image: &PinnedImage) -> Option<Timestamp> {
+        let has_it = |revision: &Revision| {
+            let deployed = revision.services.get(service);
+            deployed.is_some_and(|deployed| deployed.image.as_ref() == Some(image))
+        };
+        let mut revisions = self.revisions.iter();
+        let first = revisions.find(|it| has_it(it) && self.updates.is_automatic(it.number));
+        first.map(|revision| revision.at)
+    }
+
     /// Returns the built services whose base images were not recorded, as in release 0.5.
     pub fn unknown_bases(&self) -> impl Iterator<Item = &String> {
         let services = self.newest().into_iter().flat_map(|it| self.services(it));

@@ -246,6 +246,10 @@ impl State {
         history: &History,
         now: Timestamp,
     ) -> Option<String> {
+        // Somebody is working on it, and no visitor would test the release.
+        if self.maintenance_of(stack).is_some() {
+            return Some("in maintenance mode".to_owned());
+        }
         // Only a rollout with a running deadline is sure to end.
         if history.is_rolling_out() && history.guard().is_none_or(|guard| guard.pause.is_some()) {
             return Some("not ready".to_owned());
@@ -336,11 +340,13 @@ impl Replacement {
     #[must_use]
     pub fn command(stack: &StackName, source: Option<&str>, all: &[Self]) -> String {
         let has_base = all.iter().any(|it| it.old.usage == Usage::Base);
+        let build = if has_base { " --build" } else { "" };
+        let services = BTreeSet::from_iter(all.iter().map(|it| it.old.service.as_str()));
+        let services = Vec::from_iter(services).join(" ");
         match source {
             Some(source) if source == stack.0 => format!("orc git sync --pull {source}"),
             Some(source) => format!("orc git sync --pull {source}/{stack}"),
-            None if has_base => "orc up -d --build --pull always".to_owned(),
-            None => "orc up -d --pull always".to_owned(),
+            None => format!("orc up --wait --rollback{build} --pull always {services}"),
         }
     }
 }

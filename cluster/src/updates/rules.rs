@@ -16,6 +16,7 @@ impl Step<'_> {
         found: BTreeMap<String, TaggedImage>,
     ) -> Result<(), Refusal> {
         let time = self.running(key, number)?.nominal_time();
+        self.record_chosen_images(&key.service.stack);
         let Some(history) = self.state.histories.get_mut(&key.service.stack) else {
             return Ok(());
         };

@@ -269,6 +269,25 @@ fn a_stopped_service_is_not_updated() {
 }
 
 #[test]
+fn an_update_waits_for_the_end_of_maintenance() {
+    let mut shop = Shop::new(json!({"web": applying(json!({}))}));
+    for (mode, expected) in [
+        (
+            Some(crate::routes::Maintenance::default()),
+            "Unsettled(\"in maintenance mode\")",
+        ),
+        (None, "web"),
+    ] {
+        shop.state
+            .stacks
+            .get_mut(&self::shop())
+            .unwrap()
+            .maintenance = mode;
+        assert_eq!(shop.finds("b", "2"), expected);
+    }
+}
+
+#[test]
 fn a_base_stays_current_while_its_own_platform_is_unchanged() {
     let tagged = TaggedImage {
         id: "b".to_owned(),

@@ -124,7 +124,7 @@ impl Executor<JobController> for Jobs {
             }
             Effect::CheckMoves { mut request } => {
                 let client = self.client_of(&request.spec.name).await?;
-                let images = client.check_data_of_update(&mut request).await;
+                let images = updates::check_data(client, &mut request).await;
                 images
                     .map(|images| Reply::Described { images })
                     .map_err(Into::into)

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use client::Client;
 use client::failure::{Failure, Outcome};
 use client::ops::outdated;
-use cluster::updates::Usage;
-use cluster::{ServiceKey, StackName};
+use cluster::updates::{Replacement, Usage};
+use cluster::{ApplyStack, KnownImages, ServiceKey, StackName};
 use tonic::Status;
 
 use super::Jobs;
@@ -51,4 +51,16 @@ pub(super) async fn check(mut client: Client, key: &ServiceKey) -> Outcome<Reply
         tags.insert(old.name, found);
     }
     Ok(Reply::Checked { tags })
+}
+
+/// Fails if the new images of a request would not find their data.
+pub(super) async fn check_data(client: Client, request: &mut ApplyStack) -> Outcome<KnownImages> {
+    let mut result = client.check_data_of_update(request).await;
+    if let (Err(Failure::Problem(problem)), Some(update)) = (&mut result, &request.update) {
+        let images = Replacement::describe(&update.replacements);
+        problem.message = format!("cannot deploy the newer {images}: {}", problem.message);
+        // The usual advice is for a user who has changed the file.
+        problem.hint = None;
+    }
+    result
 }

@@ -56,7 +56,7 @@ fn a_moved_tag_is_reported_once_and_deployed_only_on_request() {
     for job in ["web", "worker", "web"] {
         machine
             .run(&format!("job run {job}/update"))
-            .says("orc up -d --pull always");
+            .says("orc up --wait --rollback --pull always web worker");
     }
     messages.gets(&["update_available shop/web"]);
     machine.run("why").says("there is a newer image");
@@ -64,7 +64,9 @@ fn a_moved_tag_is_reported_once_and_deployed_only_on_request() {
     assert_eq!(machine.run("image ls -q").ok(), images);
     assert_eq!(machine.run("ps -q").ok(), containers);
 
-    machine.run("up -d --wait --pull always").ok();
+    machine
+        .run("up --wait --rollback --pull always web worker")
+        .ok();
     assert_eq!(hello(&machine, "worker"), "patched");
     machine.run("status").never_says("newer");
     machine.leaves_nothing();
@@ -106,7 +108,53 @@ fn a_broken_image_is_rolled_back_once_and_the_next_good_one_stays() {
     machine.run("rollback").ok();
     machine.run("up -d --wait").says("keeps its image");
     machine.run("job run web/update").says("is not tried again");
+    machine.run("down").ok();
+    machine.run("up -d --wait").says("keeps its image");
     assert_eq!(hello(&machine, "web"), "hello");
+    machine
+        .run("up -d --pull always")
+        .says("was rolled back before");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn up_keeps_an_update_that_has_no_verdict_yet() {
+    let machine = Machine::new("update-undecided");
+    let registry = Registry::new(&machine, REGISTRY);
+    let web = format!(
+        "{}, x-update: {{{RARELY}, action: apply}}",
+        checked(&registry)
+    );
+    machine.compose(&format!("name: shop\nservices:\n  web: {{{web}}}\n"));
+    machine.run("up -d --wait").ok();
+    registry.push_without_file(&machine);
+    machine.run("job run -d web/update").ok();
+    eventually("the update runs", || {
+        machine.run("ps").stdout.contains("unhealthy")
+    });
+    let container = machine.run("ps -q").ok().to_owned();
+    machine.run("up -d").ok();
+    assert_eq!(machine.run("ps -q").ok(), container);
+    machine.run("job stop web/update").ok();
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_check_needs_no_finished_release() {
+    let machine = Machine::new("update-unfinished");
+    let registry = Registry::new(&machine, REGISTRY);
+    let (service, check) = (
+        registry.service(),
+        "healthcheck: {test: [CMD, /missing], start_period: 1h}",
+    );
+    machine.compose(&format!(
+        "name: shop\nservices:\n  web: {{{service}, {check}, x-update: {{{RARELY}}}}}\n"
+    ));
+    machine.run("up -d").ok();
+    registry.push(&machine, "patched");
+    machine
+        .run("job run web/update")
+        .says("there is a newer image");
     machine.leaves_nothing();
 }
 

@@ -201,7 +201,7 @@ impl Up {
         } else {
             single_machine::pin_present(client, before, put, (tags, &self.built), output).await?;
         }
-        newer_images::skip_rejected(client, before, put, &unpinned, output).await?;
+        newer_images::keep_updates(client, before, put, &unpinned, output).await?;
         if !put.no_recreate {
             let mut moved = match tags {
                 MovedTags::Ignore => pin::with_replaced_image(before, put),

@@ -10,6 +10,7 @@ use compose_spec::PullPolicy;
 use crate::Client;
 use crate::failure::Outcome;
 use crate::report::Report;
+use crate::requests::image_names::Managers;
 
 /// Returns the services whose image tag names another image now than when their containers were created. As in docker
 /// compose, `up` recreates them, so that `orc pull` and `orc up` install a new version.
@@ -72,28 +73,56 @@ pub(super) async fn outdated_services(
     Ok(newer)
 }
 
-/// Keeps services away from an image that was rolled back, unless the user pulls. `x-update` may have moved its tag here.
-pub(super) async fn skip_rejected(
+/// Keeps the deployed images of `x-update` where their tags lead to one that was rolled back or replaced, unless the user pulls.
+/// A tag moves only after its update has succeeded, and stays there after a rollback.
+pub(super) async fn keep_updates(
     client: &mut Client,
     before: Option<&StackView>,
     put: &mut ApplyStack,
     resolved: &BTreeSet<String>,
     output: &dyn Report,
 ) -> Outcome {
-    for (name, spec) in &mut put.spec.services {
-        if resolved.contains(name)
-            && spec.update_rule().is_some()
-            && !spec.is_built()
-            && spec.compose.effective_pull_policy() != Ok(PullPolicy::Always)
-            && let Some(running) = super::pin::current_image(before, name, spec, false)
-            && let Some(new) = spec.image_id.as_ref().filter(|new| **new != running)
-            && let Some(history) = client.history(&put.spec.name.0).await?
-            && history.updates.was_rejected(new)
-        {
-            output.note(&format!(
-                "`{name}` keeps its image, because the newer one was rolled back; `--pull always` deploys that"
-            ));
-            Arc::make_mut(spec).image_id = Some(running);
+    let specs = put.spec.services.values();
+    let followed = specs.filter(|spec| spec.update_rule().is_some() && !spec.is_built());
+    let followed = BTreeSet::from_iter(followed.filter_map(|spec| name_of(spec)));
+    if followed.is_empty() {
+        return Ok(());
+    }
+    let history = client.history(&put.spec.name.0).await?.unwrap_or_default();
+    let newest = history.newest().into_iter();
+    for (name, old, deployed) in newest.flat_map(|revision| history.services(revision)) {
+        let Some(((spec, deployed), tag)) = (put.spec.services.get_mut(name).zip(deployed))
+            .zip(name_of(old).filter(|tag| followed.contains(tag)))
+        else {
+            continue;
+        };
+        let is_open = resolved.contains(name) && name_of(spec).as_ref() == Some(&tag);
+        let Some(new) = spec
+            .image_id
+            .as_ref()
+            .filter(|new| is_open && *new != deployed)
+        else {
+            continue;
+        };
+        let is_rejected = history.updates.was_rejected(new);
+        if spec.compose.effective_pull_policy() == Ok(PullPolicy::Always) {
+            if is_rejected {
+                output.warning(&format!(
+                    "`{name}` gets an image that was rolled back before"
+                ));
+            }
+            continue;
+        }
+        let tagged = Managers::of(client).await?.newest(&tag).await?;
+        let is_behind = (tagged.zip(history.updated_at(name, deployed)))
+            .is_some_and(|((_, image), updated_at)| image.named_at_ms < updated_at.0);
+        if (is_rejected || is_behind) && super::pin::exists(client, before, name, deployed).await? {
+            if is_rejected {
+                output.note(&format!(
+                    "`{name}` keeps its image, because the newer one was rolled back; `--pull always` deploys that"
+                ));
+            }
+            Arc::make_mut(spec).image_id = Some(deployed.clone());
         }
     }
     Ok(())

@@ -211,6 +211,17 @@ impl Step<'_> {
         Ok(())
     }
 
+    /// Records the images that the first containers of a stack have chosen, without waiting for the end of its rollout.
+    pub(crate) fn record_chosen_images(&mut self, name: &StackName) {
+        let mut images = running_images(self.state, name);
+        if let Some(history) = self.state.histories.get_mut(name) {
+            let newest = history.newest();
+            let is_open = |service: &String| Some(newest?.services.get(service)?.image.is_none());
+            images.retain(|(service, _), _| is_open(service) == Some(true));
+            record_images(history, images);
+        }
+    }
+
     /// Records that a stack will be removed. Its history remains for a while, unless the user removes all data.
     /// Returns whether there was a history to remove.
     pub(crate) fn end_history(&mut self, name: &StackName, forget: bool) -> bool {

@@ -55,6 +55,10 @@ impl<'a> Runner<'a> {
                 ));
             }
         }
+        let mut images = history.deployed_images().into_iter();
+        if !images.any(|image| image.service == self.job.service.service) {
+            texts.push("it runs no image with a tag to check".to_owned());
+        }
         let summary = texts.join(". ");
         if !self.state.is_deploying(&self.job.service.stack) {
             self.move_tags()?;

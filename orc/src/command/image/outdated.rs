@@ -111,6 +111,7 @@ impl Listing {
             let is_rejected = history.updates.is_rejected(&replacement.new);
             self.add_row(stack, shows_stack, replacement, is_rejected);
         }
+        moved.retain(|replacement| !history.updates.is_rejected(&replacement.new));
         if !moved.is_empty() {
             let source = client.followed(&stack.0).await.map(|(source, _)| source);
             let command = Replacement::command(stack, source.as_deref(), &moved);
