@@ -199,8 +199,11 @@ pub fn volumes_of(revision: &Revision) -> BTreeSet<VolumeName> {
 }
 
 /// Returns where a revision came from, for users.
-pub fn origin_text(origin: &RevisionOrigin) -> String {
-    match origin {
+pub fn origin_text(history: &History, revision: &Revision) -> String {
+    match &revision.note.origin {
+        RevisionOrigin::Up if history.updates.is_automatic(revision.number) => {
+            "x-update".to_owned()
+        }
         RevisionOrigin::Up => "orc up".to_owned(),
         RevisionOrigin::Rollback => "rollback".to_owned(),
         RevisionOrigin::Source { source, commit } => {

@@ -112,7 +112,7 @@ pub struct FollowedView {
     pub running: Option<(String, Timestamp)>,
     /// The number of replicas that are ready or have completed, and the number of all.
     pub replicas: (usize, usize),
-    /// The name and the id of the image of each service that is not built.
+    /// The name and the id of the image of each service that is not built. `x-update` reports its own tags.
     pub images: BTreeMap<String, (String, crate::PinnedImage)>,
     /// See [`super::Definition::depends_on`].
     pub depends_on: BTreeSet<StackName>,
@@ -195,7 +195,9 @@ impl State {
         let (mut images, mut replicas) = (BTreeMap::new(), (0, 0));
         let mut warnings = Vec::new();
         for (service, spec, id) in services.into_iter().flatten() {
-            if let (Some(image), Some(id), None) = (&spec.compose.image, id, &spec.compose.build) {
+            if let (Some(image), Some(id), None) = (&spec.compose.image, id, &spec.compose.build)
+                && spec.update_rule().is_none()
+            {
                 images.insert(service.clone(), (image.clone(), id.to_owned()));
             }
             let key = ServiceKey::new(name, service);

@@ -57,7 +57,7 @@ impl View<'_> {
                     h2 { (name) } (badge(tone, result))
                     @for remark in history::remarks(history, revision) { span.tag { (prose(&remark)) } }
                     strong { (prose(if revision.note.message.is_empty() { &revision.change } else { &revision.note.message })) }
-                    span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(&revision.note.origin)) }
+                    span.muted { (span(self.now, revision.at)) " ago · " (revision.note.author) " · " (history::origin_text(history, revision)) }
                     div.actions {
                         @if is_current { span.tag { "current" } } @else {
                             (self.button(&Action { kind: "rollback", label: "Restore", stack: &stack.0, name: &name, ..Action::default() }))
