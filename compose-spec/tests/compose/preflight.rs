@@ -258,6 +258,7 @@ fn an_error_page_must_be_a_readable_config_of_limited_size() {
     }
     for (name, config, line, expect) in [
         ("page", "{file: a.html}", 2, "larger than 256 KiB"),
+        ("page", "{content: ' '}", 2, "it is empty"),
         ("page", "{file: absent.html}", 2, "check the path"),
         ("pag", "{file: a.html}", 1, "did you mean `page`?"),
         (

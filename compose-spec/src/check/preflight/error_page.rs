@@ -40,6 +40,7 @@ pub(crate) fn check(
     );
     let (reason, hint) = match content {
         Ok(bytes) if bytes.len() > ERROR_PAGE_BYTES => too_large,
+        Ok(bytes) if bytes.trim_ascii().is_empty() => ("it is empty".to_owned(), "add its HTML"),
         Ok(bytes) if str::from_utf8(&bytes).is_ok() => return None,
         Ok(_) => (
             "it is not UTF-8 text".to_owned(),
