@@ -87,7 +87,7 @@ impl View<'_> {
                 div #maintenance .card.commit {
                     (maintenance_badge())
                     div {
-                        p { strong { "Visitors get status 503" } @if !mode.message.is_empty() { " " q { (mode.message) } } }
+                        p { strong { "Visitors get status 503" } @if !mode.message.is_empty() { " with the message " q { (mode.message) } } }
                         p.muted {
                             "Started " (span(self.now, mode.since)) " ago"
                             @if !mode.allow.is_empty() { " · open to " (mode.allowed().join(", ")) }
