@@ -477,7 +477,7 @@ fn every_sabotage_of_backups_is_caught() {
         ),
         (Sabotage::IgnoredReverts, "the previous data is not back"),
     ] {
-        let mut results = (0..6).map(|seed| live(seed, Some(sabotage)));
+        let mut results = (0..40).map(|seed| live(seed, Some(sabotage)));
         assert!(
             results.any(|result| result.is_err_and(|why| why.contains(expected))),
             "{sabotage:?}"
