@@ -140,6 +140,41 @@ fn up_keeps_an_update_that_has_no_verdict_yet() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_service_with_data_is_updated_only_after_its_backup() {
+    let machine = Machine::new("update-backup");
+    let registry = Registry::new(&machine, REGISTRY);
+    super::add_directory(&machine, "vault");
+    let service = checked(&registry).replace("volumes: [", "volumes: ['data:/data', ");
+    let up = |before_update: bool| {
+        let backup = format!("x-backup: {{to: vault, {RARELY}, before_update: {before_update}}}");
+        let web = format!("{service}, {backup}, x-update: {{{RARELY}, action: apply}}");
+        machine.compose(&format!(
+            "name: shop\nvolumes: {{data: }}\nservices:\n  web: {{{web}}}\n"
+        ));
+        machine.run("up -d --wait").ok();
+    };
+    up(false);
+    machine
+        .run("exec -T web /bin/demo write /data/rows before")
+        .ok();
+    registry.push(&machine, "patched");
+    machine.run("job run web/update").says("has data");
+    assert_eq!(hello(&machine, "web"), "hello");
+
+    up(true);
+    machine.run("job run web/update").ok();
+    assert_eq!(hello(&machine, "web"), "patched");
+    machine
+        .run("exec -T web /bin/demo write /data/rows after")
+        .ok();
+    machine.run("rollback --with-data -y").ok();
+    machine
+        .run("exec -T web /bin/demo cat /data/rows")
+        .says("before");
+}
+
+#[test]
 fn a_check_needs_no_finished_release() {
     let machine = Machine::new("update-unfinished");
     let registry = Registry::new(&machine, REGISTRY);
