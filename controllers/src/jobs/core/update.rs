@@ -45,18 +45,17 @@ impl<'a> Runner<'a> {
         });
         let mut texts = Vec::from_iter(texts);
         let history = self.history()?;
-        for image in history.deployed_images() {
-            if image.service == self.job.service.service
-                && !history.updates.tags.contains_key(&image.name)
-            {
+        let mut images = history.deployed_images();
+        images.retain(|image| image.service == self.job.service.service);
+        for image in &images {
+            if !history.updates.tags.contains_key(&image.name) {
                 texts.push(format!(
                     "no registry was asked for `{}`, which was built, loaded or tagged here",
                     image.name
                 ));
             }
         }
-        let mut images = history.deployed_images().into_iter();
-        if !images.any(|image| image.service == self.job.service.service) {
+        if images.is_empty() {
             texts.push("it runs no image with a tag to check".to_owned());
         }
         let summary = texts.join(". ");
