@@ -86,7 +86,7 @@ def sleepers(size: int) -> None:
 
 
 def waiting(size: int) -> None:
-    """Sleeping services, the last of which exits by itself."""
+    """Sleeping services, the last of which exits after three seconds."""
     write_stack({f"s{n}": {"command": ["sleep", "3"]} if n == size else {} for n in range(1, size + 1)}, [])
 
 

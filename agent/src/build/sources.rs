@@ -13,7 +13,7 @@ pub(crate) struct Sources {
     image: String,
     /// The paths and patterns of files.
     pub(crate) patterns: BTreeSet<String>,
-    /// Images by their names: `NAME@DIGEST` for those of a registry, or else their ids.
+    /// Images by name: `NAME@DIGEST` for a registry image, or else its id.
     #[serde(default)]
     pub(crate) bases: BTreeMap<String, String>,
 }

@@ -140,6 +140,6 @@ impl crate::History {
             false => None,
         };
         let mut of_commit = self.revision(applied).into_iter().chain(before_update);
-        of_commit.any(|own| self.has_same_content(own, revision))
+        of_commit.any(|candidate| self.has_same_content(candidate, revision))
     }
 }

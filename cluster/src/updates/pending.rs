@@ -201,7 +201,7 @@ impl State {
         })
     }
 
-    /// Returns the services that get new containers: those of the replacements, and all that use their builds.
+    /// Returns the services that get new containers, including all users of a rebuilt image.
     fn changed_by(&self, stack: &StackName, replacements: &[Replacement]) -> BTreeSet<String> {
         let images = replacements.iter().map(|replacement| &replacement.old);
         let mut changed = BTreeSet::from_iter(images.clone().map(|old| old.service.clone()));

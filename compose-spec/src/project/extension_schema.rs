@@ -33,7 +33,7 @@ struct ServiceExtensions<'a> {
     x_jobs: BTreeMap<String, JobFields<'a>>,
     /// Scheduled backups of the volumes and bind mounts of this service.
     x_backup: BackupFields<'a>,
-    /// Scheduled checks for newer images of this service and of its build, which orc reports or deploys. `false` turns off those of the stack.
+    /// Scheduled checks for newer images of this service and of its build, which orc reports or deploys. `false` excludes it from the stack's checks.
     x_update: Either<Flag, UpdateFields<'a>>,
     /// A health check that orc sends from outside the container, so the image needs no tool for it. Set exactly one key.
     x_probe: ProbeFields<'a>,

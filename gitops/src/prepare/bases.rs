@@ -1,7 +1,7 @@
 //! Keeps the builds of a stack on their base images until an update asks for others, and names the results.
 //!
-//! A name always stands for one image, because rollbacks and other nodes rely on it. Its hash therefore begins with that of
-//! the build's files, and ends with one of its bases.
+//! A name always stands for one image, because rollbacks and other nodes rely on it. It therefore ends with a hash of
+//! the build's files, followed by a hash of its bases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -24,7 +24,7 @@ pub(super) fn declared(state: &State, stack: Option<&StackName>) -> Declared {
         .collect()
 }
 
-/// Returns the steps from earlier jobs to those of a state. The backups that the planned stack waits for count as done
+/// Returns the steps from earlier jobs to a state's jobs. The backups that the planned stack waits for count as done
 /// afterwards.
 pub(super) fn steps(before: &Declared, after: &mut State, stack: Option<&StackName>) -> Vec<Step> {
     let (declared, mut steps) = (declared(after, stack), Vec::new());

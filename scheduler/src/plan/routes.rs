@@ -30,7 +30,7 @@ impl Declared {
     }
 }
 
-/// Returns the steps from earlier routes to those of a state, and those of their proxy.
+/// Returns the steps from earlier routes to a state's routes, including the proxy's steps.
 pub(super) fn steps(before: Declared, after: &State, stack: Option<&StackName>) -> Vec<Step> {
     let declared = Declared::of(after, stack);
     let (mut old, mut steps) = (before.routes, Vec::new());
