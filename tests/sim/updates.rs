@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::updates::TaggedImage;
+use cluster::updates::{PendingUpdate, TaggedImage};
 use cluster::{
     ApplyStack, ChangeKind, FileDigests, RevisionOrigin, Rollout, ServiceKey, StackName, StackSpec,
     State, Timestamp,
@@ -140,15 +140,17 @@ impl World {
             }
         }
         let state = self.leader_state()?;
-        let jobs = Vec::from_iter(
-            state
-                .jobs
-                .values()
-                .map(|job| (&job.running, job.history.last())),
-        );
+        let revisions = state.histories[&stack()].revisions.iter().map(|revision| {
+            let image = &revision.services["web"].image;
+            format!("\nr{} {image:?} {:?}", revision.number, revision.rollout)
+        });
+        let now = state.changed_at;
+        let pending = state.pending_updates(&stack(), now);
+        let pending = Vec::from_iter(pending.iter().map(PendingUpdate::describe));
         Err(format!(
-            "after {id}, `web` has {}: {jobs:?}",
-            image_of(state, "web")
+            "after {id}, `web` has {}: {pending:?}{}",
+            image_of(state, "web"),
+            String::from_iter(revisions)
         ))
     }
 }

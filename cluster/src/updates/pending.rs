@@ -257,12 +257,18 @@ impl State {
         if self.is_deploying(stack) {
             return None;
         }
+        // A failed automatic rollback has the files of the last success, and only another image can repair it.
+        let newest = history.newest()?;
+        let is_rollback = newest.note.failure.is_some();
         let Some((_, source, followed)) = self.owner_of(stack) else {
-            let has_failed = history.newest()?.rollout != Rollout::Succeeded;
+            let has_failed = newest.rollout != Rollout::Succeeded && !is_rollback;
             return has_failed.then(|| "at a failed release".to_owned());
         };
-        let status = self.sync_status(source, stack, followed, now);
-        (status.state != SyncState::Healthy).then(|| status.state.to_string())
+        match self.sync_status(source, stack, followed, now).state {
+            SyncState::Healthy => None,
+            SyncState::Failed if is_rollback => None,
+            state => Some(state.to_string()),
+        }
     }
 
     /// Returns whether a stack has a release that is being built, rolled out or watched, or data that is being restored.

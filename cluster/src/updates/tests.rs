@@ -74,7 +74,13 @@ impl Shop {
         self.change(ChangeKind::FinishRollout { stack, revision });
     }
 
+    /// Fails the newest revision, whose rollback then succeeds.
     fn fail(&mut self) {
+        self.fail_rollout();
+        self.succeed();
+    }
+
+    fn fail_rollout(&mut self) {
         let revision = self.revision();
         for step in [
             RolloutStep::Fail("exited".into()),
@@ -87,7 +93,6 @@ impl Shop {
                 step,
             });
         }
-        self.succeed();
     }
 
     fn roll_back(&mut self) {
@@ -231,6 +236,25 @@ fn a_rejected_image_is_never_tried_again() {
         shop.succeed();
     }
     assert_eq!(shop.finds("b", "2"), "Rejected");
+}
+
+#[test]
+fn the_next_image_may_repair_a_failed_rollback_but_not_a_failed_change_of_a_user() {
+    let mut shop = Shop::new(json!({"web": applying(json!({}))}));
+    shop.finds("b", "2");
+    shop.fail_rollout();
+    shop.fail_rollout();
+    assert_eq!(shop.finds("c", "3"), "web");
+    shop.succeed();
+
+    let mut typed = ApplyStack::new(shop.state.running_spec(&self::shop()));
+    for spec in typed.spec.services.values_mut() {
+        Arc::make_mut(spec).image_id = Some("d".into());
+    }
+    typed.rollout = Some(RolloutPolicy::default());
+    shop.change(ChangeKind::ApplyStack(Box::new(typed)));
+    shop.fail_rollout();
+    assert_eq!(shop.finds("e", "5"), "Unsettled(\"at a failed release\")");
 }
 
 #[test]
