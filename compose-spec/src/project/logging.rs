@@ -40,29 +40,3 @@ impl fmt::Display for LogOptionError {
 }
 
 impl std::error::Error for LogOptionError {}
-
-/// Names of the templates that the `tag` of a log may contain, as in `{{.Name}}`.
-const TAG_FIELDS: [&str; 7] = [
-    "ID",
-    "FullID",
-    "Name",
-    "ImageName",
-    "ImageID",
-    "ImageFullID",
-    "DaemonName",
-];
-
-/// Replaces the templates in the tag of a log with the values of their fields. Returns `None` if a template is unknown or
-/// if the tag is not a single word.
-#[must_use]
-pub fn expand_tag(tag: &str, value: impl Fn(&str) -> String) -> Option<String> {
-    let mut text = tag.to_owned();
-    for field in TAG_FIELDS {
-        let template = format!("{{{{.{field}}}}}");
-        if text.contains(&template) {
-            text = text.replace(&template, &value(field));
-        }
-    }
-    let is_word = !text.is_empty() && !text.contains("{{") && !text.contains(char::is_whitespace);
-    is_word.then_some(text)
-}

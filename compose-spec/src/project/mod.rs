@@ -55,7 +55,7 @@ pub(crate) use jobs::{BACKUP, JOBS};
 pub use jobs::{Backup, Consistency, Job, Keep, Recipe, is_job_name};
 pub(crate) use load_rules::{AUTOSCALE, BALANCE};
 pub use load_rules::{Autoscale, Metric, RuleError};
-pub use logging::{LogOptionError, LogOptions, expand_tag};
+pub use logging::{LogOptionError, LogOptions};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
 pub use object::{Config, FileReference, Model, Secret};
 pub(crate) use on_rollback::ON_ROLLBACK;

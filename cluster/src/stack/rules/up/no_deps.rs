@@ -5,12 +5,7 @@ use std::sync::Arc;
 
 use crate::apply::Step;
 use crate::task::rules::decision::service_mut;
-use crate::{ApplyStack, ClusterVersion, Service, ServiceKey, ServiceSpec};
-
-impl ClusterVersion {
-    /// A request for some services does not wait for the others. Earlier clusters need a spec without `depends_on`.
-    pub const SKIPPED_DEPENDENCIES: Self = Self(0, 5);
-}
+use crate::{ApplyStack, Service, ServiceKey, ServiceSpec};
 
 impl Service {
     /// Returns the spec with only the dependencies that its tasks wait for now.
