@@ -25,8 +25,8 @@ use crate::rewrite::Rewritten;
 use crate::routing::Match;
 use crate::rule::Policy;
 use crate::server::Port;
-use crate::table::Action;
-use crate::worker::Site;
+use crate::table::{Action, Auth};
+use crate::worker::{RouteState, Site};
 use crate::{access_log, host, path, redirect, tunnel};
 
 pub(crate) const NO_ROUTE: Refusal =
@@ -58,8 +58,10 @@ struct Routed {
     site: Rc<Site>,
     /// The client's address, which a trusted proxy may have reported.
     address: IpAddr,
+    /// The host that has selected the route.
+    authority: HeaderValue,
     /// The resolved path with its prefix, for the login service. The request itself has the path for the route's action.
-    full_uri: Option<Uri>,
+    full_uri: Uri,
     /// The scheme and port that a redirect keeps.
     scheme: &'static str,
     port: Option<u16>,
@@ -174,21 +176,25 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
         let response = redirect::to_https(settings, (&name, port), &uri);
         return Ok(Break(response.ok_or(BAD_PATH)?));
     }
-    let full_uri = site.rule.route.auth.is_some().then(|| uri.clone());
+    let full_uri = uri.clone();
     if site.rule.route.strip_path {
         uri = with_path(&head.uri, if rest.is_empty() { "/" } else { rest })?;
     }
     head.uri = uri;
     let upgrade = head.extensions.remove().filter(|_| is_empty);
     let upgrade = upgrade.and_then(|front| Some((front, headers::wanted_upgrade(head)?)));
-    let credentials = full_uri
-        .as_ref()
-        .and_then(|_| head.headers.remove(header::PROXY_AUTHORIZATION));
+    let credentials = head.headers.remove(header::PROXY_AUTHORIZATION);
     headers::clean_request(&mut head.headers, origin, &login_headers);
-    headers::describe_client(&mut head.headers, &client.peer, origin, (authority, port));
+    headers::describe_client(
+        &mut head.headers,
+        &client.peer,
+        origin,
+        (authority.clone(), port),
+    );
     Ok(Continue(Routed {
         site,
         address: origin.address,
+        authority,
         full_uri,
         scheme: origin.scheme(),
         port,
@@ -240,21 +246,14 @@ async fn serve(
         discard(body);
         return Err(MAINTENANCE.into());
     }
-    if let Some(limit) = &policy.rate_limit
-        && let Err(wait) =
-            (client.worker.view.borrow().routing.buckets).admit(limit, routed.address)
-    {
-        return Ok(rate_limited(limit, wait));
+    let check = admit(client, &routed, &site, &mut head, &routed.full_uri, cookies);
+    if let Break(response) = check.await? {
+        return Ok(response);
     }
-    if let Some(uri) = &routed.full_uri {
-        match Box::pin(authenticate(client, &routed, policy, &mut head, uri)).await? {
-            Break(response) => return Ok(response),
-            Continue(renewed) => *cookies = renewed,
-        }
-    }
+    let mut mapped_to = route.strip_path.then_some("/");
     match policy.rewrites.apply(&head.uri) {
         None => {}
-        Some(Rewritten::Uri(uri)) => head.uri = uri,
+        Some(Rewritten::Uri { uri, base }) => (head.uri, mapped_to) = (uri, Some(base)),
         Some(Rewritten::Redirect { location, status }) => {
             return Ok(redirect::with_status(status, location).ok_or(BAD_PATH)?);
         }
@@ -263,6 +262,23 @@ async fn serve(
     if let Action::Redirect(to) = &route.action {
         let response = redirect::to_destination(route, to, (routed.scheme, routed.port), &head.uri);
         return Ok(response.ok_or(BAD_PATH)?);
+    }
+    let mut has_password = policy.basic.is_some();
+    if let Some(base) = mapped_to
+        && let Some(other) = bypassed_site(client, &routed, head.uri.path(), base)?
+    {
+        if !other.rule.allows(routed.address) {
+            return Err(FORBIDDEN.into());
+        }
+        let uri = head.uri.clone();
+        let check = Box::pin(admit(client, &routed, &other, &mut head, &uri, cookies));
+        if let Break(response) = check.await? {
+            return Ok(response);
+        }
+        has_password |= matches!(other.rule.route.auth, Some(Auth::Basic(_)));
+    }
+    if has_password {
+        head.headers.remove(header::AUTHORIZATION);
     }
     let (sticky, is_https) = (policy.sticky.as_ref(), routed.scheme == "https");
     let wanted = sticky.and_then(|sticky| sticky.wanted(&head.headers));
@@ -273,6 +289,55 @@ async fn serve(
         cookies.push(sticky.cookie(backend, is_https));
     }
     Ok(response)
+}
+
+/// Returns another route whose restrictions hold for the path that the service receives. The request's own route has
+/// mapped it to `path`, which begins with `base` whatever the client has sent.
+fn bypassed_site(
+    client: &Client,
+    routed: &Routed,
+    path: &str,
+    base: &str,
+) -> Result<Option<Rc<Site>>, Refusal> {
+    let (view, used) = (client.worker.view.borrow(), &routed.site.rule);
+    let (name, _) = (routed.authority.to_str().ok().and_then(host::parse)).ok_or(BAD_HOST)?;
+    let site = match view.routing.find_mapped(&name, path, used) {
+        None => return Ok(None),
+        Some(Match::Ambiguous) => return Err(BAD_PATH),
+        Some(Match::Rule(index, _)) => &view.sites[index],
+    };
+    let is_met = site.rule.restrictions() == used.restrictions() || site.rule.yields_to(used, base);
+    Ok((!is_met).then(|| site.clone()))
+}
+
+/// Applies the rate limit and the authentication of a route. Its login service is asked about `uri`.
+async fn admit(
+    client: &Client,
+    routed: &Routed,
+    site: &Site,
+    head: &mut Parts,
+    uri: &Uri,
+    cookies: &mut Vec<HeaderValue>,
+) -> Step<()> {
+    let policy = site.rule.policy.as_ref();
+    let policy = policy.map_err(|reason| BAD_ROUTE.because(reason))?;
+    if let Some(limit) = &policy.rate_limit
+        && let Err(wait) =
+            (client.worker.view.borrow().routing.buckets).admit(limit, routed.address)
+    {
+        return Ok(Break(rate_limited(limit, wait)));
+    }
+    if site.rule.route.auth.is_none() {
+        return Ok(Continue(()));
+    }
+    let check = Box::pin(authenticate(
+        client,
+        routed,
+        (policy, &site.state),
+        head,
+        uri,
+    ));
+    Ok(check.await?.map_continue(|renewed| cookies.extend(renewed)))
 }
 
 /// Passes an admitted request to the route's service.
@@ -334,7 +399,7 @@ async fn pass_on(
 async fn authenticate(
     client: &Client,
     routed: &Routed,
-    policy: &Policy,
+    (policy, state): (&Policy, &RouteState),
     head: &mut Parts,
     full_uri: &Uri,
 ) -> Step<Vec<HeaderValue>> {
@@ -347,7 +412,6 @@ async fn authenticate(
             headers.insert(header::WWW_AUTHENTICATE, demand);
             return Ok(Break(response));
         };
-        head.headers.remove(header::AUTHORIZATION);
         head.headers.insert(headers::USER, user);
     }
     let Some(login) = &policy.login else {
@@ -360,7 +424,6 @@ async fn authenticate(
             .headers_mut()
             .insert(header::PROXY_AUTHORIZATION, credentials);
     }
-    let state = &routed.site.state;
     let answer = forward(
         (client, routed.address),
         state,

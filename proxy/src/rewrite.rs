@@ -22,8 +22,12 @@ struct Rule {
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Rewritten {
-    Uri(Uri),
+pub(crate) enum Rewritten<'a> {
+    Uri {
+        uri: Uri,
+        /// The leading segments of the path that the rule spells out. The client has chosen the rest.
+        base: &'a str,
+    },
     Redirect {
         location: String,
         status: StatusCode,
@@ -56,7 +60,7 @@ impl Rewrites {
     }
 
     /// Applies the first rule that matches the path. The query of the request follows any query of the rule.
-    pub(crate) fn apply(&self, uri: &Uri) -> Option<Rewritten> {
+    pub(crate) fn apply(&self, uri: &Uri) -> Option<Rewritten<'_>> {
         let path = uri.path().as_bytes();
         let matching = self.0.iter().filter(|rule| rule.pattern.is_match(path));
         let mut results = matching.map(|rule| rule.apply(uri).unwrap_or(Rewritten::Invalid));
@@ -86,7 +90,16 @@ impl Rule {
         Some(target)
     }
 
-    fn apply(&self, request: &Uri) -> Option<Rewritten> {
+    /// Returns the whole segments of the new path that come before its first capture group.
+    fn base(&self) -> &str {
+        let path = self.to.split(['?', '#']).next().unwrap_or_default();
+        match path.split_once("${") {
+            Some((start, _)) => start.rsplit_once('/').map_or("", |(base, _)| base),
+            None => path,
+        }
+    }
+
+    fn apply(&self, request: &Uri) -> Option<Rewritten<'_>> {
         let mut target = self.expand(request.path())?;
         let fragment = target.split_off(target.find('#').unwrap_or(target.len()));
         if let Some(query) = request.query() {
@@ -104,7 +117,8 @@ impl Rule {
         let uri = Uri::try_from(target).ok()?;
         // A capture such as `..` from `/static../a` becomes a dot segment only now.
         let has_no_dots = matches!(path::resolve(uri.path())?, Cow::Borrowed(_));
-        has_no_dots.then_some(Rewritten::Uri(uri))
+        let base = self.base();
+        has_no_dots.then_some(Rewritten::Uri { uri, base })
     }
 }
 
@@ -150,7 +164,7 @@ mod tests {
             let found = match rewrites.apply(&uri.parse().unwrap()) {
                 None => "no match".to_owned(),
                 Some(Rewritten::Invalid) => "invalid".to_owned(),
-                Some(Rewritten::Uri(uri)) => uri.to_string(),
+                Some(Rewritten::Uri { uri, .. }) => uri.to_string(),
                 Some(Rewritten::Redirect { location, status }) => {
                     format!("{} {location}", status.as_u16())
                 }
@@ -164,7 +178,7 @@ mod tests {
         let rewrites = rewrites();
         crate::fuzz::text(&["/old//b.test/c?d", "/static/../a"], |text| {
             match text.parse().ok().and_then(|uri| rewrites.apply(&uri)) {
-                Some(Rewritten::Uri(uri)) => assert_eq!(uri.host(), None),
+                Some(Rewritten::Uri { uri, .. }) => assert_eq!(uri.host(), None),
                 Some(Rewritten::Redirect { location, .. }) => {
                     assert!(!location.starts_with("//") && !location.starts_with("/\\"));
                 }

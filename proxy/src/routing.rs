@@ -129,18 +129,37 @@ impl Routing {
                     .to_mut()
                     .extend_from_slice(&host.login_headers),
             }
-            if let Some(found) = self.find_in(host, path) {
+            if let Some(found) = self.find_in(host, path, |_| true) {
                 return Some((login_headers, found));
             }
         }
         None
     }
 
-    fn find_in<'a>(&self, host: &Host, path: &'a str) -> Option<Match<'a>> {
+    /// Finds the rule that is responsible for a path to which the rule `used` has mapped a request.
+    pub(crate) fn find_mapped<'a>(
+        &self,
+        name: &str,
+        path: &'a str,
+        used: &Rule,
+    ) -> Option<Match<'a>> {
+        let mut hosts = self.hosts.matches(name);
+        hosts.find_map(|host| self.find_in(host, path, |rule| rule.shares_paths_with(used)))
+    }
+
+    fn find_in<'a>(
+        &self,
+        host: &Host,
+        path: &'a str,
+        counts: impl Fn(&Rule) -> bool,
+    ) -> Option<Match<'a>> {
         // `/admin/` resembles the exact path `/admin`. That is harmless if its own route has the same restrictions.
         let mut similar = Vec::new();
         for &index in &host.rules {
             let rule = &self.rules[index];
+            if !counts(rule) {
+                continue;
+            }
             if let Some(rest) = rule.prefix.strip(path) {
                 let is_alike = |other: &&Arc<Rule>| other.restrictions() == rule.restrictions();
                 let is_safe = similar.iter().all(is_alike);

@@ -15,7 +15,7 @@ use crate::path::Prefix;
 use crate::rate_limit::RateLimit;
 use crate::rewrite::Rewrites;
 use crate::sticky::Sticky;
-use crate::table::{self, Action, Auth, Route};
+use crate::table::{self, Action, Auth, Route, Target};
 
 /// A compiled route. Tables share it for as long as the route is unchanged.
 pub(crate) struct Rule {
@@ -66,6 +66,28 @@ impl Rule {
             route.auth.as_ref(),
             route.options.rate_limit.as_ref(),
         )
+    }
+
+    /// Returns whether this route passes its paths unchanged to a port that another route forwards to.
+    pub(crate) fn shares_paths_with(&self, other: &Self) -> bool {
+        let (Action::Forward(targets), Action::Forward(others)) =
+            (&self.route.action, &other.route.action)
+        else {
+            return false;
+        };
+        let is_shared = |target: &Target| {
+            let mut others = others.iter();
+            others.any(|other| other.service == target.service && other.port == target.port)
+        };
+        !self.route.strip_path && targets.iter().any(is_shared)
+    }
+
+    /// Returns whether another route that maps its requests to the path `base` is an intended exception to this one. An
+    /// open route can make an exception only for a part, because it would otherwise void this route's restrictions.
+    pub(crate) fn yields_to(&self, other: &Self, base: &str) -> bool {
+        let is_protected = other.route.allow.is_some() || other.route.auth.is_some();
+        let rest = self.prefix.strip(base);
+        rest.is_some_and(|rest| is_protected || !rest.trim_matches('/').is_empty())
     }
 
     pub(crate) fn allows(&self, client: IpAddr) -> bool {

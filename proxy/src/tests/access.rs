@@ -1,7 +1,7 @@
 //! Tests what a service learns about its clients, and which clients reach it.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::support::*;
 
@@ -199,4 +199,115 @@ async fn a_route_without_its_login_service_admits_no_request() {
     let route = json!({"auth": auth, "action": to(echo("app"), "http1")});
     proxy.route("app", route).await;
     assert_has(&proxy.ask("GET /").await, &[" 503 "]);
+}
+
+/// Returns the options of a route with these rewrite rules.
+fn rewriting(rules: &[(&str, &str)]) -> Value {
+    let rule =
+        |(from, to): &(&str, &str)| json!({"pattern": from, "to": to, "redirect_status": null});
+    json!({"rewrites": Vec::from_iter(rules.iter().map(rule))})
+}
+
+#[tokio::test]
+async fn an_address_list_holds_for_the_path_that_its_service_receives() {
+    let (app, other) = (to(echo("app"), "http1"), to(echo("other"), "http1"));
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    trust_the_test(&mut proxy).await;
+    let rules = rewriting(&[
+        ("^/v1/(.*)", "/${1}"),
+        ("^/old/(.*)", "/admin/${1}"),
+        ("^/glued(.*)", "/admin/page${1}"),
+        ("^/status$", "/admin/status"),
+        ("^/icons/(.*)", "/admin/icons/${1}"),
+    ]);
+    let remote = rewriting(&[("^/remote/(.*)", "/admin/${1}")]);
+    for (id, route) in [
+        ("app", json!({"options": rules, "action": app})),
+        (
+            "admin",
+            json!({"path": "/admin", "allow": ["192.0.2.0/24"], "action": app}),
+        ),
+        ("help", json!({"path": "/admin/help", "action": app})),
+        (
+            "keys",
+            json!({"path": "/admin/icons/keys", "allow": [], "action": app}),
+        ),
+        (
+            "api",
+            json!({"path": "/api", "strip_path": true, "action": app}),
+        ),
+        (
+            "other",
+            json!({"path": "/other", "strip_path": true, "action": other}),
+        ),
+        (
+            "remote",
+            json!({"path": "/remote", "allow": ["127.0.0.1/32"], "options": remote, "action": app}),
+        ),
+    ] {
+        assert_eq!(proxy.route(id, route).await, []);
+    }
+    for (request, expect) in [
+        ("GET /v1/admin/x", " 403 "),
+        ("GET /v1//%61dmin", " 403 "),
+        ("GET /v1/Admin", " 400 "),
+        ("GET /api/admin/x", " 403 "),
+        ("GET /old/x", " 403 "),
+        ("GET /gluedx", " 403 "),
+        ("GET /icons/keys/x", " 403 "),
+        (
+            "GET /v1/admin/x|x-forwarded-for: 192.0.2.7",
+            "app got GET /admin/x ",
+        ),
+        ("GET /v1/x", "app got GET /x "),
+        ("GET /api/admin/help", "app got GET /admin/help "),
+        ("GET /other/admin", "other got GET /admin "),
+        // These rules name the paths that they expose.
+        ("GET /status", "app got GET /admin/status "),
+        ("GET /icons/x", "app got GET /admin/icons/x "),
+        ("GET /remote/x", "app got GET /admin/x "),
+    ] {
+        assert_has(&proxy.ask(request).await, &[expect]);
+    }
+}
+
+#[tokio::test]
+async fn a_login_holds_for_the_path_that_its_service_receives() {
+    let (login, app) = (Service::new(), to(echo("app"), "http1"));
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let password = || json!({"basic": {"ann": bcrypt::hash("secret", 4).unwrap()}});
+    let sso =
+        json!({"forward": {"service": "web", "port": login.port, "path": "/", "headers": []}});
+    for (id, route) in [
+        (
+            "admin",
+            json!({"path": "/admin", "auth": password(), "action": app}),
+        ),
+        ("team", json!({"path": "/team", "auth": sso, "action": app})),
+        (
+            "v1",
+            json!({"path": "/v1", "strip_path": true, "action": app}),
+        ),
+        (
+            "v2",
+            json!({"path": "/v2", "strip_path": true, "auth": password(), "action": app}),
+        ),
+    ] {
+        assert_eq!(proxy.route(id, route).await, []);
+    }
+    assert_has(&proxy.ask("GET /v1/admin").await, &[" 401 "]);
+    let credentials = BASE64_STANDARD.encode("ann:secret");
+    for path in ["/v1/admin", "/v2/admin"] {
+        let request = format!("GET {path}|authorization: Basic {credentials}");
+        let admitted = ["> x-forwarded-user: ann", "!authorization"];
+        assert_has(&proxy.ask(&request).await, &admitted);
+    }
+
+    let mut client = proxy.send("GET /v1/team/x?q").await;
+    let mut login = login.accept().await;
+    assert_has(&login.head().await, &["x-forwarded-uri: /team/x?q"]);
+    login
+        .write("HTTP/1.1 302 \r\ncontent-length: 0\r\n\r\n")
+        .await;
+    assert_has(&client.message().await, &[" 302 "]);
 }
