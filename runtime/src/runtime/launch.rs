@@ -160,6 +160,8 @@ fn resolve_bundle(inner: &Inner, id: &str) -> Result<Bundle> {
             reason,
         });
     }
+    // The engine that has created the container may have had cgroups that this one lacks.
+    super::abilities::check_limits(&stored.config.resources, &inner.config.abilities)?;
     container_dirs::private_dir(&directories.run)?;
     let start_error = |reason| Error::Start {
         id: id.to_owned(),

@@ -38,6 +38,25 @@ fn engine<T>(work: impl Future<Output = T>) -> T {
     value
 }
 
+#[tokio::test]
+async fn an_engine_without_cgroups_starts_no_container_with_limits() {
+    let mut machine = Machine::new();
+    let runtime = machine.runtime().await;
+    let mut limited = config(&runtime, "limited", &["polite"]).await;
+    limited.resources.memory_bytes = Some(64 << 20);
+    runtime.create(limited).await.unwrap();
+
+    machine.config.abilities.cgroups = host_ops::abilities::Cgroups::Unavailable;
+    let runtime = restart_engine(&machine, runtime).await;
+    let error = runtime.start("limited").await.unwrap_err().to_string();
+    assert!(error.contains("cgroup controller `memory`"), "{error}");
+
+    machine.config.abilities = Default::default();
+    let runtime = restart_engine(&machine, runtime).await;
+    runtime.remove("limited").await.unwrap();
+    machine.assert_clean();
+}
+
 #[test]
 fn new_engines_adopt_running_containers_and_report_exited_ones() {
     let machine = Machine::new();
