@@ -1,8 +1,8 @@
 //! `orc ui`: serves the dashboard to one user, or manages the dashboard that the cluster serves to a team.
 
 use client::Client;
+use client::cluster::ServiceKey;
 use client::cluster::access::{Action, DashboardSettings, ForwardAuth};
-use client::cluster::{Role, ServiceKey};
 use client::failure::Outcome;
 use dashboard::Dashboard;
 
@@ -139,29 +139,9 @@ async fn enable(args: &EnableArgs, client: &mut Client, output: &Output) -> Outc
         )
         .await?;
     client.await_dashboard(output).await?;
-    warn_of_workers(client, output).await?;
     output.line(&client.users().await?.dashboard_url.unwrap_or_default());
     if args.auth.is_none() {
         output.note("run `orc ui login` to sign in");
-    }
-    Ok(())
-}
-
-/// Workers are not trusted with the cluster, but a reverse proxy sees the cookies of admins.
-async fn warn_of_workers(client: &mut Client, output: &Output) -> Outcome {
-    let constraints = client.route_settings().await?.constraints;
-    let is_about_roles = |constraint: &String| constraint.starts_with("node.role");
-    if !client.site().is_node() || constraints.iter().any(is_about_roles) {
-        return Ok(());
-    }
-    let nodes = client.cluster().await?.nodes;
-    if nodes
-        .iter()
-        .any(|view| view.node.member.role == Role::Worker)
-    {
-        output.warning(
-            "root on a worker that runs the reverse proxy can take over dashboard sessions; to prevent that, run `orc route set --constraint node.role==manager`",
-        );
     }
     Ok(())
 }
