@@ -130,6 +130,23 @@ fn a_server_is_replaced_with_its_data_and_its_vote_despite_an_interruption() {
 
 #[test]
 #[ignore = "downloads an SSH server"]
+fn a_server_stays_until_its_old_copies_are_in_the_trash() {
+    let servers = with_data_on_n2("server-old-copy");
+    servers
+        .run("setup prod ssh://deploy@n1,n2,n3,n4 --yes")
+        .ok();
+    servers.on_prod("node set n4 --label db=yes").ok();
+    let (n2, trash) = (servers.cluster.on(2), "/var/lib/orc/volumes/.trash");
+    n2.shell(&format!("rm -rf {trash}; touch {trash}")).ok();
+    let remove = || servers.run("remove prod n2 --yes");
+    remove().exits(1).says("old copy of volume `shop_data`");
+    n2.shell(&format!("rm {trash}")).ok();
+    remove().ok();
+    n2.shell("test ! -e /var/lib/orc/volumes/shop_data").ok();
+}
+
+#[test]
+#[ignore = "downloads an SSH server"]
 fn a_dead_server_is_replaced_and_its_data_waits_for_a_restore() {
     let mut servers = with_data_on_n2("server-dead");
     servers.on_prod("volume export shop_data -o data.tar").ok();

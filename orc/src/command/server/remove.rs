@@ -271,7 +271,7 @@ impl<'a> Retirement<'a> {
                 return Err(Failure::new(format!("{staying} cannot leave {name}"))
                     .hint(format!("give them another node, or bring {name} back into service with `orc node activate {name}`")));
             }
-            await_discards(&mut client, id).await?;
+            await_discards(&mut client, &self.node).await?;
         }
 
         self.take_out(&mut client, output).await?;
@@ -334,21 +334,25 @@ async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> 
     Ok(())
 }
 
-/// Waits a while for a node to move its old copies of volumes to the trash. After leaving, it would keep them as its own.
-async fn await_discards(client: &mut Client, node: NodeId) -> Outcome {
+/// Waits until a node has moved its old copies of volumes to the trash. After leaving, it would keep them as its own.
+async fn await_discards(client: &mut Client, node: &Node) -> Outcome {
     let start = Instant::now();
-    while start.elapsed() < SERVER_READY_WAIT {
+    loop {
         let volumes = client.resources().await?.volumes;
-        if volumes
-            .iter()
-            .all(|view| !view.volume.tracking.discarded.contains(&node))
-        {
-            break;
+        let mut volumes = volumes.iter().map(|view| &view.volume);
+        let Some(left) = volumes.find(|volume| volume.tracking.discarded.contains(&node.id)) else {
+            return Ok(());
+        };
+        if start.elapsed() > SERVER_READY_WAIT {
+            let (name, volume) = (node.name(), &left.spec.name);
+            return Err(Failure::new(format!(
+                "{name} has not moved its old copy of volume `{volume}` to the trash"
+            ))
+            .hint(format!("run `orc engine logs` on {name} for the reason")));
         }
         // A pause between two polls, like those for the nodes.
         tokio::time::sleep(SERVER_READY_PAUSE).await;
     }
-    Ok(())
 }
 
 /// Fails if a manager that works would go while one that is down still counts as a voter.
