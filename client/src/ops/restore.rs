@@ -52,15 +52,8 @@ pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot)
     let emptied = Vec::from_iter(emptied.map(|mount| mount.target.as_str()));
     if emptied.len() > 1 && !snapshot.has(Mark::Dump) {
         warnings.push(format!(
-            "this dump has none of the files in `{}`; unless `covers` beside `dump` names the database's mount, all of them are emptied, and their files are kept aside",
+            "this dump has none of the files in `{}`; unless `covers` beside `dump` names the database's mount, all of them are emptied",
             emptied.join("` and `")
-        ));
-    } else if snapshot.mounts.len() > 1 {
-        let targets = Vec::from_iter(snapshot.mounts.iter().map(|mount| mount.target.as_str()));
-        warnings.push(format!(
-            "the restore replaces several mounts of `{}`: `{}`",
-            key.service,
-            targets.join("`, `")
         ));
     }
     let service = view.and_then(|view| view.services.get(&key.service));
