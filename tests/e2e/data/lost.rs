@@ -70,6 +70,30 @@ fn each_kind_of_mount_waits_for_its_disk() {
 
 #[test]
 #[ignore = "slow"]
+fn a_volume_that_is_mounted_only_in_part_waits_for_its_disk() {
+    for disk in ["_data", "_data/part"] {
+        let mut machine = Machine::new("lost-part");
+        machine.run("volume create shop_data").ok();
+        let volume = machine.data().join("volumes/shop_data");
+        machine
+            .shell(&format!(
+                "set -e; mkdir -p {0}/_data/part; cd {0}; mount -t tmpfs none {disk}; mkdir -p _data/part",
+                volume.display()
+            ))
+            .ok();
+        let mount =
+            "volumes: [{type: volume, source: data, target: /data, volume: {subpath: part}}]";
+        machine.compose(&stack(&[("app", mount)])).run("up -d").ok();
+        demo(&machine, "app", "write /data/row kept").ok();
+        machine.run("engine shutdown").ok();
+        machine.reboot();
+        advice(&machine, "why app", "no disk is mounted");
+        machine.run("up -d").exits(1).says("no disk is mounted");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn other_files_at_the_path_of_the_data_count_only_if_they_are_a_current_copy() {
     let mut machine = Machine::new("other-files");
     let disks = ["old", "larger"].map(new_disk).join(";");
