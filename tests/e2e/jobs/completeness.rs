@@ -225,6 +225,35 @@ fn a_site_is_restored_although_one_service_had_no_backup_yet() {
 
 #[test]
 #[ignore = "slow"]
+fn a_site_restore_checks_each_service_that_needs_no_missing_data() {
+    for (dependencies, code) in [("", 1), ("young", 0)] {
+        let old = Machine::new("site-unhealthy");
+        let key = add_directory(&old, "vault");
+        let file = start_box(&old, "", "")
+            + &format!(
+                "    depends_on: [{dependencies}]
+    healthcheck: {{test: test ! -e /data/poison, start_period: 1m, start_interval: 50ms}}
+  young: {{image: localhost/box, command: sleep 1000, stop_signal: SIGKILL,
+    volumes: ['uploads:/data'], x-backup: {{to: vault, schedule: {NEVER}}}}}"
+            );
+        old.compose(&file).run("up -d --wait").ok();
+        in_box(&old, "touch /data/poison");
+        old.run("backup run box").ok();
+        let new = Machine::new("site-unhealthy-new");
+        new.install_restic();
+        let restored = new.run(&format!(
+            "cluster restore --no-install --key {key} --from {}",
+            old.work().join("vault").display()
+        ));
+        restored
+            .exits(code)
+            .says("`shop/young` had data without a backup");
+        assert_eq!(restored.stderr.contains("is not healthy"), code == 1);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_volume_of_one_service_with_backups_can_be_deleted() {
     let machine = Machine::new("down-with-backup");
     add_directory(&machine, "vault");

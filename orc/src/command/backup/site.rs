@@ -1,10 +1,10 @@
 //! `orc cluster restore --from`: brings back a whole site, or a copy of it for a drill.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use client::Client;
 use client::api::membership::NodeOptions;
-use client::cluster::jobs::{
-    BACKUP, JobKey, JobView, Mark, Overview, RESTORE, Recovery, Repository, Snapshot,
-};
+use client::cluster::jobs::{JobView, Mark, Overview, RESTORE, Recovery, Repository, Snapshot};
 use client::cluster::{MembershipAction, ServiceKey, Timestamp};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::{await_health, await_idle};
@@ -144,8 +144,8 @@ async fn all_services(
             key.stack, key.service
         ))
     };
-    let mut failures = Vec::new();
-    let (mut chosen, mut unsaved) = (Vec::new(), Vec::new());
+    let mut failures = BTreeMap::new();
+    let (mut chosen, mut unsaved) = (Vec::new(), BTreeSet::new());
     for view in overview
         .jobs
         .iter()
@@ -154,8 +154,8 @@ async fn all_services(
         let key = &view.key.service;
         match best_backup(client, view, overview, recovery, output).await {
             Ok(Some(snapshot)) => chosen.push((key, snapshot)),
-            Ok(None) => unsaved.push(key),
-            Err(failure) => failures.push(with_hint(failure, key)),
+            Ok(None) => _ = unsaved.insert(key.clone()),
+            Err(failure) => _ = failures.insert(key.clone(), with_hint(failure, key)),
         }
     }
     // If several services save one volume, its newest backup must come last.
@@ -164,23 +164,46 @@ async fn all_services(
     for (key, snapshot) in chosen {
         match service(client, key, snapshot, None, output).await {
             Ok(()) => restored.push(key),
-            Err(failure) => failures.push(with_hint(failure, key)),
+            Err(failure) => _ = failures.insert(key.clone(), with_hint(failure, key)),
         }
     }
-    // Otherwise a service might wait for one that lacks its data.
-    if failures.is_empty() && unsaved.is_empty() {
-        for key in restored {
-            failures.extend(await_health(client, key, output).await.err());
-        }
+    let outlook = client.outlook(output).await.unwrap_or_default();
+    unsaved.extend(outlook.ways.into_keys());
+    for key in unsaved.iter().filter(|key| !failures.contains_key(*key)) {
+        output.warning(&format!(
+            "`{key}` had data without a backup; run `orc -p {} why` for recovery options",
+            key.stack
+        ));
     }
-    for key in unsaved {
-        warn_of_no_backup(key, output);
+    let without_data = BTreeSet::from_iter(unsaved.into_iter().chain(failures.keys().cloned()));
+    let mut failures = Vec::from_iter(failures.into_values());
+    for key in restored {
+        let started = await_start(client, key, &without_data, output).await;
+        failures.extend(started.err());
     }
     if recovery.services.is_empty() {
         output.note("No service was left to restore, so no data was replaced.");
     }
     output.note("The other services start as soon as their images are pulled; see `orc ls`.");
     output.missing(&failures)
+}
+
+/// Waits until a restored service is healthy, unless it cannot start before other data is back.
+async fn await_start(
+    client: &mut Client,
+    key: &ServiceKey,
+    without_data: &BTreeSet<ServiceKey>,
+    output: &Output,
+) -> Outcome {
+    let Some(view) = client.stack(&key.stack.0).await? else {
+        return Ok(());
+    };
+    let needed = client::pick::with_dependencies(&view, std::slice::from_ref(&key.service));
+    let lacks_data = |name: &String| without_data.contains(&ServiceKey::new(&key.stack, name));
+    if needed.iter().any(lacks_data) {
+        return Ok(());
+    }
+    await_health(client, key, output).await
 }
 
 /// Returns `None` if the service has never had a backup, or none at the time to restore.
@@ -203,13 +226,6 @@ async fn best_backup(
     Ok(Some(best.clone()))
 }
 
-fn warn_of_no_backup(key: &ServiceKey, output: &Output) {
-    output.warning(&format!(
-        "`{key}` had data without a backup; run `orc -p {} why` for recovery options",
-        key.stack
-    ));
-}
-
 async fn warn_of_suspended_sources(global: &Global, output: &Output) -> Outcome {
     for view in global.site()?.sources().await?.list().await? {
         if view.suspension.is_some() && view.preview.is_none() {
@@ -222,14 +238,8 @@ async fn warn_of_suspended_sources(global: &Global, output: &Output) -> Outcome 
     Ok(())
 }
 
-/// Names the services without a backup, and the backups without a service.
+/// Names the backups without a service.
 async fn warn_of_left_out(client: &mut Client, overview: &Overview, output: &Output) {
-    for key in client.outlook(output).await.unwrap_or_default().ways.keys() {
-        let job = overview.job(&JobKey::new(key, BACKUP));
-        if !job.is_some_and(|view| view.is_backup()) {
-            warn_of_no_backup(key, output);
-        }
-    }
     for target in overview.targets.keys() {
         for repository in list::catalog(client, target).await.unwrap_or_default() {
             let mut jobs = overview.jobs.iter();
