@@ -185,7 +185,7 @@ impl State {
             }
             for service in stack.services.values_mut() {
                 let spec = Arc::make_mut(&mut service.spec);
-                remove_ways_out(&mut spec.compose);
+                remove_ways_out(spec);
                 if spec.networks.is_empty() {
                     spec.compose
                         .network_mode
@@ -207,8 +207,20 @@ impl State {
     }
 }
 
-/// Removes the attributes that lead out of a container, other than its networks and mounts.
-fn remove_ways_out(service: &mut compose_spec::Service) {
+/// Removes the attributes that lead out of a container, other than its networks.
+fn remove_ways_out(spec: &mut ServiceSpec) {
+    // Sockets and devices of the host lead out, even through a mount that is read-only.
+    let mut mounts = std::mem::take(&mut spec.compose.volumes);
+    mounts.retain(|mount| match (mount.kind, mount.source.as_deref()) {
+        (MountKind::Bind, Some(path)) => match spec.path_kind(mount) {
+            PathKind::Host => path.starts_with("/etc/") || path.starts_with("/usr/"),
+            PathKind::Runtime => false,
+            PathKind::Data | PathKind::Shared | PathKind::PerNode => true,
+        },
+        _ => true,
+    });
+    let service = &mut spec.compose;
+    service.volumes = mounts;
     let is_inside =
         |mode: &String| mode == "none" || mode == "shareable" || mode.starts_with("service:");
     for mode in [
@@ -225,9 +237,9 @@ fn remove_ways_out(service: &mut compose_spec::Service) {
 /// Returns a spec for one replica in a network, without anything else that leads out of its container.
 fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
     let mut spec = real.clone();
+    remove_ways_out(&mut spec);
     spec.marks = real.marks.only_confinement();
     let own = &mut spec.compose;
-    remove_ways_out(own);
     own.extensions
         .0
         .retain(|key, _| ["x-probe", "x-on-unhealthy", "x-workload"].contains(&key.as_str()));
@@ -265,17 +277,6 @@ fn cut_off(real: &ServiceSpec, network: &NetworkName) -> ServiceSpec {
     if spec.compose.network_mode.is_none() {
         spec.networks.insert(network.clone(), attachment);
     }
-    // Sockets and devices of the host lead out, even through a mount that is read-only.
-    spec.compose
-        .volumes
-        .retain(|mount| match (mount.kind, mount.source.as_deref()) {
-            (MountKind::Bind, Some(path)) => match real.path_kind(mount) {
-                PathKind::Host => path.starts_with("/etc/") || path.starts_with("/usr/"),
-                PathKind::Runtime => false,
-                PathKind::Data | PathKind::Shared | PathKind::PerNode => true,
-            },
-            _ => true,
-        });
     spec
 }
 

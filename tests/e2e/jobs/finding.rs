@@ -1,7 +1,7 @@
 //! Backups can be found and read after renames, and by other stacks and sites.
 
 use super::{add_directory, in_box, put, start_box, store};
-use crate::support::{GitServer, Machine, Receiver};
+use crate::support::{GitServer, Machine, Receiver, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -113,7 +113,12 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
     let (real, spare) = (Machine::new("drill-real"), Machine::new("drill-spare"));
     let key = add_directory(&real, "vault");
     let server = GitServer::local(&real);
-    let file = store("before_update: true") + "    x-jobs: {mail: {command: [demo, echo]}}";
+    let file = store("before_update: true")
+        + "    x-jobs: {mail: {command: [demo, echo]}}
+  admin:
+    image: orc/demo
+    command: demo sleep
+    volumes: ['/run/orc/docker.sock:/docker.sock:ro', '/etc/passwd:/host-users:ro']";
     server.push(&file, "Start");
     real.run(&format!("git add {} --name infra", server.url))
         .ok();
@@ -146,6 +151,9 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
         ))
         .ok();
     has_data_but_no_way_out();
+    let root = || spare.run("-p shop exec -T admin demo ls /");
+    eventually("`admin` runs", || root().code == 0);
+    root().says("host-users").never_says("docker.sock");
     spare.run("status").says("restore drill");
     for command in [
         "-p shop backup run",
@@ -157,7 +165,7 @@ fn a_drill_has_the_data_and_leaves_the_target_and_the_world_alone() {
     }
     let id = spare.run("-p shop backup ls --format {{.ID}}");
     spare
-        .run(&format!("-p shop backup rm store {}", id.ok()))
+        .run(&format!("-p shop backup rm -y store {}", id.ok()))
         .exits(1)
         .says("restore drill");
     spare.run("-p shop backup verify").ok();
