@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{BACKUP, JobKey, RESTORE};
-use crate::{NodeId, ServiceKey, State, Suspension, Timestamp};
+use crate::{NodeId, NodeState, ServiceKey, State, Suspension, Timestamp};
 
 /// The arguments and the work of a site's restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +67,24 @@ impl State {
                 reason: "orc cluster restore --at".to_owned(),
             });
         }
+    }
+
+    /// Returns whether the restore of the site has yet to begin the restore of a service's backup. A failed attempt ends
+    /// that, because only a commit may be able to repair its cause.
+    pub(crate) fn awaits_recovery(&self, key: &ServiceKey) -> bool {
+        let Some(recovery) = &self.restored_site.recovery else {
+            return false;
+        };
+        let job = |name| self.jobs.get(&JobKey::new(key, name));
+        let has_backup = job(BACKUP).is_some_and(|job| job.last_success.is_some());
+        let mut restores = job(RESTORE).into_iter().flat_map(|job| &job.history);
+        let was_tried = restores.any(|run| run.began_at >= recovery.began_at);
+        // The original's nodes count as up until the command has removed them.
+        let is_lost = |id: NodeId| {
+            recovery.nodes.contains(&id)
+                && (self.nodes.get(&id)).is_none_or(|node| node.state != NodeState::Ready)
+        };
+        has_backup && !was_tried && self.node_with_data(key).is_some_and(is_lost)
     }
 
     /// Returns the services that a restore job's failed run has left stopped, and that nobody has changed since.

@@ -224,7 +224,9 @@ impl State {
     fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
         let stacks = std::iter::once(name).chain(&stack.definition.depends_on);
         let mut jobs = stacks.flat_map(|name| self.jobs_of(name));
-        let (job, _) = jobs.find(|(job, _)| self.is_being_restored(&job.service))?;
+        let (job, _) = jobs.find(|(job, _)| {
+            self.is_being_restored(&job.service) || self.awaits_recovery(&job.service)
+        })?;
         Some(Status {
             is_progressing: true,
             ..Status::new(

@@ -194,28 +194,31 @@ impl State {
                 }
             }
         }
-        // A backup has only the main images, so the others are pulled or built again by name.
+        let rename = |image: &mut PinnedImage| {
+            if let Some(id) = image.single().and_then(|id| loaded.get(id)) {
+                *image = id.as_str().into();
+            }
+        };
+        let rename_others = |spec: &mut Arc<ServiceSpec>| {
+            let images = Arc::make_mut(spec).other_images.values_mut();
+            images.for_each(rename);
+        };
         for stack in self.stacks.values_mut() {
             for service in stack.services.values_mut() {
-                if !service.spec.other_images.is_empty() {
-                    Arc::make_mut(&mut service.spec).other_images.clear();
-                }
+                rename_others(&mut service.spec);
             }
         }
         for (key, id) in renamed {
             self.set_image(&key, id);
         }
         for stack in Vec::from_iter(self.histories.keys().cloned()) {
-            let history = self.histories.get_mut(&stack).into_iter();
-            for revision in history.flat_map(|history| &mut history.revisions) {
+            let Some(history) = self.histories.get_mut(&stack) else {
+                continue;
+            };
+            history.specs.values_mut().for_each(rename_others);
+            for revision in &mut history.revisions {
                 for service in revision.services.values_mut() {
-                    if let Some(id) = service
-                        .image
-                        .as_ref()
-                        .and_then(|id| loaded.get(id.single()?))
-                    {
-                        service.image = Some(id.as_str().into());
-                    }
+                    service.image.iter_mut().for_each(rename);
                 }
             }
         }

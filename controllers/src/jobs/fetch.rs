@@ -6,13 +6,13 @@ use api::node::ImageBytes;
 use api::now;
 use backup::{Restic, Running};
 use cluster::jobs::{Mark, Repository, Snapshot};
-use cluster::{State, Timestamp};
+use cluster::{Node, State, Timestamp};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::limits::QUEUE;
+use super::limits::{NAMED_NODES, QUEUE};
 use super::site::{ID_NOTE, IMAGE, IMAGE_NOTE, STATE, has_stacks, is_state, state_file};
 use super::{Jobs, refuse};
 
@@ -52,16 +52,13 @@ impl Jobs {
         let unreadable = listing.require_whole().err();
         let mut all = listing.snapshots;
         all.retain(|snapshot| !snapshot.has(Mark::Damaged));
-        let state = all
-            .iter()
-            .filter(|own| is_state(own) && at.is_none_or(|at| own.at.0 / 1_000 <= at.0 / 1_000))
-            .max_by_key(|entry| entry.at <= now().plus_ms(cluster::limits::BACKUP_CLOCK_ERROR_MS));
-        let Some(state) = state else {
-            return Err(unreadable.map_or_else(missing, refuse));
+        let state = match last_states(&all, at)[..] {
+            [] => return Err(unreadable.map_or_else(missing, refuse)),
+            [state] => state,
+            ref states => return Err(refuse(describe_choice(&restic, states).await)),
         };
-        // No flag takes the ID of a state, so its exact time names it.
         if let Some(problem) = unreadable
-            && at.is_none_or(|at| at.0 / 1_000 != state.at.0 / 1_000)
+            && at != Some(state.at)
         {
             return Err(refuse(format!(
                 "cannot tell which state is the newest: {problem}; to restore the last readable one, use `--at {}`",
@@ -73,20 +70,15 @@ impl Jobs {
             let _ = restic.break_locks().await;
         }
         let images = self.load_images(&restic, state, &all).await?;
-        let (parts, mut received) = mpsc::channel(QUEUE);
-        let read = async move { read_file(&restic, &state.id, STATE, &parts).await };
-        let collect = async {
-            let mut file = Vec::new();
-            while let Some(part) = received.recv().await {
-                file.extend(part);
-            }
-            Ok(file)
-        };
-        let ((), file) = tokio::try_join!(read, collect)?;
+        let mut backup = read_state(&restic, state).await?;
         let file = tokio::task::block_in_place(|| {
-            detach_from_original(&file, &target.location, at, is_drill, &images)
-        })
-        .map_err(refuse)?;
+            if is_drill {
+                backup.state.begin_drill(now());
+            }
+            backup.state.begin_recovery(&target.location, at, now());
+            backup.state.adopt_restored_images(&images);
+            state_file(backup)
+        });
         // The caller may have disconnected.
         let _ = answer.send(format!("{}\n", state.at.0).into_bytes()).await;
         for part in file.chunks(api::limits::CHUNK_BYTES) {
@@ -141,24 +133,60 @@ impl Jobs {
     }
 }
 
-/// Returns the file of a state whose site does not act in its original's place in a drill.
-fn detach_from_original(
-    file: &[u8],
-    location: &str,
-    at: Option<Timestamp>,
-    is_drill: bool,
-    images: &BTreeMap<String, String>,
-) -> Result<Vec<u8>, String> {
+/// Returns the last state before a time of each cluster or machine. A restored one continues its original. No flag takes
+/// the ID of a state, so its exact time selects it alone. `all` begins with the oldest snapshot.
+fn last_states(all: &[Snapshot], at: Option<Timestamp>) -> Vec<&Snapshot> {
+    let mut states = Vec::from_iter(all.iter().filter(|snapshot| is_state(snapshot)));
+    if let Some(named) = states.iter().find(|state| Some(state.at) == at) {
+        return vec![*named];
+    }
+    states.retain(|state| at.is_none_or(|at| state.at.0 / 1_000 <= at.0 / 1_000));
+    // A wrong clock must not make a state the last one forever.
+    let latest = now().plus_ms(cluster::limits::BACKUP_CLOCK_ERROR_MS);
+    states.sort_by_key(|state| state.at <= latest);
+    let mut by_original = BTreeMap::new();
+    for state in states {
+        by_original.insert(state.series.split('.').next(), state);
+    }
+    by_original.into_values().collect()
+}
+
+/// Returns the refusal for a target that several clusters or machines share.
+async fn describe_choice(restic: &Restic, states: &[&Snapshot]) -> String {
+    let mut choices = Vec::new();
+    for state in states {
+        let origin = match read_state(restic, state).await {
+            Ok(backup) => {
+                let nodes = backup.state.nodes.values().take(NAMED_NODES);
+                Vec::from_iter(nodes.map(Node::name)).join(", ")
+            }
+            Err(_) => "an unreadable state".to_owned(),
+        };
+        let time = client::docker::rfc3339(state.at);
+        choices.push(format!("`--at {time}` ({origin})"));
+    }
+    format!(
+        "several clusters or machines have saved their state there; choose one with {}",
+        choices.join(" or ")
+    )
+}
+
+async fn read_state(restic: &Restic, state: &Snapshot) -> Result<manager::Backup, Status> {
+    let (parts, mut received) = mpsc::channel(QUEUE);
+    let read = async move { read_file(restic, &state.id, STATE, &parts).await };
+    let collect = async {
+        let mut file = Vec::new();
+        while let Some(part) = received.recv().await {
+            file.extend(part);
+        }
+        Ok(file)
+    };
+    let ((), file) = tokio::try_join!(read, collect)?;
     let mut parts = file.splitn(2, |byte| *byte == b'\n');
     let key = String::from_utf8_lossy(parts.next().unwrap_or_default());
-    let mut backup = manager::Backup::decrypt(&key, parts.next().unwrap_or_default())
-        .map_err(|error| format!("cannot read the saved state: {error}"))?;
-    if is_drill {
-        backup.state.begin_drill(now());
-    }
-    backup.state.begin_recovery(location, at, now());
-    backup.state.adopt_restored_images(images);
-    Ok(state_file(backup))
+    let encrypted = parts.next().unwrap_or_default();
+    tokio::task::block_in_place(|| manager::Backup::decrypt(&key, encrypted))
+        .map_err(|error| refuse(format!("cannot read the saved state: {error}")))
 }
 
 /// Sends a file of a snapshot in parts.
@@ -190,4 +218,39 @@ pub(crate) async fn send_output(
         }
     };
     tokio::try_join!(copy, async { reading.finish().await.map_err(refuse) }).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_original_has_one_last_state_unless_a_time_names_one() {
+        let state = |(series, at): (&str, u64)| Snapshot {
+            series: series.to_owned(),
+            at: Timestamp(at),
+            notes: vec![STATE.to_owned()],
+            ..Snapshot::default()
+        };
+        let all = [
+            ("orc-a", 1_000),
+            ("orc-a.1", 2_000),
+            ("orc-a.1.2", 3_100),
+            ("orc-b", 3_200),
+            ("orc-a", 1 << 50),
+        ]
+        .map(state);
+        for (at, expect) in [
+            (None, &[3_100, 3_200][..]),
+            (Some(9_000), &[3_100, 3_200]),
+            (Some(3_100), &[3_100]),
+            (Some(3_200), &[3_200]),
+            (Some(2_500), &[2_000]),
+            (Some(500), &[]),
+        ] {
+            let states = last_states(&all, at.map(Timestamp));
+            let times = Vec::from_iter(states.iter().map(|state| state.at.0));
+            assert_eq!(times, expect, "{at:?}");
+        }
+    }
 }

@@ -32,3 +32,5 @@ pub(crate) const STEADY_RUN_MS: u64 = 5_000;
 pub(crate) const LONGEST_STEADY_RUN_MS: u64 = 120_000;
 /// The wait for a registry to confirm that it has an image. Otherwise the image is saved with the site.
 pub(crate) const REGISTRY_CHECK: std::time::Duration = std::time::Duration::from_secs(10);
+/// How many of its nodes identify a cluster in a message.
+pub(crate) const NAMED_NODES: usize = 3;

@@ -125,9 +125,7 @@ impl<'a> Images<'a> {
     #[must_use]
     pub fn running(&self) -> BTreeMap<String, Vec<NodeId>> {
         let is_own = |own: &&Wanted<'_>| {
-            self.may_run(own)
-                && !needed::is_built_in(own.spec)
-                && !self.round.state.is_preview(&own.key.stack)
+            self.may_run(own) && !own.is_built_in() && !self.round.state.is_preview(&own.key.stack)
         };
         let with_nodes = |own: &Wanted<'_>| {
             let users = self.round.state.tasks_of(&own.key).map(|task| task.node);

@@ -41,17 +41,19 @@ impl Wanted<'_> {
         found.map(|(name, _)| name.as_str())
     }
 
+    /// Returns whether each node creates the image itself. The hooks and mounts of its service can have other ones.
+    pub(super) fn is_built_in(&self) -> bool {
+        is_built_in(self.spec)
+            && self.other_name().is_none()
+            && (self.is_id() || is_built_in_image(self.image))
+    }
+
     /// Returns why the image stays; `None` if it may go.
     pub(super) fn need(&self, state: &State) -> Option<Need> {
         match self.reason {
             Use::Retired => None,
             Use::Idle => Some(Need::Idle),
-            _ if is_built_in(self.spec)
-                && self.other_name().is_none()
-                && (self.is_id() || is_built_in_image(self.image)) =>
-            {
-                Some(Need::Local)
-            }
+            _ if self.is_built_in() => Some(Need::Local),
             // No other node may get an image, or its name, from a worker's own stack.
             _ if self.spec.brought_by().is_some() => Some(Need::Local),
             // A single machine has no spare copies. It fetches an image only when a task misses it.

@@ -1,6 +1,6 @@
 //! The releases and images that the services of a restored machine run.
 
-use super::{add_directory, job, store};
+use super::{add_directory, job, put, store};
 use crate::support::{GitServer, Machine, Outcome, Registry, eventually};
 
 const GIT_SERVER: &str = "127.0.0.1:3000";
@@ -158,4 +158,97 @@ fn a_restore_to_an_earlier_time_deploys_newer_commits_only_on_request() {
     await_release(&new, "one");
     new.run("git resume infra").ok();
     await_release(&new, "two");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_newer_commit_waits_until_the_data_of_its_stack_is_back() {
+    crate::support::skip_own_setup();
+    let old = Machine::new("site-commit-old");
+    let (server, key) = deploy_and_back_up(&old);
+    push_release(&old, &server, "two");
+    old.run("engine stop").ok();
+
+    let new = Machine::new("site-commit-new");
+    let _server = serve_commits(&new, &old);
+    // This holds up the restore between the state and the data.
+    old.shell("mv vault/stacks hidden").ok();
+    restore(&new, &old, &format!("--key {key}")).exits(1);
+    new.run("git sync -d").ok();
+    eventually("the commit waits", || {
+        crate::git::row(&new, "shop")["Detail"] == "for the restore of `shop/store`"
+    });
+    await_release(&new, "one");
+    old.shell("mv hidden vault/stacks").ok();
+    restore(&new, &old, &format!("--key {key}")).ok();
+    await_release(&new, "two");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_machine_mounts_the_deployed_images_although_their_tags_have_moved() {
+    const REGISTRY: &str = "127.0.0.1:5077";
+    crate::support::skip_own_setup();
+    let old = Machine::new("site-mounts-old");
+    let key = add_directory(&old, "vault");
+    let registry = Registry::new(&old, REGISTRY);
+    old.file("tool/Dockerfile", "FROM orc/demo\nCOPY release /");
+    let build = |release: &str| {
+        old.file("tool/release", release);
+        old.run("image build -t localhost/tool tool").ok();
+    };
+    build("deployed");
+    let web = format!(
+        "  web:
+    image: orc/demo
+    command: demo sleep
+    pre_start: [{{image: localhost/tool, command: [demo, cat, /release]}}]
+    volumes:
+      - {{type: image, source: '{}', target: /pulled}}
+      - {{type: image, source: localhost/tool, target: /built}}",
+        registry.image
+    );
+    old.compose(&(store("consistency: live") + &web));
+    old.run("up -d --wait").ok();
+    build("only built");
+    old.run("backup run").ok();
+    registry.push(&old, "never-deployed");
+
+    let new = Machine::new("site-mounts-new");
+    registry.serve_on(&new, REGISTRY);
+    restore(&new, &old, &format!("--key {key}")).ok();
+    let read = |path: &str| new.run(&format!("-p shop exec -T web demo cat {path}"));
+    eventually("`web` runs", || read("/built/release").code == 0);
+    assert_eq!(read("/built/release").ok(), "deployed");
+    assert_eq!(read("/pulled/etc/hello").ok(), "hello");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_target_that_two_machines_share_restores_only_the_chosen_one() {
+    crate::support::skip_own_setup();
+    let (production, staging) = (Machine::new("site-first"), Machine::new("site-second"));
+    let key = add_directory(&production, "vault");
+    let vault = production.work().join("vault");
+    staging.install_restic();
+    staging
+        .run(&format!(
+            "backup target add vault {} --key {key}",
+            vault.display()
+        ))
+        .ok();
+    for (machine, value) in [(&production, "real"), (&staging, "test")] {
+        machine.compose(&store("")).run("up -d --wait").ok();
+        put(machine, value);
+        machine.run("backup run").ok();
+    }
+
+    let new = Machine::new("site-chosen");
+    let refusal = restore(&new, &production, &format!("--key {key}"));
+    refusal.exits(1).says("several clusters or machines");
+    let parts = refusal.stderr.split('`');
+    let earlier = parts.filter(|part| part.starts_with("--at")).min();
+    let flags = format!("--key {key} {}", earlier.expect("a hint"));
+    restore(&new, &production, &flags).ok();
+    super::has(&new, "real");
 }

@@ -155,6 +155,10 @@ impl Step<'_> {
                 .services()
                 .filter_map(|(_, service)| service.spec.image_id.clone()),
         );
+        let histories = state.histories.values();
+        for spec in histories.flat_map(|history| history.specs.values()) {
+            named.extend(spec.other_images.values().cloned());
+        }
         for node in former {
             let mut store = state.stores.remove(&node).unwrap_or_default();
             store.is_full = false;
