@@ -20,17 +20,13 @@ use crate::help;
 use crate::lazy::{self, Lazy};
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 19] = [
+const ASK_FIRST: [&str; 14] = [
     "backup restore",
     "backup rm",
     "backup target rm",
     "cluster recover",
     "docker link",
-    "git rm",
-    "image prune",
-    "leave",
     "network prune",
-    "node rm",
     "prune",
     "publish",
     "rm",
@@ -38,7 +34,6 @@ const ASK_FIRST: [&str; 19] = [
     "secret rm",
     "server remove",
     "server setup",
-    "volume forget",
     "volume prune",
 ];
 

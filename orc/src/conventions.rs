@@ -186,15 +186,20 @@ fn ls_and_rm_can_be_spelled_out() {
 /// The scenario `confirmations` checks that the commands really ask.
 #[test]
 fn each_command_that_destroys_something_shows_yes_in_its_short_help() {
-    // What these remove holds no data, and one command brings it back. `cluster restore` needs an empty machine.
+    // These delete no data, and one command brings back what they remove. `cluster restore` needs an empty machine.
     let harmless = [
         "cluster restore",
         "context rm",
+        "git rm",
+        "image prune",
         "image rm",
+        "leave",
         "network rm",
+        "node rm",
         "notify rm",
         "registry rm",
         "trust rm",
+        "volume forget",
     ];
     let uses_trash = [
         "import docker",

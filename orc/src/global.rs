@@ -222,15 +222,6 @@ impl Global {
         }
     }
 
-    /// Like [`Global::confirm`], but goes ahead if nobody could see the question or answer it. Scripts that were written
-    /// for earlier releases rely on that.
-    pub(crate) fn confirm_on_terminal(&self, question: &str) -> Outcome {
-        match std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-            true => self.confirm(question),
-            false => Ok(()),
-        }
-    }
-
     /// Returns the directories of this host's engine, for a command that cannot work elsewhere.
     pub(crate) fn local_dirs(&self, command: &str) -> Outcome<Dirs> {
         match self.remote()? {

@@ -89,15 +89,15 @@ configs:
             .says("hunter2");
     }
     machine
-        .orc(&["secret", "rm", "password"])
+        .orc(&["secret", "rm", "-y", "password"])
         .exits(1)
         .says("service `work/web` uses secret `password`");
     let listed = machine.orc(&["secret", "ls"]);
     assert!(!listed.ok().contains("hunter2") && listed.stdout.contains("password"));
     machine.orc(&["down"]).ok();
-    machine.orc(&["secret", "rm", "password"]).ok();
+    machine.orc(&["secret", "rm", "-y", "password"]).ok();
     machine
-        .orc(&["secret", "--config", "rm", "front-page"])
+        .orc(&["secret", "--config", "rm", "-y", "front-page"])
         .ok();
     machine.compose("services: {web: {image: orc/demo}}");
     machine.leaves_nothing();
@@ -122,7 +122,7 @@ fn a_secret_that_was_the_last_change_survives_a_restart() {
     ]);
     assert_eq!(read.ok(), "kept");
     machine.orc(&["down"]).ok();
-    machine.orc(&["secret", "rm", "word"]).ok();
+    machine.orc(&["secret", "rm", "-y", "word"]).ok();
     machine.leaves_nothing();
 }
 
@@ -137,17 +137,17 @@ fn external_secrets_with_the_same_content_have_their_own_users() {
         "services: {web: {image: orc/demo, command: demo sleep, secrets: [used]}}\nsecrets: {used: {external: true}}",
     );
     machine.run("up -d --wait").ok();
-    machine.run("secret rm unused").ok();
+    machine.run("secret rm -y unused").ok();
     // The service now has other content than its first revision.
     machine
         .file("content", "other")
         .run("secret update used content")
         .ok();
     machine
-        .run("secret rm used")
+        .run("secret rm -y used")
         .exits(1)
         .says("uses secret `used`");
     machine.run("down -v").ok();
-    machine.run("secret rm used").ok();
+    machine.run("secret rm -y used").ok();
     machine.leaves_nothing();
 }

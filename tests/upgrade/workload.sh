@@ -101,8 +101,9 @@ step_secrets() {
     up vault --wait <next.yaml
     echo "value $RANDOM" >value
     if since 2; then orc secret update token value; fi
-    orc secret rm token
-    orc secret rm spare0
+    for name in token spare0; do
+        if since 6; then orc secret rm -y "$name"; else orc secret rm "$name"; fi
+    done
 }
 
 step_volumes() {

@@ -139,7 +139,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             let objects = Vec::from_iter(found.into_iter().map(describe));
             format.details(&objects, output).and(result)
         }
-        Command::Data(command) => data::run(command, &mut client, global, output).await,
+        Command::Data(command) => data::run(command, &mut client, output).await,
         Command::Rm {
             node,
             force,

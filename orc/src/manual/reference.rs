@@ -28,16 +28,16 @@ These options and names work the same way in all commands:
 
 ### Confirmation prompts
 
-Commands that are hard to undo ask for confirmation when you run them on a terminal. Add `-y` to
-skip the question. `--force` skips it too, where a command has that option. `orc down -v` and
-`orc volume rm` do not ask, because of the [trash](../concepts/volumes.md#the-trash).
+These commands ask for confirmation, and fail without a terminal, as in CI or cron:
 
-If standard input or standard error is not a terminal, as in CI, cron or a pipeline, most of these
-commands go ahead without asking. A script that you start from a terminal inherits that terminal, so
-add `-y` to its commands.
+- `backup rm`, `backup target rm` and `secret rm`, which delete something permanently
+- `rm`, `prune`, `volume prune` and `network prune`
+- `cluster recover`, `rollback --with-data`, `server setup`, `server remove` and `publish`
+- `backup restore --node`, if the service's old node does not respond
 
-A few commands never go ahead without an answer: `rm`, `prune`, `volume prune`, `network prune`,
-`cluster recover` and `rollback --with-data`. Without a terminal, they fail unless you add `-y`.
+Add `-y` to skip the question. `--force` skips it too, where a command has that option. Commands
+such as `orc down -v` and `orc volume rm` do not ask, because of the
+[trash](../concepts/volumes.md#the-trash).
 
 ### Output formats
 

@@ -135,7 +135,7 @@ fn f47_a_worker_reaches_only_what_its_tasks_need() {
     n2.orc(&["leave"]).ok();
     assert_eq!(attack(), [""; 0]);
     n1.orc(&["down", "-t", "0"]).ok();
-    n1.orc(&["secret", "rm", "worker"]).ok();
+    n1.orc(&["secret", "rm", "-y", "worker"]).ok();
     cluster.dissolves();
 }
 

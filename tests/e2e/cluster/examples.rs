@@ -44,6 +44,6 @@ fn all_examples_run_on_three_nodes() {
         orc(&["up", "-d", "--wait"]).ok();
         orc(&["down", "-v", "-t", "1"]).ok();
     }
-    n1.run("backup target rm local").ok();
+    n1.run("backup target rm -y local").ok();
     cluster.dissolves();
 }

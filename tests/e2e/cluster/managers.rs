@@ -84,7 +84,7 @@ fn f02_names_and_changes_survive_when_all_managers_are_killed() {
     });
     cluster.becomes_healthy(second, 3);
     assert_eq!(cluster.pids(1..=4), before);
-    cluster.on(1).orc(&["secret", "rm", "last"]).ok();
+    cluster.on(1).orc(&["secret", "rm", "-y", "last"]).ok();
     cluster.leaves_nothing();
 }
 

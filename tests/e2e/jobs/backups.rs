@@ -42,7 +42,7 @@ fn an_update_waits_for_a_backup_and_a_rollback_brings_its_data_back() {
             == 0
     });
     machine
-        .run("backup target rm vault")
+        .run("backup target rm -y vault")
         .exits(1)
         .says("change its `x-backup` first");
     leaves_nothing(machine, "vault");

@@ -47,7 +47,11 @@ fn the_data_of_a_restricted_source_returns_on_another_node_after_its_leader_is_l
     eventually("the run ends", || {
         job(own, "store/wait")["LastResult"] == "unknown"
     });
-    let restore = || own.run(&format!("-p shop backup restore store --node n{left}"));
+    let line = format!("-p shop backup restore store --node n{left}");
+    own.run(&line)
+        .exits(1)
+        .says(&format!("Is n{lost} powered off?"));
+    let restore = || own.run(&format!("{line} --yes"));
     restore().exits(1).says("cannot run on");
     own.run(&format!("node set n{left} --label disk=yes")).ok();
     restore()

@@ -136,7 +136,7 @@ fn trust_any_host(machine: &Machine) {
 pub(crate) fn leaves_nothing(machine: Machine, target: &str) {
     machine.run("down -v --timeout 1").ok();
     machine.run("volume prune --all --force").ok();
-    machine.run(&format!("backup target rm {target}")).ok();
+    machine.run(&format!("backup target rm -y {target}")).ok();
     machine.leaves_nothing();
 }
 

@@ -174,8 +174,8 @@ fn an_unreadable_snapshot_file_stops_only_retention_and_the_choice_of_the_newest
     for command in [
         "backup verify",
         "backup check --repair",
-        &format!("backup rm box {first}"),
-        &format!("backup rm box {second}"),
+        &format!("backup rm -y box {first}"),
+        &format!("backup rm -y box {second}"),
     ] {
         machine.run(command).exits(1).says(&problem);
     }
@@ -265,7 +265,7 @@ fn a_target_that_refuses_reads_or_deletions_loses_no_data() {
         .says("fix its permissions");
     chmod("400", "data/*/*");
     chmod("500", "snapshots");
-    let remove = format!("backup rm box {id}");
+    let remove = format!("backup rm -y box {id}");
     machine
         .run(&remove)
         .exits(1)

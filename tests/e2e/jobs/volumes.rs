@@ -45,7 +45,7 @@ fn backups_of_a_deleted_volume_stay_until_a_command_deletes_them() {
     let ids = machine.run("backup ls --format {{.ID}}");
     assert!(!ids.ok().contains(&good));
     let empty = Vec::from_iter(ids.ok().lines().skip(1)).join(" ");
-    machine.run(&format!("backup rm box {empty}")).ok();
+    machine.run(&format!("backup rm -y box {empty}")).ok();
     assert_eq!(kinds(), "false");
     leaves_nothing(machine, "vault");
 }

@@ -236,7 +236,7 @@ async fn remove(
         .map(|id| backups.with_id(id))
         .collect::<Outcome<_>>()?;
     let short_ids = Vec::from_iter(chosen.iter().map(|backup| backup.short_id())).join(", ");
-    global.confirm_on_terminal(&format!("Delete backup {short_ids} of `{}`?", backups.name))?;
+    global.confirm(&format!("Delete backup {short_ids} of `{}`?", backups.name))?;
     let call = Call::Remove {
         repository: backups.repository.clone(),
         ids: chosen.iter().map(|backup| backup.id.clone()).collect(),

@@ -71,35 +71,28 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         snapshot.set_repository(Some(&backups.repository));
     }
     let stack_view = client.stack(&stack.0).await?;
-    let stack_view = stack_view.as_ref();
     // A real restore records its refusal in the history of its job.
     let plan = restore::plan(&mut client, key, &snapshot, output).await;
+    let mut silent_nodes = Vec::new();
     if args.node.is_some()
         && let Ok(cluster) = client.cluster().await
     {
-        for node in silent_hosts(&cluster, stack_view, &key.service) {
-            output.warning(&format!(
-                "{node} does not respond, so `{}` may still be running there and accepting writes that the restored copy will lack; make sure that {node} is powered off",
-                args.service
-            ));
-        }
+        silent_nodes = silent_hosts(&cluster, stack_view.as_ref(), &key.service);
+    }
+    for node in &silent_nodes {
+        output.warning(&format!(
+            "{node} does not respond, so `{}` may still be running there and accepting writes that the restored copy will lack; make sure that {node} is powered off",
+            args.service
+        ));
     }
     if global.dry_run {
         restore::destination(&mut client, key, args.node.as_deref()).await?;
         return plan;
     }
-    let service_view = stack_view.and_then(|view| view.services.get(&key.service));
-    let stopped = match service_view.is_some_and(|view| view.spec.has_data_per_replica()) {
-        true => "the services that depend on ",
-        false => "",
-    };
-    global.confirm_on_terminal(&format!(
-        "Stop {stopped}`{}` and replace its data with backup {} from {}?",
-        args.service,
-        snapshot.short_id(),
-        ago(snapshot.at)
-    ))?;
-
+    // The replaced data is kept, but nothing can merge two copies that have both accepted writes.
+    for node in &silent_nodes {
+        global.confirm(&format!("Is {node} powered off?"))?;
+    }
     service(&mut client, key, snapshot, args.node.as_deref(), output).await?;
     await_health(&mut client, key, output).await
 }
@@ -119,18 +112,14 @@ fn of_preview<'a>(view: &'a JobView, args: &Args, output: &Output) -> Outcome<&'
 }
 
 /// Returns the names of the nodes that cannot confirm the stop of a service's containers.
-fn silent_hosts<'c>(
-    cluster: &'c ClusterView,
-    stack: Option<&StackView>,
-    service: &str,
-) -> Vec<&'c str> {
+fn silent_hosts(cluster: &ClusterView, stack: Option<&StackView>, service: &str) -> Vec<String> {
     let service = stack.and_then(|stack| stack.services.get(service));
     let tasks = || service.iter().flat_map(|service| service.tasks.values());
     let nodes = cluster.nodes.iter().map(|view| &view.node);
     nodes
         .filter(|node| node.state != NodeState::Ready)
         .filter(|node| tasks().any(|view| view.task.node == node.id && view.task.is_alive()))
-        .map(|node| node.name())
+        .map(|node| node.name().to_owned())
         .collect()
 }
 

@@ -68,7 +68,7 @@ pub(super) async fn run(command: &Command, global: &Global, output: &Output) -> 
             add(&mut client, name, target, output).await
         }
         Command::Rm { name } => {
-            global.confirm_on_terminal(&format!(
+            global.confirm(&format!(
                 "Remove backup target `{name}`? You need your own copy of its key to read its backups."
             ))?;
             client

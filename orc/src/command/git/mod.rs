@@ -189,7 +189,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Suspend(args) => {
             suspend::run(args, global.site()?, &mut connect().await?, output).await
         }
-        Command::Resume(args) => suspend::resume(args, &mut connect().await?, global, output).await,
+        Command::Resume(args) => suspend::resume(args, &mut connect().await?, output).await,
         Command::Grant(args) => grant::run(args, true, &mut connect().await?, output).await,
         Command::Revoke(args) => grant::run(args, false, &mut connect().await?, output).await,
         Command::Webhook(args) => webhook::run(args, &mut connect().await?, output).await,

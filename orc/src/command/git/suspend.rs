@@ -68,15 +68,10 @@ pub(super) async fn run(
 }
 
 /// Ends suspensions, and waits until the stacks match their commit.
-pub(super) async fn resume(
-    args: &ResumeArgs,
-    sources: &mut Sources,
-    global: &Global,
-    output: &Output,
-) -> Outcome {
+pub(super) async fn resume(args: &ResumeArgs, sources: &mut Sources, output: &Output) -> Outcome {
     let selections = match &args.selection {
         Some(selection) => vec![selection.resolve(sources).await?],
-        None => select_all(sources, global, output).await?,
+        None => select_all(sources, output).await?,
     };
     for Selection { source, stack } in &selections {
         sources
@@ -109,11 +104,7 @@ pub(super) async fn resume(
 }
 
 /// Returns everything that is suspended, except for the previews that could lose their data. These stay suspended.
-async fn select_all(
-    sources: &mut Sources,
-    global: &Global,
-    output: &Output,
-) -> Outcome<Vec<Selection>> {
+async fn select_all(sources: &mut Sources, output: &Output) -> Outcome<Vec<Selection>> {
     let (kept, mut views): (Vec<_>, Vec<_>) = sources.list().await?.into_iter().partition(|view| {
         // The engine may not know yet that the branch is gone, or that the preview has expired.
         view.preview.as_ref().is_some_and(|preview| {
@@ -125,10 +116,7 @@ async fn select_all(
         Some(_) => view.preview.is_none(),
         None => view.stacks.values().any(|stack| stack.suspension.is_some()),
     });
-    if views.len() > 1 {
-        let names = Vec::from_iter(views.iter().map(|view| view.name.as_str()));
-        global.confirm_on_terminal(&format!("Resume all of `{}`?", names.join("`, `")))?;
-    } else if views.is_empty() && kept.is_empty() {
+    if views.is_empty() && kept.is_empty() {
         output.note("nothing is suspended");
     }
     for view in &kept {

@@ -11,7 +11,6 @@ use client::ops::trash::Deletion;
 use client::ops::volume;
 
 use crate::command::resource::check_name;
-use crate::global::Global;
 use crate::output::{Output, raw};
 
 /// Commands for the data in volumes.
@@ -106,12 +105,7 @@ Examples:
     },
 }
 
-pub(super) async fn run(
-    command: &Command,
-    client: &mut Client,
-    global: &Global,
-    output: &Output,
-) -> Outcome {
+pub(super) async fn run(command: &Command, client: &mut Client, output: &Output) -> Outcome {
     match command {
         Command::Move { from, volume, node } => {
             let (from, to) = (
@@ -169,11 +163,6 @@ pub(super) async fn run(
         Command::Restore { volumes } => volume::restore(client, volumes, output).await,
         Command::Forget { node, places } => {
             let node = client.named_node(node.as_deref()).await?;
-
-            let names = places.join("`, `");
-            global.confirm_on_terminal(&format!(
-                "Let services start without the data in `{names}`?"
-            ))?;
             let mut failures = Vec::new();
             for place in places {
                 failures.extend(forget(client, place, node, output).await.err());
