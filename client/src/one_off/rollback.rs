@@ -68,6 +68,10 @@ pub async fn avoid_rejected_image(
     };
     let deployed = (history.newest().into_iter()).flat_map(|newest| history.services(newest));
     let (own, others): (Vec<_>, Vec<_>) = deployed.partition(|(name, ..)| *name == service);
+    // The rollback has left this image to the service, whatever it did to others.
+    if own.iter().any(|(.., deployed)| *deployed == Some(id)) {
+        return Ok(());
+    }
     let found = own
         .into_iter()
         .chain(others)
@@ -85,18 +89,12 @@ pub async fn avoid_rejected_image(
     let Some((name, other, restored, rollback)) = found else {
         return Ok(());
     };
-    let (own, other) = (&spec.compose, &other.compose);
-    if name == service || (&own.image, &own.platform) == (&other.image, &other.platform) {
-        output.note(&format!(
-            "`{service}` uses the image of `{name}` that r{rollback} rolled back to; add `--build` to use the Compose file"
-        ));
-        spec.image_id = Some(restored.to_owned());
-        (spec.compose.image, spec.compose.platform) = (other.image.clone(), other.platform.clone());
-    } else {
-        output.warning(&format!(
-            "`{service}` uses the image that the rollback in r{rollback} replaced in `{name}`"
-        ));
-    }
+    output.note(&format!(
+        "`{service}` uses the image of `{name}` that r{rollback} rolled back to; add `--build` to use the Compose file"
+    ));
+    spec.image_id = Some(restored.to_owned());
+    spec.compose.image.clone_from(&other.compose.image);
+    spec.compose.platform.clone_from(&other.compose.platform);
     Ok(())
 }
 
