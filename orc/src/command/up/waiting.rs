@@ -46,10 +46,7 @@ async fn withdraw_updates(up: &mut Up, condition: &WaitCondition, output: &Outpu
     if updates.is_empty() {
         return;
     }
-    let is_withdrawn = match condition.is_stalled(up.watch.view()) {
-        true => Ok(false),
-        false => up.withdraw_updates(&updates).await,
-    };
+    let is_withdrawn = up.withdraw_updates(&updates).await;
     let names = updates.join("`, `");
     if is_withdrawn
         .inspect_err(|problem| output.failure(problem))
