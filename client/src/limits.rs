@@ -152,6 +152,8 @@ pub(crate) const PROXY_ANSWER: Duration = Duration::from_secs(7);
 pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(30);
 /// The pause between two looks at those certificates.
 pub(crate) const CERTIFICATES_PAUSE: Duration = Duration::from_millis(200);
+/// The pause between two looks at a route whose closed port may cause a rollback.
+pub(crate) const CLOSED_PORT_PAUSE: Duration = Duration::from_millis(500);
 /// The host ports of routes for an engine that may not publish 80 and 443.
 pub(crate) const UNPRIVILEGED_PORTS: (u16, u16) = (8080, 8443);
 /// How long a waiting command sees no change before it checks whether its manager still has a leader.

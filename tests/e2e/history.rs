@@ -47,7 +47,7 @@ fn tag_image(machine: &Machine, name: &str, build: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn a_rollback_restores_variables_images_and_secrets_but_not_data() {
+fn a_rollback_restores_variables_and_images_but_not_secrets_or_data() {
     let machine = Machine::new("history-rollback");
     machine.file("key", "first");
     up(&machine, "orc/demo", "red");
@@ -85,7 +85,7 @@ fn a_rollback_restores_variables_images_and_secrets_but_not_data() {
             inside(machine, &["cat", "/run/secrets/key"]),
         )
     };
-    let old = ("red".to_owned(), "one".to_owned(), "first".to_owned());
+    let old = ("red".to_owned(), "one".to_owned(), "second".to_owned());
     assert_eq!(runs(&machine), old);
     assert_eq!(inside(&machine, &["cat", "/data/note"]), "kept");
     assert_eq!(machine.orc(&["ps", "-q", "web"]).ok().lines().count(), 2);

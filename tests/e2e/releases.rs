@@ -65,6 +65,25 @@ fn a_rollback_keeps_the_present_value_of_an_external_secret() {
 }
 
 #[test]
+fn a_rollback_keeps_a_secret_file_that_a_restart_has_applied() {
+    let machine = Machine::new("release-secret-file");
+    let secret = SECRET.replace("external: true", "file: key");
+    machine.file("key", "leaked");
+    for number in [1, 2] {
+        machine
+            .compose(&shop(number, &secret))
+            .run("up -d --wait")
+            .ok();
+    }
+    machine.file("key", "rotated").run("restart").ok();
+    machine.run("up -d --wait").ok();
+    machine.run("rollback").exits(0).says("restores r1");
+    assert_eq!(release(&machine), "1");
+    assert_eq!(in_web(&machine, "cat /run/secrets/key"), "rotated");
+    machine.leaves_nothing();
+}
+
+#[test]
 fn a_rotation_keeps_the_running_commit_and_the_cause_of_a_rollback() {
     let machine = Machine::new("release-rotation");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
@@ -107,6 +126,43 @@ volumes: {{pages: }}"
         .never_says("does not run again");
     assert_eq!(in_web(&machine, "cat /pages/app.js"), "1");
     machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_hint_about_a_skipped_service_fits_the_stack() {
+    let file = |number, choice: &str| {
+        let rest = format!(
+            "volumes: ['data:/data']
+    depends_on: {{once: {{condition: service_completed_successfully}}}}
+  once: {{image: orc/demo, command: demo write /data/v {number}, volumes: ['data:/data'], {choice}}}
+volumes: {{data: }}"
+        );
+        shop(number, &rest)
+    };
+    let machine = Machine::new("release-skipped");
+    for (choice, has_hint) in [("", true), ("x-on-rollback: skip", false)] {
+        for text in [file(1, ""), file(2, choice)] {
+            machine.compose(&text).run("up -d --wait").ok();
+        }
+        let rollback = machine.run("rollback");
+        rollback.exits(0).says("`once` does not run again");
+        assert_eq!(rollback.stderr.contains("`orc scale once=1`"), has_hint);
+        machine.run("down -v").ok();
+    }
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    server.push(&file(1, ""), "Start");
+    machine
+        .orc(&["git", "add", &server.url, "--interval", "1h"])
+        .ok();
+    server.push(&file(2, ""), "Release");
+    machine.run("git sync").ok();
+    machine
+        .run("-p shop rollback")
+        .exits(0)
+        .says("`x-on-rollback: run`")
+        .never_says("orc scale");
+    remove_source(machine);
 }
 
 #[test]
@@ -288,6 +344,69 @@ fn a_commit_that_breaks_a_working_route_is_rolled_back() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn up_waits_for_the_rollback_of_a_wrong_port_that_no_request_has_met() {
+    let machine = Machine::new("release-port");
+    machine
+        .run("route set --http-port 8080 --https-port 8443")
+        .ok();
+    let deploy = |release, port: u16| {
+        let rest = format!(
+            "x-routes: ['shop.localhost:{port}']
+    x-probe: {{http: 80/healthz}}
+    healthcheck: {{start_period: 1m, start_interval: 50ms}}"
+        );
+        machine
+            .compose(&shop(release, &rest))
+            .run("up -d --wait --rollback")
+    };
+    // A route that has never worked is no evidence.
+    deploy(1, 82).ok();
+    deploy(2, 83).ok();
+    deploy(3, 80).ok();
+    eventually("the watch has ended", || {
+        !machine.run("history").ok().contains("still watching")
+    });
+    machine.run("engine restart").ok();
+    deploy(4, 81).exits(1).says("\"rolled back\"");
+    assert_eq!(release(&machine), "3");
+    machine.run("down").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_up_does_not_deploy_when_a_node_gets_room_for_its_dependency() {
+    let machine = Machine::new("release-no-node");
+    machine
+        .run("cluster init --no-install --advertise 127.0.0.1")
+        .ok();
+    let node = machine.run("node ls -q").ok().trim().to_owned();
+    let set_slots = |count: u32| machine.run(&format!("node set {node} --resource slot={count}"));
+    let sleeper = |slots: u32| {
+        format!(
+            "{{image: orc/demo, command: demo sleep {slots}000, deploy: {{resources: {{reservations:
+    {{generic_resources: [{{discrete_resource_spec: {{kind: slot, value: {slots}}}}}]}}}}}}}}"
+        )
+    };
+    let deploy = |number| {
+        let (db, other) = (sleeper(number), sleeper(1));
+        let rest = format!("depends_on: [db]\n  db: {db}\n  other: {other}");
+        machine.compose(&shop(number, &rest)).run("up -d --wait")
+    };
+    set_slots(2).ok();
+    deploy(1).ok();
+    deploy(2)
+        .exits(1)
+        .says("`web` will keep the previous version");
+    set_slots(3).ok();
+    eventually("the stack is ready", || {
+        machine.run("history").ok().matches("succeeded").count() == 2
+    });
+    assert_eq!(release(&machine), "1");
+    machine.run("down").ok();
+}
+
+#[test]
 fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
     let machine = Machine::new("release-withdrawn");
     let deploy = |number| {
@@ -350,6 +469,10 @@ fn run_uses_no_rejected_image_after_an_edit() {
     };
     machine.compose(&file(2));
     assert_eq!([run("cat /code"), run("env RELEASE")], ["good", "2"]);
+    build(&machine, "localhost/tool", "bad");
+    machine.compose(&(file(2) + "  tool: {image: localhost/tool, profiles: [tools]}"));
+    let tool = machine.run("run --rm -T tool demo cat /code");
+    assert_eq!(tool.ok().trim(), "good");
     build(&machine, "localhost/app", "fixed");
     assert_eq!(run("cat /code"), "fixed");
     machine.leaves_nothing();

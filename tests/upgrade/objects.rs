@@ -35,6 +35,7 @@ const CHANGED: &[(usize, &str)] = &[
     (2, "service/1/home"),
     (3, "job/ADDED"),
     // Deadlines, doubts about revisions, and wording follow today's rules.
+    (5, "history/1/assessment(/excused|$)"),
     (4, "history/1/(guard/(deadline|paused_at)|assessment)"),
     (4, r"history/1/revisions/\d+/rollout/failed"),
     (4, "job/is_outdated"),

@@ -91,7 +91,7 @@ impl NodeService {
             .look(AgentCore::expected_ports)
             .await
             .unwrap_or_default();
-        status.closed_ports = tokio::task::block_in_place(|| {
+        (status.open_ports, status.closed_ports) = tokio::task::block_in_place(|| {
             self.proxies
                 .listeners
                 .check(expected, overlay_net::listening_ports)

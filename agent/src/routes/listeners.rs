@@ -30,15 +30,16 @@ pub(crate) fn find(pid: u32, ports: &BTreeSet<u16>) -> Outcome {
 pub(crate) struct Listeners(Mutex<BTreeMap<(u32, u16), u64>>);
 
 impl Listeners {
-    /// Returns [`cluster::routes::ProxyStatus::closed_ports`].
+    /// Returns the open and the closed ports for a [`cluster::routes::ProxyStatus`].
     /// `ports_of` returns the ports on which a process listens for others, and those only on localhost.
     pub(crate) fn check(
         &self,
         expected: Vec<ExpectedPort>,
         ports_of: impl Fn(u32) -> (BTreeSet<u16>, BTreeSet<u16>),
-    ) -> BTreeMap<String, String> {
+    ) -> (BTreeSet<String>, BTreeMap<String, String>) {
         let mut listened = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = std::mem::take(&mut *listened);
+        let mut confirmed = BTreeSet::new();
         let mut closed = BTreeMap::new();
         let mut ports_by_process = BTreeMap::new();
         for ExpectedPort {
@@ -49,16 +50,19 @@ impl Listeners {
             exposed,
         } in expected
         {
+            let endpoint = format!("{key}:{port}");
             if let Some(&listened_at) = known.get(&(pid, port))
                 && age_ms.abs_diff(listened_at) < LISTENER_CACHE_MS
             {
                 listened.insert((pid, port), listened_at);
+                confirmed.insert(endpoint);
                 continue;
             }
             let (open, local) = &*ports_by_process.entry(pid).or_insert_with(|| ports_of(pid));
             let name = &key.service;
             let reason = if open.contains(&port) {
                 listened.insert((pid, port), age_ms);
+                confirmed.insert(endpoint);
                 continue;
             } else if local.contains(&port) {
                 format!(
@@ -81,9 +85,9 @@ impl Listeners {
             } else {
                 continue;
             };
-            closed.insert(format!("{key}:{port}"), reason);
+            closed.insert(endpoint, reason);
         }
-        closed
+        (confirmed, closed)
     }
 }
 
@@ -101,11 +105,11 @@ mod tests {
             exposed: Vec::new(),
         });
         let reads = std::cell::Cell::new(0);
-        let closed = Listeners::default().check(expected.collect(), |_| {
+        let (open, closed) = Listeners::default().check(expected.collect(), |_| {
             reads.update(|count| count + 1);
             ((8000..8099).collect(), BTreeSet::new())
         });
-        assert_eq!((reads.get(), closed.len()), (1, 1));
+        assert_eq!((reads.get(), open.len(), closed.len()), (1, 99, 1));
     }
 
     #[test]
@@ -126,7 +130,8 @@ mod tests {
                 age_ms: seconds * 1_000,
                 exposed: vec![exposed.to_owned()],
             }];
-            let closed = listeners.check(routed, |_| (BTreeSet::from_iter(port), BTreeSet::new()));
+            let (_, closed) =
+                listeners.check(routed, |_| (BTreeSet::from_iter(port), BTreeSet::new()));
             assert_eq!(!closed.is_empty(), is_closed, "after {seconds} s");
         }
     }

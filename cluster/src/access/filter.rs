@@ -313,6 +313,8 @@ impl View for ProxyStatus {
             .retain(|host, _| visible.routes.contains(host));
         self.closed_ports
             .retain(|port, _| caller.is_about_own_service(port));
+        self.open_ports
+            .retain(|port| caller.is_about_own_service(port));
     }
 }
 

@@ -66,7 +66,7 @@ impl State {
         let Some(history) = self.histories.get(stack) else {
             return BTreeMap::new();
         };
-        // A second commit must not acquit a service that the first one has changed or broken, or the bad release would stay.
+        // A second deployment must not acquit a service that the first one has changed or broken, or the bad release would stay.
         self.services_of_revision(stack)
             .filter(|(key, service)| {
                 let may_be_victim = || !is_rollback && self.interruption(key, service).is_none();

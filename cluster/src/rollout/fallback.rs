@@ -23,27 +23,21 @@ impl History {
         let is_rollback =
             |revision: &&Revision| revision.note.origin == crate::RevisionOrigin::Rollback;
         let newest = self.newest().filter(is_rollback)?;
-        let mut earlier = self
-            .revisions
-            .iter()
-            .rev()
-            .filter(|revision| !is_rollback(revision));
-        Some(
-            earlier
-                .find(|revision| self.has_same_content(revision, newest))?
-                .number,
-        )
+        let earlier = self.revisions.iter().rev();
+        let deployments = earlier.filter(|revision| !is_rollback(revision));
+        Some(self.original_of(newest, deployments)?.number)
     }
 
-    /// Returns the revision to restore if the user names none: the newest successful one that differs from what runs.
-    /// If the stack was removed, nothing runs.
+    /// Returns the revision to restore if the user names none: the newest successful one that differs from what runs in
+    /// more than its secrets. If the stack was removed, nothing runs.
     #[must_use]
     pub fn rollback_target(&self) -> Option<&Revision> {
         let newest = self.newest()?;
         let runs = self.removed_at.is_none();
+        let is_equal = |old: &ServiceSpec, new: &ServiceSpec| old.has_release_of(new, portable);
         let mut successful = self.revisions.iter().rev().filter(|revision| {
             revision.rollout == Rollout::Succeeded
-                && !(runs && self.has_same_parts(revision, newest, portable))
+                && !(runs && self.has_same_parts(revision, newest, is_equal))
         });
         successful.next().or((!runs).then_some(newest))
     }
@@ -131,15 +125,23 @@ impl History {
         (oldest.number < newest.number).then_some(oldest)
     }
 
-    /// Returns whether a change that may still be rolled back is responsible for a service: it has changed the service,
-    /// or `may_be_victim` says that it could have broken it.
+    /// Returns whether the newest revision has another version of a service than `old`.
+    pub(super) fn has_changed_since(&self, old: &Revision, service: &str) -> bool {
+        let new = self
+            .newest()
+            .and_then(|newest| newest.services.get(service));
+        let both = old.services.get(service).zip(new);
+        !both.is_some_and(|(old, new)| self.is_same_service(old, new))
+    }
+
+    /// Returns whether a change is responsible for a service: the service has changed since the last success, or a change
+    /// that may still be rolled back has changed it or, if `may_be_victim` says so, could have broken it.
     pub(super) fn is_on_trial(&self, service: &str, may_be_victim: bool) -> bool {
-        let pair = self.fallback().zip(self.newest());
-        let has_changed = |(old, new): (&Revision, &Revision)| {
-            let both = old.services.get(service).zip(new.services.get(service));
-            !both.is_some_and(|(old, new)| self.is_same_service(old, new))
-        };
+        let has_changed = |old: &Revision| self.has_changed_since(old, service);
+        let last_success = (self.revisions.iter())
+            .rfind(|revision| revision.rollout == Rollout::Succeeded && !self.is_watched(revision));
         !self.assessment.excused.contains(service)
-            && pair.is_some_and(|pair| may_be_victim || has_changed(pair))
+            && (last_success.is_some_and(has_changed)
+                || (self.fallback()).is_some_and(|old| may_be_victim || has_changed(old)))
     }
 }

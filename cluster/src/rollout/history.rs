@@ -205,7 +205,12 @@ impl History {
         // The hash of a service does not depend on its image's id, so other containers must be requested.
         let (mut moved, mut remounted) = (BTreeSet::new(), BTreeSet::new());
         let running = self.newest().filter(|_| self.removed_at.is_none());
+        let is_manual = note.origin == RevisionOrigin::Rollback && note.failure.is_none();
         for (name, spec, image) in self.services(revision) {
+            let mut spec = match is_manual {
+                true => self.with_present_secrets(revision, name, spec),
+                false => ServiceSpec::clone(spec),
+            };
             if let Some(now) = running.and_then(|running| running.services.get(name))
                 && let Some(now_spec) = self.specs.get(&now.spec)
                 && now_spec.hash_of_file() == spec.hash_of_file()
@@ -222,10 +227,7 @@ impl History {
                     moved.insert(name.clone());
                 }
             }
-            let spec = ServiceSpec {
-                image_id: image.cloned(),
-                ..(**spec).clone()
-            };
+            spec.image_id = image.cloned();
             services.insert(name.clone(), Arc::new(spec));
         }
         let spec = StackSpec {
@@ -321,11 +323,10 @@ impl History {
         let Some(newest) = self.newest() else {
             return "created".to_owned();
         };
-        if revision.note.origin == RevisionOrigin::Rollback {
-            let mut earlier = self.revisions.iter().rev();
-            if let Some(same) = earlier.find(|other| self.has_same_content(revision, other)) {
-                return format!("same as r{}", same.number);
-            }
+        if revision.note.origin == RevisionOrigin::Rollback
+            && let Some(same) = self.original_of(revision, self.revisions.iter().rev())
+        {
+            return format!("same as r{}", same.number);
         }
         let specs = |revision: &Revision| -> BTreeMap<String, Arc<ServiceSpec>> {
             self.services(revision)

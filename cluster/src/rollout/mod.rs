@@ -11,6 +11,7 @@ pub(crate) mod progress;
 mod release;
 mod requests;
 mod rules;
+mod secrets;
 mod setup;
 #[cfg(test)]
 mod tests;
@@ -97,6 +98,8 @@ pub enum Supervision {
     AwaitReports,
     /// Records how a route of a watched revision fails, or that none does.
     RouteFault(Option<String>),
+    /// Records which routes of a watched revision lead to open ports.
+    OpenRoutes(BTreeSet<String>),
 }
 
 /// A rollout fails in two steps. Between them the engine reads the output of the failed container, which a rollback

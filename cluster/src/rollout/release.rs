@@ -44,41 +44,61 @@ impl ServiceSpec {
         spec.base_images.clear();
         spec
     }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        self.hash_of_file() == other.hash_of_file() && Self::release(self) == Self::release(other)
+    }
 }
 
 impl History {
     /// Returns whether two revisions have the same release of a service. An unknown image is equal to all others.
     #[must_use]
     pub fn is_same_service(&self, a: &RevisionService, b: &RevisionService) -> bool {
-        self.is_same_part(a, b, ServiceSpec::release)
+        self.is_same_part(a, b, ServiceSpec::has_content_of)
     }
 
     /// Returns whether two revisions have the same releases of all services, and the same networks and volumes.
     #[must_use]
     pub fn has_same_content(&self, a: &Revision, b: &Revision) -> bool {
-        self.has_same_parts(a, b, ServiceSpec::release)
+        self.has_same_parts(a, b, ServiceSpec::has_content_of)
     }
 
-    /// Like [`History::has_same_content`], but compares only a part of each spec.
-    pub(super) fn has_same_parts(&self, a: &Revision, b: &Revision, part: Part) -> bool {
+    /// Like [`History::has_same_content`], but `newer` may have rotated any secret.
+    #[must_use]
+    pub fn has_same_release(&self, older: &Revision, newer: &Revision) -> bool {
+        self.has_same_parts(older, newer, |older, newer| {
+            older.has_release_of(newer, ServiceSpec::release)
+        })
+    }
+
+    /// Returns the revision that a rollback has restored: the first candidate with its content, or else with its release.
+    pub(crate) fn original_of<'a>(
+        &self,
+        rollback: &Revision,
+        mut candidates: impl Iterator<Item = &'a Revision> + Clone,
+    ) -> Option<&'a Revision> {
+        let exact = (candidates.clone()).find(|other| self.has_same_content(other, rollback));
+        exact.or_else(|| candidates.find(|other| self.has_same_release(other, rollback)))
+    }
+
+    /// Like [`History::has_same_content`], but with another comparison of specs.
+    pub(super) fn has_same_parts(&self, a: &Revision, b: &Revision, is_equal: Comparison) -> bool {
         let is_same = |(name, a): (&String, &RevisionService)| {
             let other = b.services.get(name);
-            other.is_some_and(|b| self.is_same_part(a, b, part))
+            other.is_some_and(|b| self.is_same_part(a, b, is_equal))
         };
         a.services.len() == b.services.len()
             && a.services.iter().all(is_same)
             && (&a.networks, &a.volumes) == (&b.networks, &b.volumes)
     }
 
-    fn is_same_part(&self, a: &RevisionService, b: &RevisionService, part: Part) -> bool {
+    fn is_same_part(&self, a: &RevisionService, b: &RevisionService, is_equal: Comparison) -> bool {
         let images = a.image.as_ref().zip(b.image.as_ref());
         if images.is_some_and(|(a, b)| a != b) {
             return false;
         }
         let specs = self.specs.get(&a.spec).zip(self.specs.get(&b.spec));
-        a.spec == b.spec
-            || specs
-                .is_some_and(|(a, b)| a.hash_of_file() == b.hash_of_file() && part(a) == part(b))
+        a.spec == b.spec || specs.is_some_and(|(a, b)| is_equal(a, b))
     }
 
     /// Returns the revision that deployed or restored the newest release. Later ones have only updated secrets or backups.
@@ -91,4 +111,5 @@ impl History {
     }
 }
 
-type Part = fn(&ServiceSpec) -> ServiceSpec;
+pub(super) type Part = fn(&ServiceSpec) -> ServiceSpec;
+type Comparison = fn(&ServiceSpec, &ServiceSpec) -> bool;

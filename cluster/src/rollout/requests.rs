@@ -1,15 +1,71 @@
 //! Judges a revision by its routes, because healthy containers do not prove that requests work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::health::OutageKind;
 use crate::limits::{WARM_UP_MS, WATCH_MS};
-use crate::routes::{ProxyStatus, Responses, Served};
+use crate::routes::{ProxyStatus, Responses, Served, Target};
 use crate::{
-    ChangeKind, NodeId, RolloutPhase, ServiceKey, StackName, State, Supervision, Timestamp,
+    ChangeKind, History, NodeId, RolloutPhase, ServiceKey, StackName, State, Supervision, Timestamp,
 };
 
 type Proxies = BTreeMap<NodeId, ProxyStatus>;
+
+fn endpoint(target: &Target) -> String {
+    format!("{}:{}", target.service, target.port)
+}
+
+/// Returns why a target's port is closed.
+fn closed_reason<'a>(target: &Target, proxies: &'a Proxies) -> Option<&'a String> {
+    let mut reports = proxies.values();
+    reports.find_map(|proxy| proxy.closed_ports.get(&endpoint(target)))
+}
+
+impl History {
+    /// Returns the revision before the newest deployment, unless a route's errors are older than that deployment.
+    fn before_failure(&self, responses: Responses) -> Option<&crate::Revision> {
+        let newest = self.deployment()?;
+        if (responses.errors).is_some_and(|errors| errors.first_at < newest.at) {
+            return None;
+        }
+        self.last_success_before(newest.number)
+    }
+
+    /// Returns why the port behind a route is closed, if the newest deployment is to blame.
+    #[must_use]
+    pub fn newly_closed_port<'a>(
+        &self,
+        id: &str,
+        target: &Target,
+        proxies: &'a Proxies,
+    ) -> Option<&'a String> {
+        let service = &target.service.service;
+        if target.share == 0 || self.excused().contains(service) {
+            return None;
+        }
+        let reason = closed_reason(target, proxies)?;
+        let responses = Responses::of(id, proxies.values());
+        let previous = self.before_failure(responses)?;
+        // The port of an unchanged service may have closed at any time since its last watch.
+        let has_worked = responses.worked_at >= Some(previous.at)
+            || self.assessment.open_routes.contains(id)
+                && self.has_changed_since(previous, service);
+        has_worked.then_some(reason)
+    }
+
+    /// Returns whether a route belongs in [`super::watch::Assessment::open_routes`] after the latest reports.
+    fn is_open_route(&self, id: &str, route: &Served, proxies: &Proxies) -> bool {
+        let mut targets = route.targets.iter().filter(|target| target.share > 0);
+        targets.all(|target| {
+            if closed_reason(target, proxies).is_some() {
+                // The record must outlast a bad release, whose successor may have the same fault.
+                return self.newly_closed_port(id, target, proxies).is_some();
+            }
+            self.assessment.open_routes.contains(id)
+                || (proxies.values()).any(|proxy| proxy.open_ports.contains(&endpoint(target)))
+        })
+    }
+}
 
 impl State {
     /// Returns since when a route has been failing because of a stack's newest revision, and how.
@@ -46,12 +102,17 @@ impl State {
         }
         let routes = self.served_routes();
         let change = |stack: &StackName| {
+            let history = self.histories.get(stack)?;
             let of_stack = routes
                 .iter()
                 .filter(|(_, route)| route.owner.stack == *stack && !route.is_alias);
             let fault = of_stack
                 .clone()
                 .find_map(|(id, route)| self.new_fault(id, route, proxies, now));
+            let open_routes = (of_stack.clone())
+                .filter(|(id, route)| history.is_open_route(id, route, proxies))
+                .map(|(id, _)| id.clone());
+            let open_routes = BTreeSet::from_iter(open_routes);
             let mut errors =
                 of_stack.filter_map(|(id, _)| Responses::of(id, proxies.values()).errors);
             let step = if fault.is_some() != self.route_fault(stack).is_some() {
@@ -66,12 +127,14 @@ impl State {
             {
                 // Whether the release causes the errors shows only after the outage, so the watch goes on.
                 Supervision::Retry(Default::default())
+            } else if open_routes != history.assessment.open_routes {
+                Supervision::OpenRoutes(open_routes)
             } else {
                 return None;
             };
             Some(ChangeKind::Supervise {
                 stack: stack.clone(),
-                revision: self.histories.get(stack)?.newest()?.number,
+                revision: history.newest()?.number,
                 step,
             })
         };
@@ -90,23 +153,17 @@ impl State {
     ) -> Option<String> {
         let stack = &route.owner.stack;
         let history = self.histories.get(stack)?;
-        let newest = history.deployment()?;
-        let Responses { worked_at, errors } = Responses::of(id, proxies.values());
-        let worked_at = worked_at?;
-        let has_worked = worked_at >= history.last_success_before(newest.number)?.at;
-        if !has_worked || errors.is_some_and(|errors| errors.first_at < newest.at) {
-            return None;
-        }
         let url = self.routing.settings.url(&route.route);
-        for target in route.targets.iter().filter(|target| target.share > 0) {
-            let endpoint = format!("{}:{}", target.service, target.port);
-            let mut reports = proxies.values();
-            let closed = reports.find_map(|proxy| proxy.closed_ports.get(&endpoint));
-            if let Some(reason) = closed.filter(|_| !self.is_excused(&target.service)) {
-                return Some(format!("{url}: {reason}"));
-            }
+        let mut targets = route.targets.iter();
+        if let Some(reason) =
+            targets.find_map(|target| history.newly_closed_port(id, target, proxies))
+        {
+            return Some(format!("{url}: {reason}"));
         }
-        let errors = errors.filter(|errors| errors.are_lasting())?;
+        let responses = Responses::of(id, proxies.values());
+        let previous = history.before_failure(responses)?;
+        let worked_at = responses.worked_at.filter(|at| *at >= previous.at)?;
+        let errors = responses.errors.filter(|errors| errors.are_lasting())?;
         // Errors during or soon after a start or an outage may be its effect.
         let mut outages = self.outages(stack, now).0.into_iter();
         if outages.any(|(name, outage)| {

@@ -7,14 +7,19 @@ use crate::jobs::Location;
 use crate::{History, ServiceKey, ServiceSpec, StackSpec, State};
 
 impl History {
-    /// Returns whether a rollback to these specs runs the one-time work of a service again. The user's latest word counts,
-    /// because it cannot be added to an old revision.
+    /// Returns a service's `x-on-rollback`. The user's latest word counts, because it cannot be added to an old revision.
     #[must_use]
-    pub fn repeats_on_rollback(&self, restored: &StackSpec, name: &str) -> bool {
+    pub fn choice_on_rollback(&self, name: &str) -> Option<OnRollback> {
         let revisions = self.revisions.iter().rev();
         let mut specs =
             revisions.filter_map(|revision| self.specs.get(&revision.services.get(name)?.spec));
-        match specs.find_map(|spec| spec.compose.on_rollback().ok()?) {
+        specs.find_map(|spec| spec.compose.on_rollback().ok()?)
+    }
+
+    /// Returns whether a rollback to these specs runs the one-time work of a service again.
+    #[must_use]
+    pub fn repeats_on_rollback(&self, restored: &StackSpec, name: &str) -> bool {
+        match self.choice_on_rollback(name) {
             Some(choice) => choice == OnRollback::Run,
             None => restored.is_setup(name),
         }

@@ -26,6 +26,9 @@ pub(crate) struct Assessment {
     /// Since when a route that worked before the newest revision has been failing, and how.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) route_fault: Option<(Timestamp, String)>,
+    /// The routes that a watch has found leading to open ports. The proxies know only of requests, and forget them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) open_routes: BTreeSet<String>,
 }
 
 /// The time after a rollout in which its revision can still fail.

@@ -70,6 +70,8 @@ pub struct ProxyStatus {
     pub problems: BTreeMap<String, String>,
     /// The routed ports on which a ready replica does not listen, with the reason, by `STACK/SERVICE:PORT`.
     pub closed_ports: BTreeMap<String, String>,
+    /// Those on which it does.
+    pub open_ports: BTreeSet<String>,
     /// The end of each host's certificate.
     pub expiries: BTreeMap<String, Timestamp>,
     /// The lowest host port that the engine may publish.

@@ -246,18 +246,13 @@ impl State {
         if newest.number == applied.revision {
             return Some((applied.commit.clone(), applied.at));
         }
-        history
-            .revisions
-            .iter()
-            .rev()
-            .find_map(|revision| match &revision.note.origin {
-                RevisionOrigin::Source { commit, .. }
-                    if history.has_same_content(revision, newest) =>
-                {
-                    Some((commit.clone(), newest.at))
-                }
-                _ => None,
-            })
+        let revisions = history.revisions.iter().rev();
+        let commits = revisions
+            .filter(|revision| matches!(revision.note.origin, RevisionOrigin::Source { .. }));
+        match &history.original_of(newest, commits)?.note.origin {
+            RevisionOrigin::Source { commit, .. } => Some((commit.clone(), newest.at)),
+            _ => None,
+        }
     }
 }
 

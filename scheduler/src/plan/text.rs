@@ -163,6 +163,8 @@ fn supervision_text(step: &cluster::Supervision) -> &'static str {
         cluster::Supervision::Resume => "resume the rollout of",
         cluster::Supervision::Retry(_) => "restart the interrupted services of",
         cluster::Supervision::AwaitReports => "await the reports about",
-        cluster::Supervision::RouteFault(_) => "record the state of the routes of",
+        cluster::Supervision::RouteFault(_) | cluster::Supervision::OpenRoutes(_) => {
+            "record the state of the routes of"
+        }
     }
 }

@@ -80,6 +80,29 @@ fn a_rollback_with_data_after_a_manual_one_keeps_its_revision() {
 
 #[test]
 #[ignore = "slow"]
+fn a_rollback_with_data_finds_the_backup_of_an_equal_revision() {
+    let machine = Machine::new("data-of-equal-revision");
+    add_directory(&machine, "vault");
+    let good = start_box(&machine, "", "");
+    machine.run("up -d --wait").ok();
+    let bad = good.replace("sleep 1000", "sleep 2000");
+    machine.compose(&bad).run("up -d --wait").ok();
+    machine.run("rollback").exits(0).says("r3 restores r1");
+    in_box(&machine, "echo good >/data/rows");
+    machine.run("job run box/backup").ok();
+    // That backup would not undo what r2 has written.
+    machine
+        .run("rollback --with-data -y")
+        .exits(1)
+        .says("no backup of the data of r1");
+    machine.run("up -d --wait").ok();
+    in_box(&machine, "echo damaged >/data/rows");
+    machine.run("rollback --with-data -y r1").ok();
+    assert_eq!(in_box(&machine, "cat /data/rows"), "good");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_rollback_with_data_restores_a_renamed_service_but_not_a_removed_one() {
     let machine = Machine::new("data-after-rename");
     add_directory(&machine, "vault");

@@ -66,7 +66,7 @@ fn a_user_deploys_and_operates_one_stack_until_the_role_is_revoked() {
     ci(&site, "up -d --wait").ok();
     assert_eq!(read("/run/secrets/token"), "second");
     ci(&site, "rollback r1").ok();
-    assert_eq!(read("/run/secrets/token"), "first");
+    assert_eq!(read("/run/secrets/token"), "second");
     let lines = "secret update shop_stored token, cp token web:/data/copy, cp web:/data/copy back, run --rm web demo exit 0, \
         stop, start, restart, job run tidy, ls, ps, logs, top, why, status, stats --no-stream, images, image ls, volume ls, \
         network ls, secret ls, job ls, route ls, git ls, df, access ls, access log";

@@ -395,7 +395,7 @@ fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<(), Violation> {
         ),
         false => {
             let may_forget =
-                app.breaks_route() && nodes == 1 && matches!(fault, Some(Reboot | LostNode));
+                kind == Kind::Erroring && nodes == 1 && matches!(fault, Some(Reboot | LostNode));
             check_bad_release(&mut world, &first.image(1), may_forget)
         }
     };

@@ -97,14 +97,11 @@ impl World {
             responses
                 .errors
                 .take_if(|_| !plan.replicas.contains_key(backend));
-            let status = ProxyStatus {
+            let mut status = ProxyStatus {
                 responses: [(id.clone(), responses)].into(),
-                closed_ports: self
-                    .closed_port(*host, route.targets[0].port)
-                    .into_iter()
-                    .collect(),
                 ..ProxyStatus::default()
             };
+            self.check_port(*host, route.targets[0].port, &mut status);
             Some((node_of(*host), status))
         };
         self.checks
@@ -115,13 +112,20 @@ impl World {
             .collect()
     }
 
-    /// Returns the routed port with a reason, if a ready replica on a host listens on another one.
-    fn closed_port(&self, host: usize, port: u16) -> Option<(String, String)> {
+    /// Reports whether the routed port is open, if a host has a ready replica.
+    fn check_port(&self, host: usize, port: u16, status: &mut ProxyStatus) {
         let app = key("app");
-        let mut tasks = self.leader_state().ok()?.tasks_of(&app);
-        let has_replica = tasks.any(|task| task.is_ready() && host_of(task.node.0) == host);
-        (has_replica && port != PORT)
-            .then(|| (format!("{app}:{port}"), format!("`app` listens on {PORT}")))
+        let has_replica = self.leader_state().is_ok_and(|state| {
+            let mut tasks = state.tasks_of(&app);
+            tasks.any(|task| task.is_ready() && host_of(task.node.0) == host)
+        });
+        let endpoint = format!("{app}:{port}");
+        if has_replica && port == PORT {
+            status.open_ports.insert(endpoint);
+        } else if has_replica {
+            let reason = format!("`app` listens on {PORT}");
+            status.closed_ports.insert(endpoint, reason);
+        }
     }
 
     /// Lets the leader judge revisions by the reports, now and in the future.

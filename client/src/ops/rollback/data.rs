@@ -29,11 +29,13 @@ impl RevisionData {
         let view = client.stack(stack).await?;
         let number = revision.number;
         let hint = "run `orc rollback` alone, and then `orc backup restore` with an ID from `orc backup ls`";
-        // Numbers begin again after `down`.
+        let writers = writers_of(history, revision);
         let fits = |backup: &Snapshot| {
+            // Numbers begin again after `down`.
+            let has_written =
+                |writer: &&Revision| backup.revision == writer.number && backup.at >= writer.at;
             backup.series == overview.series
-                && backup.revision == number
-                && backup.at >= revision.at
+                && writers.iter().any(has_written)
                 && !backup.has(Mark::Damaged)
                 && !backup.has(Mark::Shrunk)
         };
@@ -61,7 +63,9 @@ impl RevisionData {
             backups
                 .require_whole()
                 .map_err(|failure| failure.hint(hint))?;
-            let mut backup = backups.all.into_iter().rfind(fits).ok_or_else(|| {
+            let fitting = backups.all.into_iter().filter(fits);
+            let best = fitting.max_by_key(|backup| (backup.revision == number, backup.at));
+            let mut backup = best.ok_or_else(|| {
                 Failure::new(format!("`{name}` has no backup of the data of r{number}")).hint(
                     format!("{hint}; `before_update: true` makes one before each update"),
                 )
@@ -110,6 +114,19 @@ impl RevisionData {
             client.roll_back_with_data(plan, output).await?,
         ))
     }
+}
+
+/// Returns the revisions whose data can stand for a revision's: those with its release, unless they have run on what the
+/// release that is being undone has written.
+fn writers_of<'a>(history: &'a History, target: &Revision) -> Vec<&'a Revision> {
+    let is_equal = |revision: &Revision| history.has_same_release(target, revision);
+    let undone = (history.revisions.iter()).rfind(|revision| !is_equal(revision));
+    let undone = undone.filter(|undone| undone.number > target.number);
+    let revisions = history.revisions.iter();
+    revisions
+        .take_while(|revision| undone.is_none_or(|undone| revision.number < undone.number))
+        .filter(|revision| is_equal(revision))
+        .collect()
 }
 
 /// Returns the services of a revision whose data a rollback restores, with their present `x-backup` or else their old one,

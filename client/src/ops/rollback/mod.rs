@@ -1,6 +1,7 @@
 //! `orc rollback`: restores an earlier revision of a stack with its images and files.
 
 mod data;
+mod routes;
 
 use std::collections::BTreeSet;
 
@@ -140,11 +141,15 @@ impl Rollback {
         let _ = (client.warn_of_moved_data(&self.history, &request.put, output)).await;
         for name in skipped_migrations(&request.put, self.watch.view()) {
             changed.remove(name);
-            output.note(&skipped_note(
-                name,
-                &request.put.spec.services[name],
-                number,
-            ));
+            let mut mounts = request.put.spec.services[name].compose.volumes.iter();
+            let may_be_setup = mounts.any(|mount| !mount.read_only)
+                && self.history.choice_on_rollback(name).is_none();
+            let note =
+                format!("`{name}` does not run again, because it had completed in r{number}");
+            output.note(&match may_be_setup {
+                true => format!("{note}; {}", setup_hint(client, &stack, name).await),
+                false => note,
+            });
         }
         if self.waits && !changed.is_empty() {
             let condition = WaitCondition::new(changed, Goal::Healthy);
@@ -214,14 +219,13 @@ async fn waiting_services(client: &mut Client, stack: &str) -> Outcome<BTreeSet<
     Ok(updates.flat_map(|update| update.services).collect())
 }
 
-fn skipped_note(name: &str, spec: &cluster::ServiceSpec, revision: u64) -> String {
-    let note = format!("`{name}` does not run again, because it had completed in r{revision}");
-    let writes_files = spec.compose.volumes.iter().any(|mount| !mount.read_only);
-    match writes_files && spec.compose.on_rollback() == Ok(None) {
-        true => format!(
-            "{note}; if it is no migration, run `orc scale {name}=1`, and set `x-on-rollback: run`"
+/// Returns what to do if a skipped service is a setup service.
+async fn setup_hint(client: &Client, stack: &str, service: &str) -> String {
+    match client.refuse_followed(stack).await {
+        Ok(()) => format!(
+            "if it is no migration, run `orc scale {service}=1`, and set `x-on-rollback: run`"
         ),
-        false => note,
+        Err(_) => "if it is no migration, set `x-on-rollback: run` in your next commit".to_owned(),
     }
 }
 
@@ -280,7 +284,7 @@ fn restored_after_failures(history: &History) -> Vec<&Revision> {
         && rollback.note.origin == RevisionOrigin::Rollback
         && (found.is_empty() || failed.rollout != Rollout::Succeeded)
         && let Some(index) = earlier.iter().rposition(|revision| {
-            revision.rollout == Rollout::Succeeded && history.has_same_content(revision, rollback)
+            revision.rollout == Rollout::Succeeded && history.has_same_release(revision, rollback)
         })
     {
         found.push(&earlier[index]);

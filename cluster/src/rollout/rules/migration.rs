@@ -170,12 +170,17 @@ impl State {
                 .get(name)
                 .is_some_and(|volume| !volume.removing)
         };
-        let has_storage =
-            |spec: &Arc<ServiceSpec>| spec.locations().any(|(_, is_read_only)| !is_read_only);
+        let has_storage = |(name, spec): (&String, &Arc<ServiceSpec>)| {
+            let key = ServiceKey::new(&stack.name, name);
+            // Unlike `up`, a rollback gives new containers the anonymous volumes of the old ones.
+            let mut anonymous = self.attached_volumes(&key, None);
+            anonymous.any(|(_, volume)| !volume.removing && !self.is_unwritten(&volume.spec.name))
+                || spec.locations().any(|(_, is_read_only)| !is_read_only)
+        };
         let finds_data = |spec: &Arc<ServiceSpec>| {
             let dependencies = spec.compose.depends_on.keys();
             let mut needed = dependencies
-                .filter_map(|name| stack.services.get(name))
+                .filter_map(|name| stack.services.get_key_value(name))
                 .peekable();
             needed.peek().is_none() || needed.any(has_storage)
         };
@@ -203,10 +208,10 @@ impl State {
             let has_same_image =
                 old.image.is_none() || spec.image_id.is_none() || old.image == spec.image_id;
             has_same_image
-                && history
-                    .specs
-                    .get(&old.spec)
-                    .is_some_and(|old| old.hash_of_file() == spec.hash_of_file())
+                && history.specs.get(&old.spec).is_some_and(|old| {
+                    old.hash_of_file() == spec.hash_of_file()
+                        || old.has_release_of(spec, ServiceSpec::release)
+                })
         };
         history.revisions.iter().any(|revision| {
             revision.rollout == Rollout::Succeeded

@@ -109,6 +109,11 @@ impl Step<'_> {
                     history.assessment.route_fault = fault.map(|fault| (self.at, fault));
                 }
             }
+            Supervision::OpenRoutes(routes) if is_watched => {
+                if let Some(history) = self.state.histories.get_mut(name) {
+                    history.assessment.open_routes = routes;
+                }
+            }
             Supervision::AwaitReports if is_watched => {
                 let due_at = self.at.plus_ms(NODE_LOSS_MS);
                 if let Some(watch) = self.watch_mut(name) {

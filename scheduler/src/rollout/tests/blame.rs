@@ -228,6 +228,21 @@ fn a_second_commit_does_not_excuse_a_service_that_the_first_one_broke() {
 }
 
 #[test]
+fn a_second_up_excuses_only_a_service_that_no_change_has_broken() {
+    for (mailer, result, target) in [("crash-1000", "failed", 1), ("mailer", "succeeded", 3)] {
+        let mut shop = settled(1, with_mailer("one"));
+        shop.failing = vec!["mailer"];
+        shop.run_for(5_000);
+        for web in ["one:2", "two", "three"] {
+            shop.up(json!({"web": {"image": web}, "mailer": {"image": mailer}}));
+            shop.run_for(70_000);
+        }
+        assert_eq!(shop.results()[1..3], [result; 2]);
+        assert_eq!(shop.history().rollback_target().unwrap().number, target);
+    }
+}
+
+#[test]
 fn the_monitor_time_of_an_unchanged_service_does_not_hide_its_crashes() {
     let services = |web: &str| {
         let mut services = with_mailer(web);

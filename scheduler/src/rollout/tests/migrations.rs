@@ -367,13 +367,27 @@ fn a_migration_that_mounts_the_project_is_no_setup_service() {
 
 #[test]
 fn a_rollback_after_down_migrates_only_a_database_that_has_lost_its_data() {
-    for (db, runs) in [(database(), false), (json!({"image": "db"}), true)] {
+    let plain = json!({"image": "db"});
+    // The second column says whether the database has written to an anonymous volume, if it has one.
+    for (db, has_written, runs) in [
+        (database(), None, false),
+        (plain.clone(), None, true),
+        (plain.clone(), Some(true), false),
+        (plain, Some(false), true),
+    ] {
         let services = |migration: &str, web: &str| {
             let mut services = release("migrate", migration, web);
             services["db"] = db.clone();
             services
         };
         let mut shop = established(1, services("job-0:1", "one"));
+        if let Some(has_written) = has_written {
+            shop.bench.report("db", 1, |status| {
+                let name = cluster::anonymous_name(&key("db"), 1, 0, "/data");
+                status.volumes = [cluster::VolumeName(name)].into();
+                status.data.get_or_insert_default().has_written = has_written;
+            });
+        }
         shop.deploy(services("job-0:2", "crash-3000"));
         shop.run_for(1_000);
         let down = ChangeKind::RemoveStack {

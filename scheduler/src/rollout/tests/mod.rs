@@ -6,6 +6,7 @@ mod evidence;
 mod migrations;
 mod roles;
 mod routes;
+mod secrets;
 mod watch;
 
 use cluster::{

@@ -105,3 +105,40 @@ fn a_server_may_open_its_port_slowly_after_a_restart() {
     visited.visit(90_000, Answer::Success);
     assert_eq!(visited.shop.results(), ["succeeded", "succeeded"]);
 }
+
+#[test]
+fn a_closed_port_counts_without_requests_if_it_was_open_under_the_previous_release() {
+    let services = |port: u16, worker: &str| {
+        json!({
+            "web": {"image": "web", "x-routes": [format!("shop.test:{port}")]},
+            "worker": {"image": worker},
+        })
+    };
+    // Each release has its routed port, and the port on which the server listens.
+    for (first, second, result) in [
+        ((80, 80), (81, 80), "rolled back"),
+        ((80, 80), (81, 81), "succeeded"),
+        ((81, 80), (81, 80), "succeeded"),
+        ((81, 80), (82, 80), "succeeded"),
+        ((80, 80), (80, 81), "succeeded"),
+    ] {
+        let mut shop = Shop::new(1);
+        for (worker, (routed, listening)) in [("one", first), ("two", second)] {
+            shop.deploy(services(routed, worker));
+            let endpoint = format!("{}:{routed}", key("web"));
+            let mut status = ProxyStatus::default();
+            match routed == listening {
+                true => status.open_ports = [endpoint].into(),
+                false => status.closed_ports = [(endpoint, "closed".to_owned())].into(),
+            }
+            let proxies = [(NodeId(1), status)].into();
+            for _ in 0..35 {
+                shop.run_for(2_000);
+                for change in shop.bench.state.judge_routes(&proxies, shop.bench.now) {
+                    shop.bench.apply(change).unwrap();
+                }
+            }
+        }
+        assert_eq!(shop.results()[1], result, "{first:?} {second:?}");
+    }
+}
