@@ -5,82 +5,140 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster::access::Role;
 use cluster::view::{ServiceView, StackView};
-use cluster::{ApplyStack, FileMount, RevisionOrigin, ServiceSpec, StackSpec};
+use cluster::{ApplyStack, FileMount, RevisionOrigin, ServiceSpec, StackSpec, TaskId};
 use compose_spec::Files;
 
-use super::{Target, service_of};
-use crate::failure::Outcome;
-use crate::ops::scope::{has_containers, is_alive};
+use super::Target;
+use crate::failure::{Failure, Outcome};
+use crate::ops::scope::has_containers;
 use crate::project::files::DiskFiles;
-use crate::report::Report;
 
 /// A service with the current contents of its files.
 struct Reloaded {
     spec: ServiceSpec,
     /// The contents that have changed, by path.
     contents: BTreeMap<String, Vec<u8>>,
+    /// The errors of the files that cannot be read, by path.
+    errors: BTreeMap<String, std::io::Error>,
+}
+
+/// The reasons why containers start with old copies of their files.
+#[derive(Default)]
+#[must_use]
+pub(super) struct OldCopies(Vec<String>);
+
+impl OldCopies {
+    fn add(&mut self, service: &str, path: &str, reason: &str) {
+        self.0.push(format!(
+            "`{service}` keeps its old copy of `{path}`: {reason}"
+        ));
+    }
+
+    /// Fails if there are any. This comes after the start, because an old file is better than a service that stays down.
+    pub(super) fn check(self) -> Outcome {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let failure = Failure::new("the containers have started, but without their current files");
+        Err(failure
+            .causes(self.0)
+            .hint("run `orc up -d` in the project's directory to apply them"))
+    }
 }
 
 impl Target {
-    /// Gives the containers of the services the current contents, for their next start. `restarts` says whether those that
-    /// run will start again.
-    pub(super) async fn reload_files(&mut self, restarts: bool, output: &dyn Report) -> Outcome {
+    /// Gives the containers of some services or replicas the current contents, for their next start. `restarts` says whether
+    /// those that run will start again.
+    pub(super) async fn reload_files(
+        &mut self,
+        names: Vec<String>,
+        restarts: bool,
+    ) -> Outcome<OldCopies> {
+        let mut old = OldCopies::default();
         let Some(view) = self.watch.stored().filter(|_| !self.dry_run).cloned() else {
-            return Ok(());
+            return Ok(old);
         };
-        let mut changed = BTreeMap::new();
-        for name in BTreeSet::from_iter(
-            self.services
-                .iter()
-                .map(|name| service_of(&self.watch, name)),
-        ) {
-            let service = view
-                .services
-                .get(name)
-                .filter(|service| has_containers(service) && (restarts || !is_alive(service)));
-            changed.extend(
-                service
-                    .and_then(reloaded)
-                    .map(|found| (name.to_owned(), found)),
-            );
-        }
-        if changed.is_empty() {
-            return Ok(());
-        }
-        // Whoever has deployed the stack has chosen the stored paths, and must not get this user's files that way.
+        let starting = self.starting_tasks(&names, restarts);
         let named = self.scope.secret_and_config_files();
-        let may_deploy = self.client.can(Role::Deploy, Some(&view.name)).await;
-        let warn = |name: &str, found: &Reloaded| {
-            let paths = Vec::from_iter(found.contents.keys().map(String::as_str)).join(", ");
-            output.warning(&format!(
-                "`{name}` keeps its old copy of {paths}; run `orc up -d {name}` in its project to apply the change"
-            ));
-        };
-        changed.retain(|name, found| {
-            // All containers of a service have the same files, so they must start together.
-            let is_whole = self.services.contains(name) || !is_alive(&view.services[name]);
-            let applies =
-                is_whole && may_deploy && found.contents.keys().all(|path| named.contains(path));
-            if !applies {
-                warn(name, found);
+        let mut changed = BTreeMap::new();
+        for (name, service) in &view.services {
+            let starts = service.tasks.keys().any(|id| starting.contains(id));
+            // The view also lists a named replica as a service of its own.
+            if !starts || !has_containers(service) || self.watch.replica(name).is_some() {
+                continue;
             }
-            applies
-        });
+            let found = reloaded(service);
+            let is_own = self.has_own_files(&view, &service.spec);
+            let is_known = |path: &String| is_own || named.contains(path);
+            // Any other path may be one of the machine from which the stack was deployed.
+            for (path, error) in found.errors.iter().filter(|(path, _)| is_known(path)) {
+                old.add(name, path, &error.to_string());
+            }
+            let mut running = service.tasks.values().filter(|view| view.task.is_alive());
+            let reason = if !found.contents.keys().all(is_known) {
+                "no Compose file in this directory names all of its changed files"
+            } else if running.any(|view| !starting.contains(&view.task.id)) {
+                // They would count as up to date, so that `up` would leave them their old copies.
+                "its replicas get new files only if they all start together"
+            } else {
+                if !found.contents.is_empty() {
+                    changed.insert(name.clone(), found);
+                }
+                continue;
+            };
+            for path in found.contents.keys() {
+                old.add(name, path, reason);
+            }
+        }
+        self.apply_files(&view, &changed, &mut old).await?;
+        Ok(old)
+    }
+
+    fn starting_tasks(&self, names: &[String], restarts: bool) -> BTreeSet<TaskId> {
+        let view = self.watch.view();
+        let services = names.iter().filter_map(|name| view?.services.get(name));
+        let tasks = services.flat_map(|service| service.tasks.values());
+        let starting =
+            tasks.filter(|view| restarts || view.task.is_wanted() && !view.task.is_alive());
+        starting.map(|view| view.task.id).collect()
+    }
+
+    /// Returns whether the stored paths of a service are those of a project on this machine. Whoever has deployed the service
+    /// has chosen them, and must not get this user's files that way, unless they could mount those files anyway.
+    fn has_own_files(&self, view: &StackView, spec: &ServiceSpec) -> bool {
+        let site = &self.client.site;
+        let project = view.config_files.first().map(Path::new);
+        site.dirs().is_some()
+            && !site.is_node()
+            && !spec.is_confined()
+            && project.is_some_and(|file| file.is_absolute() && file.exists())
+    }
+
+    async fn apply_files(
+        &mut self,
+        view: &StackView,
+        changed: &BTreeMap<String, Reloaded>,
+        old: &mut OldCopies,
+    ) -> Outcome {
         if changed.is_empty() {
             return Ok(());
         }
         for content in changed.values().flat_map(|found| found.contents.values()) {
             self.client.put_blob(content).await?;
         }
-        let put = self.request(&view, &changed).await?;
+        let put = self.request(view, changed).await?;
         // The engine refuses it if the containers cannot stay, as during an update.
-        let Ok(reply) = self.client.apply(&put, false).await else {
-            changed.iter().for_each(|(name, found)| warn(name, found));
-            return Ok(());
+        let reason = match self.client.apply(&put, false).await {
+            Ok(reply) => return self.watch.wait_for_version(reply.version).await,
+            Err(failure) => failure.in_one_line(),
         };
-        self.watch.wait_for_version(reply.version).await
+        for (name, found) in changed {
+            for path in found.contents.keys() {
+                old.add(name, path, &reason);
+            }
+        }
+        Ok(())
     }
 
     /// Returns a request that changes nothing but those files.
@@ -127,30 +185,41 @@ impl Target {
     }
 }
 
-/// Returns a service with the current state of its files, unless all its containers have that.
-fn reloaded(service: &ServiceView) -> Option<Reloaded> {
-    let (mut spec, mut contents) = (ServiceSpec::clone(&service.spec), BTreeMap::new());
+/// Returns a service with the current state of its files.
+fn reloaded(service: &ServiceView) -> Reloaded {
+    let mut spec = ServiceSpec::clone(&service.spec);
+    let (mut contents, mut errors) = (BTreeMap::new(), BTreeMap::new());
     let references = spec.compose.secrets.iter().chain(&spec.compose.configs);
-    for (index, (file, reference)) in spec.files.iter_mut().zip(references).enumerate() {
+    for (file, reference) in spec.files.iter_mut().zip(references) {
         let (disk, Some(path)) = (DiskFiles::default(), &file.path) else {
             continue;
         };
-        // A file that is gone is no reason to keep a container from starting.
-        let Ok(content) = disk.read(Path::new(path), api::limits::MAX_BLOB_BYTES) else {
-            continue;
+        let content = match disk.read(Path::new(path), api::limits::MAX_BLOB_BYTES) {
+            Ok(content) => content,
+            Err(error) => {
+                errors.insert(path.clone(), error);
+                continue;
+            }
         };
         let mode = disk
             .access(Path::new(path))
             .map(|access| access.mode)
             .filter(|_| reference.mode.is_none());
         (file.digest, file.mode) = (api::hex::sha256(&content), mode.unwrap_or(file.mode));
-        let differs = |old: &FileMount| (&old.digest, old.mode) != (&file.digest, file.mode);
-        let mut tasks = service.tasks.values().filter(|view| view.current);
-        if tasks.any(|view| view.task.spec.files.get(index).is_some_and(differs)) {
+        let differs = |old: &FileMount| {
+            old.target == file.target && (&old.digest, old.mode) != (&file.digest, file.mode)
+        };
+        // The containers that an update has not replaced yet start again, too.
+        let mut tasks = service.tasks.values().filter(|view| view.task.is_wanted());
+        if tasks.any(|view| view.task.spec.files.iter().any(differs)) {
             contents.insert(path.clone(), content);
         }
     }
     // The next `up` finds that the containers fit, whatever this hash is.
     spec.hash = api::hex::sha256(format!("{} reloaded", spec.hash).as_bytes());
-    (!contents.is_empty()).then_some(Reloaded { spec, contents })
+    Reloaded {
+        spec,
+        contents,
+        errors,
+    }
 }

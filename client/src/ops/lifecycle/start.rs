@@ -56,7 +56,7 @@ impl Target {
         if self.report_if_empty(output) {
             return Ok(());
         }
-        self.reload_files(false, output).await?;
+        let old_copies = self.reload_files(self.services.clone(), false).await?;
         if self.dry_run {
             return self.plan("start", |task| !task.task.is_alive(), output);
         }
@@ -78,7 +78,7 @@ impl Target {
             self.wait_for(goal, timeout, output, DOING).await?;
         }
         self.warn_of_lost_data(before.as_ref(), output);
-        Ok(())
+        old_copies.check()
     }
 
     /// Watches the services for a moment after their start, and returns why one of them is failing. Those with no
@@ -144,7 +144,7 @@ impl Target {
             graph = self.graph(view, names, |dependency| dependency.restart);
         }
         self.services = graph.keys().cloned().collect();
-        self.reload_files(true, output).await?;
+        let old_copies = self.reload_files(self.services.clone(), true).await?;
         if self.report_if_empty(output) {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Target {
         self.services = graph.into_keys().collect();
         self.wait_for(Goal::Running, None, output, DOING).await?;
         self.warn_of_lost_data(None, output);
-        Ok(())
+        old_copies.check()
     }
 
     /// Lets the engine restart the services in one step. Stopped dependents stay stopped, and a service that waits for a
@@ -179,20 +179,20 @@ impl Target {
         if self.report_if_empty(output) {
             return Ok(());
         }
+        let with_dependents = |view| pick::with_restarting_dependents(view, &self.services);
+        let restarting = self.watch.view().map(with_dependents).unwrap_or_default();
         if self.dry_run {
-            if let Some(view) = self.watch.view() {
-                self.services = pick::with_restarting_dependents(view, &self.services);
-            }
+            self.services = restarting;
             return self.plan("restart", |_| true, output);
         }
-        self.reload_files(true, output).await?;
+        let old_copies = self.reload_files(restarting, true).await?;
         self.apply_action(&RunAction::Restart(how)).await?;
         if let Some(view) = self.watch.view() {
             self.services = pick::with_restarting_dependents(view, &self.services);
         }
         self.wait_for(Goal::Running, None, output, doing).await?;
         self.warn_of_lost_data(None, output);
-        Ok(())
+        old_copies.check()
     }
 
     /// Returns whether a service has containers. The engine decides for a replica, and refuses it with its name.
