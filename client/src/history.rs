@@ -93,12 +93,16 @@ pub fn running_services(history: Option<&History>) -> Services {
     })
 }
 
-/// Returns the services of a request.
+/// Returns the services of a request, with the images that `up` would replace their containers for.
 pub fn services_in(put: &ApplyStack) -> Services {
-    let services = put.spec.services.iter();
-    services
-        .map(|(name, spec)| (name.clone(), (spec.clone(), None)))
-        .collect()
+    let with_image = |(name, spec): (&String, &Arc<ServiceSpec>)| {
+        let image = match put.newer_images.contains(name) {
+            true => spec.image_id.clone(),
+            false => None,
+        };
+        (name.clone(), (spec.clone(), image))
+    };
+    put.spec.services.iter().map(with_image).collect()
 }
 
 /// The difference between two versions of a service.

@@ -70,9 +70,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
 
 /// Compares the running stack with the Compose file. The exit code is 2 if they differ.
 async fn compare_with_file(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let put = up::request_of_file(global, output).await?;
-    let stack = &put.spec.name.0;
+    let mut put = up::request_of_file(global, output).await?;
     let mut client = global.connect().await?;
+    client::ops::up::preview_images(&mut client, &mut put, output).await?;
+    let stack = &put.spec.name.0;
     let found = client.history(stack).await?;
     let mut running = history::running_services(found.as_ref());
     let new = history::services_in(&put);

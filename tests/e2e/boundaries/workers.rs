@@ -59,8 +59,11 @@ volumes: {data: }";
         n1.run("volume ls").ok().contains("left_data")
     });
     n1.compose(with_data)
-        .run("plan")
-        .says("node n2 already has data in volume `left_data`");
+        .run("up -d")
+        .exits(1)
+        .says("volume `left_data`, which n2 had before it joined");
+    let external = with_data.replace("{data: }", "{data: {external: true, name: left_data}}");
+    n1.compose(&external).run("plan").exits(2);
     n1.run("volume rm left_data").ok();
 
     n1.compose(own).run("up -d --wait").ok();
@@ -198,4 +201,25 @@ volumes: {data: }",
     cluster.on(2).shell("cat spy/seen").says("herring");
     cluster.on(3).shell("cat spy/seen").never_says("herring");
     n1.run("down -v -t 1").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_manager_starts_its_own_stack_again_on_the_volume_that_it_has_brought() {
+    let cluster = Cluster::machines("manager-volume", 2);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let file = "name: own
+services: {db: {image: orc/demo, command: demo sleep, volumes: ['data:/data']}}
+volumes: {data: }";
+    n2.compose(file).run("up -d").ok();
+    n2.run("exec db demo write /data/row kept").ok();
+    n2.run("down").ok();
+    cluster.create_with_managers(2, 0);
+    eventually("n2 has reported its volume", || {
+        n1.run("volume ls -q").ok() == "own_data"
+    });
+    n2.run("up -d").ok();
+    assert_eq!(n2.run("exec db demo cat /data/row").ok(), "kept");
+    n1.compose(file);
+    cluster.leaves_nothing();
 }

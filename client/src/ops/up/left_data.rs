@@ -67,14 +67,6 @@ impl super::Up {
     /// Refuses a commit that parts a service from its data. [`super::Up::apply`] then does so too.
     pub async fn check_left_data(&mut self, put: &ApplyStack) -> Outcome {
         self.data.is_unattended = true;
-        if self.client.site.is_node() {
-            super::several_nodes::refuse_foreign_volumes(
-                &mut self.client,
-                self.before.as_ref(),
-                put,
-            )
-            .await?;
-        }
         refuse(self.data_check().find_risks(put, None).await?)
     }
 }

@@ -145,17 +145,16 @@ impl Up {
             beside_docker::mention_sockets(dirs, &request.put, output);
         }
         let before = watch.view().cloned();
-        cautions::warn(before.as_ref(), &request.put, output);
+        if client.site.is_node() {
+            let (before, put) = (before.as_ref(), &request.put);
+            several_nodes::refuse_foreign_volumes(&mut client, before, put).await?;
+            several_nodes::mention_files(&mut client, before, put, output).await?;
+        }
         cautions::warn_of_other_project(&mut client, before.as_ref(), &request.put, output).await;
         backups::warn_of_gaps(before.as_ref(), &request.put, output);
         // `prepare` does this once it knows that the targets answer. A commit is not checked that way.
         if request.put.note.origin != cluster::RevisionOrigin::Up {
             backups::mention_earlier(&mut client, &request.put, output).await;
-        }
-        if client.site.is_node() {
-            let (before, put) = (before.as_ref(), &request.put);
-            several_nodes::mention_files(&mut client, before, put, output).await?;
-            several_nodes::warn_of_found_volumes(&mut client, before, put, output).await?;
         }
         let mut up = Self {
             standalone: client.standalone().await?,
@@ -183,40 +182,7 @@ impl Up {
         output: &dyn Report,
     ) -> Outcome {
         let (client, before) = (&mut self.client, self.before.as_ref());
-        let is_alone = !client.site.is_node();
-        let unpinned = services_without_image(put);
-        // A forced service does not count among `newer_images`, which spares containers that have the right main image.
-        other_images::pin(
-            client,
-            before,
-            (put, &unpinned),
-            (tags, &self.built),
-            output,
-        )
-        .await?;
-        if !is_alone {
-            pin::pin(client, before, put, (tags, &self.built), output).await?;
-        } else if tags == MovedTags::Ignore {
-            single_machine::keep_deployed(client, before, put).await?;
-        } else {
-            single_machine::pin_present(client, before, put, (tags, &self.built), output).await?;
-        }
-        newer_images::keep_updates(client, before, put, &unpinned, output).await?;
-        if !put.no_recreate {
-            let mut moved = match tags {
-                MovedTags::Ignore => pin::with_replaced_image(before, put),
-                _ => newer_images::outdated_services(client, before, put).await?,
-            };
-            moved.retain(|name| unpinned.contains(name));
-            put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
-            put.force_recreate.extend(moved);
-        }
-        if is_alone {
-            single_machine::keep_unchanged(before, put);
-        }
-        base_images::record(client, before, put, (&unpinned, &self.built)).await;
-        crate::project::stack_request::env_files::keep_label(self.before.as_ref(), put);
-        Ok(())
+        resolve_images(client, before, put, (tags, &self.built), output).await
     }
 
     /// Sends the request with its secrets and configs, and waits until the watch shows it.
@@ -333,6 +299,53 @@ impl Up {
         }
         Ok(())
     }
+}
+
+/// Chooses the images of a request as a dry run does. Unlike [`Up::prepare`], this needs no permission to deploy.
+pub async fn preview_images(
+    client: &mut Client,
+    put: &mut ApplyStack,
+    output: &dyn Report,
+) -> Outcome {
+    let before = client.stack(&put.spec.name.0).await?;
+    let images = (MovedTags::Preview, &BuiltImages::new());
+    resolve_images(client, before.as_ref(), put, images, output).await
+}
+
+async fn resolve_images(
+    client: &mut Client,
+    before: Option<&StackView>,
+    put: &mut ApplyStack,
+    (tags, built): (MovedTags, &BuiltImages),
+    output: &dyn Report,
+) -> Outcome {
+    let is_alone = !client.site.is_node();
+    let unpinned = services_without_image(put);
+    // A forced service does not count among `newer_images`, which spares containers that have the right main image.
+    other_images::pin(client, before, (put, &unpinned), (tags, built), output).await?;
+    if !is_alone {
+        pin::pin(client, before, put, (tags, built), output).await?;
+    } else if tags == MovedTags::Ignore {
+        single_machine::keep_deployed(client, before, put).await?;
+    } else {
+        single_machine::pin_present(client, before, put, (tags, built), output).await?;
+    }
+    newer_images::keep_updates(client, before, put, &unpinned, output).await?;
+    if !put.no_recreate {
+        let mut moved = match tags {
+            MovedTags::Ignore => pin::with_replaced_image(before, put),
+            _ => newer_images::outdated_services(client, before, put).await?,
+        };
+        moved.retain(|name| unpinned.contains(name));
+        put.newer_images = moved.difference(&put.force_recreate).cloned().collect();
+        put.force_recreate.extend(moved);
+    }
+    if is_alone {
+        single_machine::keep_unchanged(before, put);
+    }
+    base_images::record(client, before, put, (&unpinned, built)).await;
+    crate::project::stack_request::env_files::keep_label(before, put);
+    Ok(())
 }
 
 /// Returns the selected services whose image has not been chosen yet.

@@ -1,14 +1,14 @@
-//! Messages of `orc up` that only matter on a cluster.
+//! Checks and messages of `orc up` that only matter on a cluster.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use cluster::view::{PublishedPort, StackView};
-use cluster::{ApplyStack, ServiceKey};
+use cluster::{ApplyStack, RevisionOrigin, ServiceKey};
 use tokio::time::timeout;
 
 use crate::Client;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::limits::COPIES_NOTICE;
 use crate::report::Report;
 use crate::requests::membership::port_problems;
@@ -57,65 +57,45 @@ pub(super) async fn mention_files(
     Ok(())
 }
 
-/// Returns the volumes that a stack is about to use for the first time, and that have data, each with the name of its node.
-async fn found_volumes(
-    client: &mut Client,
-    before: Option<&StackView>,
-    put: &ApplyStack,
-) -> Outcome<Vec<(cluster::Volume, String)>> {
-    let mut new = Vec::from_iter(put.spec.volumes.values().map(|spec| &spec.name));
-    let services = before.iter().flat_map(|view| view.services.values());
-    for used in services.flat_map(|service| service.spec.volumes.values()) {
-        new.retain(|name| *name != used);
-    }
-    if new.is_empty() {
-        return Ok(Vec::new());
-    }
-    let resources = client.resources().await?;
-    let volumes = resources.volumes.into_iter().map(|view| view.volume);
-    let found =
-        volumes.filter(|volume| volume.tracking.is_undeclared && new.contains(&&volume.spec.name));
-    let named =
-        found.filter_map(|volume| Some((resources.node_names.get(&volume.node?)?.clone(), volume)));
-    Ok(named.map(|(node, volume)| (volume, node)).collect())
-}
-
-/// Warns about new volumes of a stack whose data is on another node, because their services will follow it.
-pub(super) async fn warn_of_found_volumes(
-    client: &mut Client,
-    before: Option<&StackView>,
-    put: &ApplyStack,
-    output: &dyn Report,
-) -> Outcome {
-    for (volume, node) in found_volumes(client, before, put).await? {
-        if node != client.describe().await?.name {
-            output.warning(&format!(
-                "node {node} already has data in volume `{}`, so its services will run there, with that data; to start without it, give the volume another `name:`",
-                volume.spec.name
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Refuses to start a stack on data that a machine had before it joined, unless the file asks for an existing volume.
+/// Refuses to start a stack on data that a machine had before it joined, unless the file asks for an existing volume, or a
+/// user of that machine starts the stack again.
 pub(super) async fn refuse_foreign_volumes(
     client: &mut Client,
     before: Option<&StackView>,
     put: &ApplyStack,
 ) -> Outcome {
-    for (volume, node) in found_volumes(client, before, put).await? {
-        let name = &volume.spec.name;
-        let is_external = |spec: &cluster::VolumeSpec| spec.name == *name && spec.compose.external;
-        if volume.tracking.is_foreign && !put.spec.volumes.values().any(is_external) {
-            let message = format!(
-                "the stack would start on volume `{name}`, which {node} had before it joined the cluster"
-            );
-            let hint = format!(
-                "to start empty, run `orc volume rm {name}`; to use that data, declare the volume with `external: true` and `name: {name}`"
-            );
-            return Err(crate::failure::Failure::new(message).hint(hint));
+    let own = put
+        .spec
+        .volumes
+        .values()
+        .filter(|spec| !spec.compose.external);
+    let mut new = Vec::from_iter(own.map(|spec| &spec.name));
+    let services = before.iter().flat_map(|view| view.services.values());
+    for used in services.flat_map(|service| service.spec.volumes.values()) {
+        new.retain(|name| *name != used);
+    }
+    if new.is_empty() {
+        return Ok(());
+    }
+    let resources = client.resources().await?;
+    for volume in resources.volumes.iter().map(|view| &view.volume) {
+        let (name, tracking) = (&volume.spec.name, &volume.tracking);
+        let Some(node) = volume.node.and_then(|node| resources.node_names.get(&node)) else {
+            continue;
+        };
+        if !(tracking.is_foreign && tracking.is_undeclared && new.contains(&name)) {
+            continue;
         }
+        if put.note.origin == RevisionOrigin::Up && volume.node == Some(client.node_id().await?) {
+            continue;
+        }
+        let message = format!(
+            "the stack would start on volume `{name}`, which {node} had before it joined the cluster"
+        );
+        let hint = format!(
+            "to start empty, run `orc volume rm {name}`; to use that data, declare the volume with `external: true` and `name: {name}`"
+        );
+        return Err(Failure::new(message).hint(hint));
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ pub(crate) fn confine(import: &mut Import, node: NodeId) {
             specs.for_each(|spec| spec.mark_as_brought(node));
         }
     }
-    // The first stack that declares such a volume gets a warning.
+    // A stack of the cluster must not start on such a volume by accident.
     for volume in import.volumes.values_mut() {
         let is_left = !volume.stack.is_standalone() && !import.stacks.contains_key(&volume.stack);
         volume.tracking.is_undeclared |= is_left;
