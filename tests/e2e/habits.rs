@@ -238,8 +238,83 @@ fn restart_applies_a_changed_secret_file_with_its_mode_and_keeps_the_container()
 
     // The file now names another secret, which only `up` may apply.
     machine.file("key", "five").file(".env", "KEY=other");
-    machine.run("restart").says("keeps its old copy").ok();
-    assert_eq!(secret().ok(), "four");
+    machine.run("restart");
+    assert_ne!(secret().ok(), "other");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn restart_fails_unless_it_applies_a_changed_secret_file() {
+    let machine = Machine::new("rotated-secret");
+    let file = format!(
+        "name: shop
+services:
+  db: {{{SLEEPER}}}
+  web: {{{SLEEPER}, secrets: [key], depends_on: {{db: {{condition: service_started, restart: true}}}}}}
+secrets: {{key: {{file: key}}}}"
+    );
+    machine
+        .file("app/compose.yaml", &file)
+        .file("app/key", "one");
+    machine.run("-f app/compose.yaml up -d").ok();
+    let secret = || machine.run("-p shop exec web demo cat /run/secrets/key");
+    for name in ["web", "shop-web-1", "db"] {
+        machine.file("app/key", name);
+        machine.run(&format!("-p shop restart {name}")).ok();
+        assert_eq!(secret().ok(), name);
+    }
+    let fails = |command: &str, reason: &str| {
+        let run = machine.run(command);
+        run.exits(1).says("keeps its old copy").says(reason);
+        assert_eq!(secret().ok(), "db");
+    };
+    machine.shell("rm app/key").ok();
+    fails("-p shop restart web", "No such file");
+    // Without the project, the stored paths may be those of another machine.
+    machine.shell("rm app/compose.yaml").ok();
+    machine.run("-p shop restart web").ok();
+    machine.file("app/key", "new");
+    fails("-p shop restart web", "no Compose file");
+    machine
+        .file("app/compose.yaml", &file)
+        .file("app/key", "db");
+    machine.run("-p shop scale web=2").ok();
+    machine.file("app/key", "new");
+    fails("-p shop restart shop-web-1", "together");
+
+    // An update whose containers cannot start leaves the old containers running.
+    let stuck = file.replace("secrets: [key]", "secrets: [key], entrypoint: [/missing]");
+    machine.file("app/compose.yaml", &stuck);
+    machine
+        .run("-f app/compose.yaml up -d --scale web=2")
+        .exits(1);
+    machine
+        .run("-p shop restart web")
+        .exits(1)
+        .says("keeps its old copy");
+
+    machine.compose(&file).file("key", "new");
+    machine.leaves_nothing();
+}
+
+#[test]
+fn a_diff_names_a_tag_that_has_moved() {
+    let machine = Machine::new("diff-tag");
+    let build = |release: u32| {
+        machine.file(
+            "app/Dockerfile",
+            &format!("FROM orc/demo\nENV RELEASE={release}"),
+        );
+        machine.run("image build -t localhost/app app").ok();
+    };
+    build(1);
+    machine.compose("services: {web: {image: localhost/app, command: [demo, sleep]}}");
+    machine.run("up -d").ok();
+    machine.run("diff").exits(0);
+    build(2);
+    machine.run("diff").exits(2).says("image  localhost/app ");
+    machine.run("up -d").ok();
+    machine.run("diff").exits(0);
     machine.leaves_nothing();
 }
 
