@@ -55,7 +55,7 @@ fn a_rollback_keeps_the_present_value_of_an_external_secret() {
     assert_eq!(in_web(&machine, "cat /run/secrets/key"), "rotated");
 
     machine.compose(&shop(3, "")).run("up -d --wait").ok();
-    machine.run("secret rm key").ok();
+    machine.run("secret rm -y key").ok();
     machine
         .run("rollback r1")
         .exits(1)

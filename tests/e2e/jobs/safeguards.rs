@@ -403,7 +403,9 @@ fn a_deploy_key_cannot_push_out_a_backup() {
     site.run_at("ci-n1", "backup run --accept-size")
         .exits(1)
         .says("admin");
-    server.run(&format!("backup rm store {}", first.ok())).ok();
+    server
+        .run(&format!("backup rm -y store {}", first.ok()))
+        .ok();
 }
 
 #[test]
