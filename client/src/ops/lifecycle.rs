@@ -27,6 +27,7 @@ use crate::status::watch::StackWatch;
 use crate::{Client, Site};
 
 pub use pre_stop::PreStopHooks;
+pub(crate) use scale::warn_of_writers;
 pub use scale::{plan_scale, scale};
 
 /// The services of a stack that a command changes.

@@ -62,6 +62,41 @@ impl ServiceSpec {
         mounts.any(|mount| self.sharing(mount) == Some(Sharing::Replica))
     }
 
+    /// Returns the warning for a user who scales the service beyond one replica, if they all write the same files. The
+    /// file of a service with a fixed port is written for one replica, because Docker Compose cannot start a second one.
+    #[must_use]
+    pub fn warning_of_writers(&self, service: &str) -> Option<String> {
+        let context = self
+            .compose
+            .build
+            .as_ref()
+            .and_then(|build| build.context.as_deref());
+        let is_source = |mount: &Mount| {
+            let source = mount
+                .source
+                .as_deref()
+                .filter(|_| mount.kind == MountKind::Bind);
+            source.is_some() && source == context
+                || Some(&mount.target) == self.compose.working_dir.as_ref() && source.is_some()
+        };
+        let is_meant = |mount: &&Mount| {
+            self.is_shared(mount) && self.path_kind(mount) != PathKind::Shared && !is_source(mount)
+        };
+        let mounts = self.compose.volumes.iter().filter(is_meant);
+        let names = Vec::from_iter(mounts.map(|mount| self.describe_source(mount)));
+        let mut ports = self
+            .compose
+            .ports
+            .iter()
+            .filter_map(|port| crate::view::host_port_range(port.published.as_deref()?));
+        (!names.is_empty() && ports.any(|(first, last)| first == last && first > 0)).then(|| {
+            format!(
+                "all replicas of `{service}` write to {}; the application must support multiple writers there",
+                names.join(" and ")
+            )
+        })
+    }
+
     pub(crate) fn describe_source(&self, mount: &Mount) -> String {
         let source = mount.source.as_deref().unwrap_or_default();
         match (self.place_of(mount), self.volumes.get(source)) {

@@ -136,7 +136,10 @@ fn a_database_gets_no_second_container_unless_a_label_allows_it() {
         .run("up -d")
         .exits(0)
         .says("stop");
-    machine.run("scale web=2").ok();
+    machine
+        .run("scale web=2")
+        .exits(0)
+        .says("all replicas of `web` write to volume `shop_more`");
     with("deploy: {labels: {orc.many-writers: 'true'}}")
         .run("up -d --scale db=2")
         .ok();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::view::StackView;
-use cluster::{RunAction, RunState};
+use cluster::{RunAction, RunState, ServiceSpec};
 
 use crate::convergence::Goal;
 use crate::failure::Outcome;
@@ -30,6 +30,11 @@ pub async fn scale(
         return Ok(false);
     }
     let before = watch.view().cloned();
+    for (name, size) in replicas {
+        if let Some(service) = watch.view().and_then(|view| view.services.get(name)) {
+            warn_of_writers(name, &service.spec, (service.size(), *size), output);
+        }
+    }
     if let Some(view) = watch.view().filter(|_| !no_deps) {
         let stopped = stopped_dependencies(view, &names);
         if !stopped.is_empty() {
@@ -81,6 +86,7 @@ pub async fn plan_scale(
                 "autoscaling will change the replicas of `{name}` again"
             ));
         }
+        warn_of_writers(name, &service.spec, (service.size(), *size), output);
     }
     Ok(true)
 }
@@ -97,4 +103,18 @@ fn stopped_dependencies(view: &StackView, names: &[String]) -> Vec<String> {
         .into_iter()
         .filter(|name| !names.contains(name) && stopped(name))
         .collect()
+}
+
+/// Warns if a service goes from one writer of its files to several, although its file asks for one. The state refuses that
+/// for a database.
+pub(crate) fn warn_of_writers(
+    name: &str,
+    spec: &ServiceSpec,
+    (old, new): (u32, u32),
+    output: &dyn Report,
+) {
+    let is_new = old <= 1 && new > 1 && spec.replicas() <= 1;
+    if let Some(text) = spec.warning_of_writers(name).filter(|_| is_new) {
+        output.warning(&text);
+    }
 }

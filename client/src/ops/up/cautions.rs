@@ -3,12 +3,27 @@
 use std::path::Path;
 
 use cluster::access::RightsView;
-use cluster::view::StackView;
+use cluster::view::{ServiceView, StackView};
 use cluster::{ApplyStack, RevisionOrigin};
 
 use crate::Client;
+use crate::ops::lifecycle::warn_of_writers;
 use crate::ops::other_project;
 use crate::report::Report;
+
+/// `before` is the stack before the request.
+pub(super) fn warn(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
+    if put.note.origin != RevisionOrigin::Up {
+        return;
+    }
+    for (name, size) in &put.scale {
+        let running = before.and_then(|view| view.services.get(name));
+        if let Some(spec) = put.spec.services.get(name) {
+            let sizes = (running.map_or(0, ServiceView::size), *size);
+            warn_of_writers(name, spec, sizes, output);
+        }
+    }
+}
 
 /// Warns if another project has deployed a stack with the same name.
 pub(super) async fn warn_of_other_project(

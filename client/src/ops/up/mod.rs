@@ -150,6 +150,7 @@ impl Up {
             several_nodes::refuse_foreign_volumes(&mut client, before, put).await?;
             several_nodes::mention_files(&mut client, before, put, output).await?;
         }
+        cautions::warn(before.as_ref(), &request.put, output);
         cautions::warn_of_other_project(&mut client, before.as_ref(), &request.put, output).await;
         backups::warn_of_gaps(before.as_ref(), &request.put, output);
         // `prepare` does this once it knows that the targets answer. A commit is not checked that way.
