@@ -2,7 +2,7 @@
 
 use cluster::routes::{Action, Maintenance};
 use cluster::view::StackView;
-use cluster::{ResourceAction, Timestamp};
+use cluster::{ResourceAction, ServiceKey, Timestamp};
 
 use crate::Client;
 use crate::failure::{Failure, Outcome};
@@ -124,11 +124,12 @@ async fn check(
     if wanted.is_none() {
         return Ok(view);
     }
-    let routed = Vec::from_iter(
-        view.services
-            .iter()
-            .filter(|(_, service)| service.spec.has_routes()),
-    );
+    // An operator's view of the specs does not show their routes.
+    let routes = client.routes_overview().await?.routes;
+    let routed = Vec::from_iter(view.services.iter().filter(|(name, _)| {
+        let key = ServiceKey::new(&view.name, name);
+        routes.values().any(|route| route.owner == key)
+    }));
     if routed.is_empty() {
         let failure = Failure::new(format!("stack `{stack}` has no routes"));
         return Err(failure.hint("maintenance mode applies only to `x-routes`"));

@@ -212,9 +212,10 @@ fn an_operator_scales_and_saves_a_stack_and_a_deployer_restores_it() {
     let oncall = |line: &str| site.run_at("oncall-n1", line);
     crate::jobs::add_directory(server, "local");
     server.run("access grant ci target:local").ok();
+    server.run("access grant ci domain:shop.localhost").ok();
     let file = "name: shop
 services:
-  web: {build: app, command: demo sleep, stop_grace_period: 0s}
+  web: {build: app, command: demo serve, stop_grace_period: 0s, x-routes: ['shop.localhost:80']}
   db: {image: orc/demo, command: demo sleep, stop_grace_period: 0s, volumes: ['data:/data'], x-backup: {to: local, schedule: '@yearly'}}
 volumes: {data: }";
     laptop.compose(file).file("app/Dockerfile", "FROM orc/demo");
@@ -223,6 +224,9 @@ volumes: {data: }";
     for line in ["scale web=2", "backup run", "backup ls", "backup verify"] {
         oncall(line).ok();
     }
+    oncall("maintenance on").ok();
+    server.run("status").says("in maintenance");
+    oncall("maintenance off").ok();
     oncall("backup restore db --yes")
         .exits(1)
         .says("orc access grant oncall deploy shop");
