@@ -239,3 +239,25 @@ fn a_build_that_hangs_is_a_problem_until_another_commit_replaces_it() {
     machine.run("status --format json").never_says("sync_slow");
     machine.run("git rm infra --down").ok();
 }
+
+#[test]
+fn the_hints_undo_the_removal_of_a_volume() {
+    let machine = Machine::new("git-trash");
+    let server = GitServer::new(&machine, "127.0.0.1:3000");
+    machine.file("source/orc.yaml", "stacks: {shop: }");
+    write_stack(&machine, "shop", "volumes: ['data:/data']");
+    server.commit("Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    let run = |line: &str| orc(&machine, line);
+    run("-p shop exec -T web demo write /data/row kept").ok();
+    run("-p shop down -v --override").ok();
+    run("git resume infra/shop").ok();
+
+    run("trash restore shop_data")
+        .exits(1)
+        .says("run `orc git suspend infra/shop` first");
+    run("git suspend infra/shop").ok();
+    run("trash restore shop_data").ok();
+    run("git resume infra/shop").ok();
+    assert_eq!(run("-p shop exec -T web demo cat /data/row").ok(), "kept");
+}

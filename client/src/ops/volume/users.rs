@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::jobs::{BACKUP, JobKey, RESTORE};
 use cluster::view::TaskView;
 use cluster::{RunAction, StackName, StopOptions, VolumeName};
+use compose_spec::manifest::ManualCommand;
 
 use crate::Client;
 use crate::convergence::Goal;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::ops::restore::await_idle;
 use crate::ops::wait::{self, WaitCondition};
 use crate::report::Report;
@@ -28,6 +29,9 @@ pub(crate) async fn without_users(
     for view in users.iter().filter(|view| !view.task.is_at_rest()) {
         let key = view.task.service.clone();
         running.entry(key.stack).or_default().insert(key.service);
+    }
+    for stack in running.keys() {
+        check_source(client, stack).await?;
     }
     for key in BTreeSet::from_iter(users.iter().map(|view| &view.task.service)) {
         for job in [BACKUP, RESTORE] {
@@ -49,6 +53,24 @@ pub(crate) async fn without_users(
         result = result.and(change_run(client, stack, services, &RunAction::Start, output).await);
     }
     result
+}
+
+/// Fails if a source would refuse the stop. Its own hint names `--override`, which works only with a project's commands.
+async fn check_source(client: &Client, stack: &StackName) -> Outcome {
+    let Some((source, view)) = client.followed(&stack.0).await else {
+        return Ok(());
+    };
+    if view.refusal.is_none() || view.allow_manual.contains(&ManualCommand::Stop) {
+        return Ok(());
+    }
+    let selection = match source == stack.0 {
+        true => source,
+        false => format!("{source}/{stack}"),
+    };
+    let failure = Failure::new(format!("Git-managed stack `{stack}` is using the volume"));
+    Err(failure.hint(format!(
+        "run `orc git suspend {selection}` first, and `orc git resume {selection}` afterward"
+    )))
 }
 
 async fn change_run(
