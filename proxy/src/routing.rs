@@ -143,8 +143,13 @@ impl Routing {
         path: &'a str,
         used: &Rule,
     ) -> Option<Match<'a>> {
+        // Another spelling gets around nothing if the request has met the same restrictions.
+        let counts = |rule: &Rule| {
+            rule.shares_paths_with(used)
+                && (rule.restrictions() != used.restrictions() || rule.prefix.strip(path).is_some())
+        };
         let mut hosts = self.hosts.matches(name);
-        hosts.find_map(|host| self.find_in(host, path, |rule| rule.shares_paths_with(used)))
+        hosts.find_map(|host| self.find_in(host, path, counts))
     }
 
     fn find_in<'a>(

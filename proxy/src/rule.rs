@@ -85,9 +85,16 @@ impl Rule {
     /// Returns whether another route that maps its requests to the path `base` is an intended exception to this one. An
     /// open route can make an exception only for a part, because it would otherwise void this route's restrictions.
     pub(crate) fn yields_to(&self, other: &Self, base: &str) -> bool {
-        let is_protected = other.route.allow.is_some() || other.route.auth.is_some();
+        let is_protected = match self.has_access_rules() {
+            true => other.has_access_rules(),
+            false => other.is_restricted(),
+        };
         let rest = self.prefix.strip(base);
         rest.is_some_and(|rest| is_protected || !rest.trim_matches('/').is_empty())
+    }
+
+    fn has_access_rules(&self) -> bool {
+        self.route.allow.is_some() || self.route.auth.is_some()
     }
 
     pub(crate) fn allows(&self, client: IpAddr) -> bool {

@@ -311,3 +311,40 @@ async fn a_login_holds_for_the_path_that_its_service_receives() {
         .await;
     assert_has(&client.message().await, &[" 302 "]);
 }
+
+#[tokio::test]
+async fn a_mapped_path_meets_a_rate_limit_unless_its_route_has_its_own() {
+    let app = to(echo("app"), "http1");
+    let mut proxy = Proxy::start(limited(LIMITS)).await;
+    let limit = |burst: u32| {
+        let period = json!({"secs": 3_600, "nanos": 0});
+        json!({"rate_limit": {"requests": 1, "period": period, "burst": burst}})
+    };
+    let capital = rewriting(&[("^/admin/(.*)", "/Admin/${1}")]);
+    for (id, route) in [
+        ("app", json!({"options": limit(1), "action": app})),
+        (
+            "api",
+            json!({"path": "/api", "strip_path": true, "options": limit(9), "action": app}),
+        ),
+        (
+            "open",
+            json!({"path": "/open", "strip_path": true, "action": app}),
+        ),
+        (
+            "admin",
+            json!({"path": "/admin", "allow": ["127.0.0.1/32"], "options": capital, "action": app}),
+        ),
+    ] {
+        assert_eq!(proxy.route(id, route).await, []);
+    }
+    for (request, expect) in [
+        ("GET /api/x", "app got GET /x "),
+        ("GET /api/x", "app got GET /x "),
+        ("GET /open/x", "app got GET /x "),
+        ("GET /open/x", " 429 "),
+        ("GET /admin/x", "app got GET /Admin/x "),
+    ] {
+        assert_has(&proxy.ask(request).await, &[expect]);
+    }
+}
