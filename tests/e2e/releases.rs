@@ -55,7 +55,7 @@ fn a_rollback_keeps_the_present_value_of_an_external_secret() {
     assert_eq!(in_web(&machine, "cat /run/secrets/key"), "rotated");
 
     machine.compose(&shop(3, "")).run("up -d --wait").ok();
-    machine.run("secret rm -y key").ok();
+    machine.run("secret rm key").ok();
     machine
         .run("rollback r1")
         .exits(1)
@@ -368,7 +368,7 @@ fn up_waits_for_the_rollback_of_a_wrong_port_that_no_request_has_met() {
         !machine.run("history").ok().contains("still watching")
     });
     machine.run("engine restart").ok();
-    deploy(4, 81).exits(1).says("\"rolled back\"");
+    deploy(4, 81).exits(1).says("r4 was rolled back to r3");
     assert_eq!(release(&machine), "3");
     machine.run("down").ok();
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::health::OutageKind;
-use crate::limits::{WARM_UP_MS, WATCH_MS};
+use crate::limits::{WARM_UP_MS, WATCH_DOWN_MS, WATCH_MS};
 use crate::routes::{ProxyStatus, Responses, Served, Target};
 use crate::{
     ChangeKind, History, NodeId, RolloutPhase, ServiceKey, StackName, State, Supervision, Timestamp,
@@ -54,15 +54,18 @@ impl History {
     }
 
     /// Returns whether a route belongs in [`super::watch::Assessment::open_routes`] after the latest reports.
-    fn is_open_route(&self, id: &str, route: &Served, proxies: &Proxies) -> bool {
+    fn is_open_route(&self, id: &str, route: &Served, proxies: &Proxies, now: Timestamp) -> bool {
+        // A port that opens later would fail the next release, although that starts just as fast.
+        let watch = self.assessment.watch.as_ref();
+        let is_early = watch.is_some_and(|watch| now.ms_since(watch.since) < WATCH_DOWN_MS);
         let mut targets = route.targets.iter().filter(|target| target.share > 0);
         targets.all(|target| {
             if closed_reason(target, proxies).is_some() {
                 // The record must outlast a bad release, whose successor may have the same fault.
                 return self.newly_closed_port(id, target, proxies).is_some();
             }
-            self.assessment.open_routes.contains(id)
-                || (proxies.values()).any(|proxy| proxy.open_ports.contains(&endpoint(target)))
+            let is_open = |proxy: &ProxyStatus| proxy.open_ports.contains(&endpoint(target));
+            self.assessment.open_routes.contains(id) || is_early && proxies.values().any(is_open)
         })
     }
 }
@@ -110,7 +113,7 @@ impl State {
                 .clone()
                 .find_map(|(id, route)| self.new_fault(id, route, proxies, now));
             let open_routes = (of_stack.clone())
-                .filter(|(id, route)| history.is_open_route(id, route, proxies))
+                .filter(|(id, route)| history.is_open_route(id, route, proxies, now))
                 .map(|(id, _)| id.clone());
             let open_routes = BTreeSet::from_iter(open_routes);
             let mut errors =

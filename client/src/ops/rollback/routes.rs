@@ -1,47 +1,47 @@
 //! Keeps `orc up --wait --rollback` from reporting success while a closed port is about to cause a rollback.
 
-use cluster::{ApplyStack, Rollout, Version};
+use cluster::{History, StackName, Version};
 
 use crate::Client;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::limits::CLOSED_PORT_PAUSE;
+use crate::report::Report;
 
 impl Client {
-    /// Waits until the routed ports that a watched revision has closed are open, or until its rollback has ended.
-    pub async fn confirm_routes(&mut self, put: &ApplyStack) -> Outcome {
-        if !put.spec.services.values().any(|spec| spec.has_routes()) {
-            return Ok(());
-        }
-        let stack = &put.spec.name;
-        let mut deployed = None;
+    /// Waits until the routed ports that the watched revision `own` has closed are open, or until its rollback has ended.
+    pub(crate) async fn await_closed_ports(
+        &mut self,
+        stack: &StackName,
+        own: u64,
+        output: &dyn Report,
+    ) -> Outcome<History> {
+        let mut has_explained = false;
         loop {
             // No watch carries the ports. The history comes last, so that it has the rollback that has opened one.
             let overview = self.routes_overview().await?;
             let nodes = overview.proxies.keys().copied();
             let proxies = self.proxy_statuses(nodes, Version::default()).await;
             let history = self.history(&stack.0).await?.unwrap_or_default();
-            deployed = deployed.or(history.newest().map(|newest| newest.number));
-            let Some(revision) = deployed.and_then(|number| history.revision(number)) else {
-                return Ok(());
-            };
             let mut routes = (overview.routes.iter())
                 .filter(|(_, route)| route.owner.stack == *stack && !route.is_alias);
-            let has_closed_port = routes.any(|(id, route)| {
+            let closed = routes.find_map(|(id, route)| {
                 let mut targets = route.targets.iter().map(|view| &view.target);
-                targets.any(|target| history.newly_closed_port(id, target, &proxies).is_some())
+                targets.find_map(|target| history.newly_closed_port(id, target, &proxies))
             });
-            let is_rolling_out = history.guard().is_some_and(|guard| guard.pause.is_none());
-            if is_rolling_out || has_closed_port && history.is_watched(revision) {
-                tokio::time::sleep(CLOSED_PORT_PAUSE).await;
-                continue;
+            let is_watched = (history.revision(own)).is_some_and(|own| history.is_watched(own));
+            let is_rolling_out = history.guard().is_some_and(|guard| guard.pause.is_none())
+                && (history.newest())
+                    .is_some_and(|last| last.number == own || last.note.failure.is_some());
+            match closed {
+                Some(reason) if is_watched && !has_explained => {
+                    has_explained = true;
+                    output.note(&format!("waiting for a route's port: {reason}"));
+                }
+                Some(_) if is_watched => {}
+                _ if is_rolling_out => {}
+                _ => return Ok(history),
             }
-            if revision.rollout == Rollout::Succeeded {
-                return Ok(());
-            }
-            let (result, reason) = crate::history::result_parts(&revision.rollout);
-            let number = revision.number;
-            return Err(Failure::new(format!("cannot serve all routes: {reason}"))
-                .hint(format!("`orc history` lists r{number} as \"{result}\"")));
+            tokio::time::sleep(CLOSED_PORT_PAUSE).await;
         }
     }
 }

@@ -100,7 +100,8 @@ impl super::Up {
         condition.show(&last, renderer.as_mut());
         remainder.show(&history, true, renderer.as_mut());
         renderer.finish();
-        result(&history, &cluster::StackName(stack), own)?;
+        let stack = cluster::StackName(stack);
+        result(&history, &stack, own)?;
         if history
             .revision(own)
             .is_some_and(|revision| history.is_watched(revision))
@@ -114,6 +115,14 @@ impl super::Up {
             return Ok(false);
         }
         super::routes::wait(client, last.view(), condition, output).await?;
+        let mut services = last
+            .view()
+            .into_iter()
+            .flat_map(|view| view.services.values());
+        if services.any(|service| service.spec.has_routes()) {
+            let history = client.await_closed_ports(&stack, own, output).await?;
+            result(&history, &stack, own)?;
+        }
         Ok(true)
     }
 }
@@ -140,6 +149,7 @@ fn result(history: &History, stack: &cluster::StackName, own: u64) -> Outcome {
             (Some(Rollout::Failed(reason)), _) => failed(reason).hint(format!(
                 "r{own} stays for inspection; see `orc why` and `{logs}`"
             )),
+            (Some(Rollout::Running(reason)), _) => failed(reason),
             _ => failed("another command has changed the stack"),
         },
     )

@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     up.apply(&request, output).await?;
     let condition = up.condition(&request.put, &options);
     if up.wait_for_rollout(&condition, output).await? {
-        return up.client.confirm_routes(&request.put).await;
+        return Ok(());
     }
     let timeout = dependency_timeout::enforce(
         up.client.clone(),

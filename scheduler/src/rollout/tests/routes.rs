@@ -142,3 +142,25 @@ fn a_closed_port_counts_without_requests_if_it_was_open_under_the_previous_relea
         assert_eq!(shop.results()[1], result, "{first:?} {second:?}");
     }
 }
+
+#[test]
+fn a_port_that_always_opens_late_fails_no_release_without_requests() {
+    let mut shop = Shop::new(1);
+    for image in ["one", "two"] {
+        shop.deploy(json!({"web": {"image": image, "x-routes": ["shop.test:80"]}}));
+        let endpoint = format!("{}:80", key("web"));
+        for step in 0..35 {
+            let mut status = ProxyStatus::default();
+            match step < 20 {
+                true => status.closed_ports = [(endpoint.clone(), "closed".to_owned())].into(),
+                false => status.open_ports = [endpoint.clone()].into(),
+            }
+            shop.run_for(2_000);
+            let proxies = [(NodeId(1), status)].into();
+            for change in shop.bench.state.judge_routes(&proxies, shop.bench.now) {
+                shop.bench.apply(change).unwrap();
+            }
+        }
+    }
+    assert_eq!(shop.results()[1], "succeeded");
+}
