@@ -227,12 +227,13 @@ impl State {
         let (job, _) = jobs.find(|(job, _)| {
             self.is_being_restored(&job.service) || self.awaits_recovery(&job.service)
         })?;
+        let mut detail = format!("for the restore of `{}`", job.service);
+        if !self.is_being_restored(&job.service) {
+            detail += "; if `orc cluster restore` has ended, run `orc backup restore` or `orc volume forget`";
+        }
         Some(Status {
             is_progressing: true,
-            ..Status::new(
-                SyncState::Waiting,
-                format!("for the restore of `{}`", job.service),
-            )
+            ..Status::new(SyncState::Waiting, detail)
         })
     }
 

@@ -176,7 +176,8 @@ fn a_newer_commit_waits_until_the_data_of_its_stack_is_back() {
     restore(&new, &old, &format!("--key {key}")).exits(1);
     new.run("git sync -d").ok();
     eventually("the commit waits", || {
-        crate::git::row(&new, "shop")["Detail"] == "for the restore of `shop/store`"
+        let detail = crate::git::row(&new, "shop")["Detail"].to_string();
+        detail.contains("for the restore of `shop/store`")
     });
     await_release(&new, "one");
     old.shell("mv hidden vault/stacks").ok();
