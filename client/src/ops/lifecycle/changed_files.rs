@@ -197,7 +197,10 @@ fn reloaded(service: &ServiceView) -> Reloaded {
         let content = match disk.read(Path::new(path), api::limits::MAX_BLOB_BYTES) {
             Ok(content) => content,
             Err(error) => {
-                errors.insert(path.clone(), error);
+                // An operator may restart a service without being able to read its secrets.
+                if error.kind() != std::io::ErrorKind::PermissionDenied {
+                    errors.insert(path.clone(), error);
+                }
                 continue;
             }
         };
