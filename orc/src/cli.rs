@@ -20,13 +20,17 @@ use crate::help;
 use crate::lazy::{self, Lazy};
 
 /// The commands that can ask for confirmation. Their short help shows `--yes`.
-const ASK_FIRST: [&str; 14] = [
+const ASK_FIRST: [&str; 18] = [
     "backup restore",
     "backup rm",
     "backup target rm",
     "cluster recover",
     "docker link",
+    "git rm",
+    "image prune",
+    "leave",
     "network prune",
+    "node rm",
     "prune",
     "publish",
     "rm",

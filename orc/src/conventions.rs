@@ -190,12 +190,8 @@ fn each_command_that_destroys_something_shows_yes_in_its_short_help() {
     let harmless = [
         "cluster restore",
         "context rm",
-        "git rm",
-        "image prune",
         "image rm",
-        "leave",
         "network rm",
-        "node rm",
         "notify rm",
         "registry rm",
         "trust rm",

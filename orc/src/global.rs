@@ -222,6 +222,15 @@ impl Global {
         }
     }
 
+    /// Like [`Global::confirm`], but goes ahead if nobody could see the question or answer it. This catches a slip in a
+    /// command that cannot be undone, and must not be what protects a volume or a backup.
+    pub(crate) fn confirm_on_terminal(&self, question: &str) -> Outcome {
+        match std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+            true => self.confirm(question),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the directories of this host's engine, for a command that cannot work elsewhere.
     pub(crate) fn local_dirs(&self, command: &str) -> Outcome<Dirs> {
         match self.remote()? {

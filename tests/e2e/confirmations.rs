@@ -1,4 +1,4 @@
-//! A command either needs an answer, also in a script, or asks nobody because it can be undone.
+//! Commands that cannot be undone ask first. Those that delete data need an answer in a script, too.
 
 use crate::support::{GitServer, Machine, Outcome};
 
@@ -21,13 +21,17 @@ fn answering(machine: &Machine, line: &str, answer: &str) -> Outcome {
     ))
 }
 
-fn assert_declined(machine: &Machine, line: &str, question: &str) {
+fn assert_asked(machine: &Machine, line: &str, question: &str) {
     let outcome = answering(machine, line, "n");
     outcome
         .exits(1)
         .says(question)
         .says("[y/N]")
         .says("nothing was changed");
+}
+
+fn assert_declined(machine: &Machine, line: &str, question: &str) {
+    assert_asked(machine, line, question);
     machine.run(line).exits(1).says(question).says("`--yes`");
 }
 
@@ -36,7 +40,7 @@ fn assert_unasked(machine: &Machine, line: &str) {
 }
 
 #[test]
-fn a_terminal_and_a_script_have_the_same_guards() {
+fn a_terminal_gets_a_question_and_a_script_needs_an_answer_to_delete_data() {
     let machine = Machine::new("confirm");
     for name in ["a", "b", "c", "d"] {
         machine.run(&format!("volume create {name}")).ok();
@@ -57,20 +61,22 @@ fn a_terminal_and_a_script_have_the_same_guards() {
     for (line, question) in [
         ("volume prune --all", "Remove `a`, `b`, `c`, `d`?"),
         ("network prune", "Remove all networks"),
-        ("secret rm key", "Delete secret `key`?"),
     ] {
         assert_declined(&machine, line, question);
     }
+    for (line, question) in [
+        ("secret rm key", "Delete secret `key`?"),
+        ("image prune --all", "Remove all unused images"),
+        ("git rm site --down", "take down its stacks"),
+    ] {
+        assert_asked(&machine, line, question);
+    }
+    machine.run("git list").exits(0).says("site");
+    machine.run("git rm site --down").ok();
     assert_eq!(machine.run("volume list -q").ok(), "a\nb\nc\nd");
     assert_eq!(machine.run("secret list -q").ok(), "key");
 
-    for line in [
-        "volume forget a",
-        "volume rm a b c",
-        "image prune --all",
-        "git rm site --down",
-        "network prune -y",
-    ] {
+    for line in ["volume forget a", "volume rm a b c", "network prune -y"] {
         assert_unasked(&machine, line);
     }
     answering(&machine, "secret rm key", "y")
@@ -110,4 +116,13 @@ fn backups_and_their_key_are_deleted_only_with_consent() {
     assert_declined(&machine, "backup target rm vault", "copy of its key");
     machine.run("backup target rm -y vault").ok();
     assert_eq!(machine.run("backup target ls --format {{.Name}}").ok(), "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_node_stays_in_its_cluster_unless_the_user_agrees() {
+    let cluster = crate::support::Cluster::new("confirm-nodes", 1);
+    assert_asked(cluster.on(1), "node rm n2", "Remove node n2?");
+    assert_asked(cluster.on(2), "leave", "Remove this machine");
+    cluster.on(1).run("node ls").exits(0).says("n2");
 }

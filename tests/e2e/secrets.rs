@@ -137,17 +137,17 @@ fn external_secrets_with_the_same_content_have_their_own_users() {
         "services: {web: {image: orc/demo, command: demo sleep, secrets: [used]}}\nsecrets: {used: {external: true}}",
     );
     machine.run("up -d --wait").ok();
-    machine.run("secret rm -y unused").ok();
+    machine.run("secret rm unused").ok();
     // The service now has other content than its first revision.
     machine
         .file("content", "other")
         .run("secret update used content")
         .ok();
     machine
-        .run("secret rm -y used")
+        .run("secret rm used")
         .exits(1)
         .says("uses secret `used`");
     machine.run("down -v").ok();
-    machine.run("secret rm -y used").ok();
+    machine.run("secret rm used").ok();
     machine.leaves_nothing();
 }

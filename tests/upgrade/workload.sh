@@ -101,9 +101,8 @@ step_secrets() {
     up vault --wait <next.yaml
     echo "value $RANDOM" >value
     if since 2; then orc secret update token value; fi
-    for name in token spare0; do
-        if since 6; then orc secret rm -y "$name"; else orc secret rm "$name"; fi
-    done
+    orc secret rm token
+    orc secret rm spare0
 }
 
 step_volumes() {

@@ -152,7 +152,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Push { references } => {
             super::push::push_all(&client, references.clone(), false, output).await
         }
-        Command::Prune(args) => super::build::prune(args, &mut client, output).await,
+        Command::Prune(args) => super::build::prune(args, &mut client, global, output).await,
         Command::Rm { force, references } => {
             for image in client.remove_images(references.clone(), *force).await? {
                 image

@@ -29,6 +29,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         );
     }
     let mut client = global.connect().await?;
+
+    if !args.force && client.site().is_node() {
+        global.confirm_on_terminal("Remove this machine from its cluster?")?;
+    }
     let start = Instant::now();
     if !args.force {
         client.hand_over_images(None, output).await;

@@ -157,6 +157,9 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             node,
         } => {
             let node = find_node(&cluster, node)?;
+            if !force {
+                global.confirm_on_terminal(&format!("Remove node {}?", node.node.name()))?;
+            }
             remove(&mut client, node, *lose_volumes, *force, output).await
         }
     }

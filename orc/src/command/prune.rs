@@ -72,5 +72,5 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         volume::remove(&mut client, &names, false, output).await?;
     }
     let images = PruneArgs::with_cache(args.all, client.site().is_node());
-    build::prune(&images, &mut client, output).await
+    build::prune(&images, &mut client, global, output).await
 }

@@ -31,7 +31,7 @@ pub(crate) struct Args {
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Also restore the data from the last backups taken while that revision ran
+    /// Also restore the data from the last backups taken while that release ran
     ///
     /// orc asks for confirmation, and stops the stack during the restore. Without this flag,
     /// volumes keep their current data.

@@ -109,7 +109,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             list(&files, kind, *quiet, format, output)
         }
         Command::Rm { names } => {
-            global.confirm(&format!("Delete {kind} `{}`?", names.join("`, `")))?;
+            global.confirm_on_terminal(&format!("Delete {kind} `{}`?", names.join("`, `")))?;
             for name in names {
                 let action = ResourceAction::RemoveFile(kind.key(name));
                 let doing = format!("cannot remove {kind} `{name}`");

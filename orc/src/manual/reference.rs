@@ -30,14 +30,15 @@ These options and names work the same way in all commands:
 
 These commands ask for confirmation, and fail without a terminal, as in CI or cron:
 
-- `backup rm`, `backup target rm` and `secret rm`, which delete something permanently
+- `backup rm` and `backup target rm`
 - `rm`, `prune`, `volume prune` and `network prune`
-- `cluster recover`, `rollback --with-data`, `server setup`, `server remove` and `publish`
+- `cluster recover`, `rollback --with-data`, `server setup` and `server remove`
+- `publish`, and a remote Compose file that needs access to your host
 - `backup restore --node`, if the service's old node does not respond
 
-Add `-y` to skip the question. `--force` skips it too, where a command has that option. Commands
-such as `orc down -v` and `orc volume rm` do not ask, because of the
-[trash](../concepts/volumes.md#the-trash).
+`git rm`, `image prune`, `leave`, `node rm` and `secret rm` ask only on a terminal. Add `-y` to skip
+the question. `--force` skips it too, where a command has that option. `orc down -v` and
+`orc volume rm` do not ask, because of the [trash](../concepts/volumes.md#the-trash).
 
 ### Output formats
 

@@ -191,7 +191,7 @@ secrets: {{site: {{external: true}}}}")
     eventually("the new certificate is served", || {
         curl(&machine, https).ends_with("200")
     });
-    machine.run("secret rm -y site").exits(1).says("shop/app");
+    machine.run("secret rm site").exits(1).says("shop/app");
     assert_eq!(machine.pids_of("python3"), containers);
     assert_eq!(route(&machine, "*.shop.test")["Certificate"], "8d left");
 }

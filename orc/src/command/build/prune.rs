@@ -6,6 +6,7 @@ use client::failure::Outcome;
 use client::status::nodes::Nodes;
 
 use super::super::images::bytes;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc image prune`.
@@ -25,26 +26,44 @@ pub(crate) struct PruneArgs {
     /// Cluster node to prune, or `all`
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Accepted for compatibility; has no effect
-    #[arg(short, long, hide_short_help = true)]
+    /// Do not ask for confirmation
+    #[arg(short, long)]
     force: bool,
 }
 
 impl PruneArgs {
-    /// Returns the flags of a command that also removes the whole build cache.
+    /// Returns the flags of a confirmed command that also removes the whole build cache.
     pub(crate) fn with_cache(all: bool, on_all_nodes: bool) -> Self {
         Self {
             all,
             cache: true,
             keep: 0,
             node: on_all_nodes.then(|| "all".to_owned()),
-            force: false,
+            force: true,
         }
     }
 }
 
 /// Removes cached build steps and images, unless a container, a failover or the rollback of a stack that is up needs them.
-pub(crate) async fn prune(args: &PruneArgs, client: &mut Client, output: &Output) -> Outcome {
+pub(crate) async fn prune(
+    args: &PruneArgs,
+    client: &mut Client,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
+    if !args.force {
+        let images = if args.all {
+            "unused"
+        } else {
+            "unused, untagged"
+        };
+        let cache = if args.cache {
+            " and the build cache"
+        } else {
+            ""
+        };
+        global.confirm_on_terminal(&format!("Remove all {images} images{cache}?"))?;
+    }
     let (nodes, mut failures) = (
         Nodes::select(client, args.node.as_deref()).await?,
         Vec::new(),

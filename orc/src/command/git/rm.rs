@@ -37,9 +37,18 @@ pub(super) async fn run(
         true => ", including volumes",
         false => "",
     };
+    let question = match (&view.preview, args.down) {
+        (Some(_), _) => format!("Remove preview `{}`{volumes}?", view.name),
+        (None, true) => format!("Remove source `{}` and take down its stacks?", view.name),
+        (None, false) => format!(
+            "Remove source `{}` and stop updating its stacks?",
+            view.name
+        ),
+    };
     if view.preview.is_none() && !previews.is_empty() {
         output.warning("this also removes the source's previews; their volumes stay");
     }
+    global.confirm_on_terminal(&question)?;
     let mut client = global.connect().await?;
     let jobs_before = client.jobs().await.unwrap_or_default();
     sources.change(&view.name, &SourceAction::Unfollow).await?;

@@ -74,7 +74,7 @@ fn a_branch_is_refused_what_was_not_given_to_previews() {
     );
     serves(&machine, "preview/a", &commit, "moved");
     end(&machine);
-    machine.run("secret rm -y key").ok();
+    machine.run("secret rm key").ok();
     machine.run("engine stop").ok();
     machine.shows_nothing_left();
 }
