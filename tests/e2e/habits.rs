@@ -148,11 +148,11 @@ fn a_changed_secret_file_stays_pending_while_a_container_has_the_old_one() {
         "services: {{web: {{{SLEEPER}, scale: 2, secrets: [key]}}}}\nsecrets: {{key: {{file: key}}}}"
     ));
     machine.file("key", "first").run("up -d").ok();
-    for (command, warns) in [("start", false), ("restart web-2", true)] {
+    for (command, code) in [("start", 0), ("restart web-2", 1)] {
         let outcome = machine.file("key", command).run(command);
         assert_eq!(
-            outcome.exits(0).stderr.contains("old copy"),
-            warns,
+            outcome.exits(code).stderr.contains("old copy"),
+            code == 1,
             "{outcome}"
         );
         machine.run("up -d").ok();
