@@ -168,17 +168,23 @@ impl Step<'_> {
         for found in ended.found.iter().take(limits::REPORTED_VOLUMES) {
             let is_new = !self.state.volumes.contains_key(&found.name);
             self.add_found(node, found);
-            let joined_at = self.state.nodes[&node].member.joined_at;
-            if is_new
-                && self.state.nodes.len() > 1
-                && self.at.ms_since(joined_at) < limits::FIRST_REPORT_MS
-            {
+            if is_new && self.is_newcomer(node) {
                 self.change_volume(&found.name, |volume| {
                     volume.tracking.is_foreign = volume.tracking.is_undeclared
                 });
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the unknown volumes of a node are from before its join. After a restore of the state, they may be
+    /// the cluster's own.
+    fn is_newcomer(&self, node: NodeId) -> bool {
+        let joined_at = self.state.nodes[&node].member.joined_at;
+        let restored_at = self.state.managers().and_then(|managers| managers.moved_at);
+        self.state.nodes.len() > 1
+            && self.at.ms_since(joined_at) < limits::FIRST_REPORT_MS
+            && restored_at.is_none_or(|at| at < joined_at)
     }
 
     /// Stores a task's status. Late reports have no effect, because a status only moves forward. Reports about
