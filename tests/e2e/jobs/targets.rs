@@ -357,7 +357,10 @@ fn the_service_runs_during_the_upload_of_what_it_had_at_the_pause() {
     );
     let at_pause = in_box(&machine, list);
     machine.shell("echo >go").ok();
+    // The files had stood still, so the first upload was made without a mirror.
     await_upload("2");
+    machine.shell("echo >go").ok();
+    await_upload("3");
     in_box(
         &machine,
         "cd /data; echo later | tee same changed b/moved >new",
