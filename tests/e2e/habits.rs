@@ -270,7 +270,7 @@ secrets: {{key: {{file: key}}}}"
     };
     machine.shell("rm app/key").ok();
     fails("-p shop restart web", "No such file");
-    // Without the project, the stored paths may be those of another machine.
+    // Without the project, the stored paths may belong to another machine.
     machine.shell("rm app/compose.yaml").ok();
     machine.run("-p shop restart web").ok();
     machine.file("app/key", "new");

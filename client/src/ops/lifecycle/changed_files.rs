@@ -104,7 +104,7 @@ impl Target {
         starting.map(|view| view.task.id).collect()
     }
 
-    /// Returns whether the stored paths of a service are those of a project on this machine. Whoever has deployed the service
+    /// Returns whether the stored paths of a service belong to a project on this machine. Whoever has deployed the service
     /// has chosen them, and must not get this user's files that way, unless they could mount those files anyway.
     fn has_own_files(&self, view: &StackView, spec: &ServiceSpec) -> bool {
         let site = &self.client.site;

@@ -17,7 +17,7 @@ impl Client {
     ) -> Outcome<History> {
         let mut has_explained = false;
         loop {
-            // No watch carries the ports. The history comes last, so that it has the rollback that has opened one.
+            // The history comes last, so that it has the rollback that has opened one.
             let overview = self.routes_overview().await?;
             let nodes = overview.proxies.keys().copied();
             let proxies = self.proxy_statuses(nodes, Version::default()).await;
@@ -28,7 +28,8 @@ impl Client {
                 let mut targets = route.targets.iter().map(|view| &view.target);
                 targets.find_map(|target| history.newly_closed_port(id, target, &proxies))
             });
-            let is_watched = (history.revision(own)).is_some_and(|own| history.is_watched(own));
+            let is_watched =
+                (history.revision(own)).is_some_and(|revision| history.is_watched(revision));
             let is_rolling_out = history.guard().is_some_and(|guard| guard.pause.is_none())
                 && (history.newest())
                     .is_some_and(|last| last.number == own || last.note.failure.is_some());
@@ -41,6 +42,7 @@ impl Client {
                 _ if is_rolling_out => {}
                 _ => return Ok(history),
             }
+            // No watch carries the ports, so this polls.
             tokio::time::sleep(CLOSED_PORT_PAUSE).await;
         }
     }
