@@ -124,7 +124,7 @@ async fn check(
     if wanted.is_none() {
         return Ok(view);
     }
-    // An operator's view of the specs does not show their routes.
+    // Another stack may have taken over the routes in the specs.
     let routes = client.routes_overview().await?.routes;
     let routed = Vec::from_iter(view.services.iter().filter(|(name, _)| {
         let key = ServiceKey::new(&view.name, name);

@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use compose_spec::Probe;
+use serde_json::{Value, json};
+
 use crate::view::{Object, Resources};
-use crate::{ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
+use crate::{Marks, ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
 
 /// Something that a reader may get.
 pub trait Conceal {
@@ -18,23 +21,57 @@ pub trait Conceal {
 const CONCEALED: &str = "orc.concealed";
 
 impl ServiceSpec {
+    /// Returns the spec without its secret values. Clients judge a service's health and report its stop from this, so it
+    /// must keep every fact that they ask for.
     pub(crate) fn concealed(&self) -> Self {
         let mut spec = self.for_readers();
         // Commands compare these to tell what is up to date.
         (spec.hash, spec.image_id) = (self.hash_of_file().to_owned(), self.image_id.clone());
         spec.other_images.clone_from(&self.other_images);
         spec.base_images.clone_from(&self.base_images);
-        spec.compose
-            .annotations
-            .insert(CONCEALED.to_owned(), String::new());
-        if self.declared_workload().is_some() {
-            spec.compose.extensions = self.compose.extensions.clone();
-            spec.compose
-                .extensions
-                .0
-                .retain(|key, _| key == "x-workload");
-        }
+        spec.marks = Marks {
+            confinement: self.marks.confinement,
+            has_jobs: self.marks.has_jobs,
+            run_of_job: self.marks.run_of_job.clone(),
+            route_secrets: self.has_routes().then(BTreeMap::new),
+            has_underscore_names: self.marks.has_underscore_names,
+            ..Marks::default()
+        };
+        let full = &self.compose;
+        spec.compose = compose_spec::Service {
+            annotations: [(CONCEALED.to_owned(), String::new())].into(),
+            init: full.init,
+            ipc: full.ipc.clone(),
+            pid: full.pid.clone(),
+            pre_start: vec![Default::default(); full.pre_start.len()],
+            pre_stop: vec![Default::default(); full.pre_stop.len()],
+            scale: full.scale,
+            stop_grace_period: full.stop_grace_period,
+            stop_signal: full.stop_signal.clone(),
+            tmpfs: full.tmpfs.clone(),
+            ..spec.compose
+        };
+        spec.compose.extensions.0 = self.concealed_extensions();
         spec
+    }
+
+    /// Reduces routes and probes to their ports, because headers and paths can hold tokens.
+    fn concealed_extensions(&self) -> BTreeMap<String, Value> {
+        let mut extensions = self.compose.extensions.0.clone();
+        extensions.retain(|key, _| key == "x-workload" && self.declared_workload().is_some());
+        if self.has_routes() {
+            let mut routes = self.routes();
+            routes.retain(|route| route.redirect.is_none());
+            let addresses = routes
+                .iter()
+                .map(|route| format!("{}:{}", route.host, route.port));
+            extensions.insert("x-routes".to_owned(), addresses.collect());
+        }
+        if let Ok(Some(probe)) = self.probe() {
+            let (Probe::Http { port, .. } | Probe::Tcp { port } | Probe::Grpc { port, .. }) = probe;
+            extensions.insert("x-probe".to_owned(), json!({"tcp": port}));
+        }
+        extensions
     }
 
     /// A file can set the annotation, too.

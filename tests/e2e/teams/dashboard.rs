@@ -143,6 +143,8 @@ fn a_new_login_ends_the_old_session_and_an_idle_page_writes_no_audit_entries() {
     browser.shows("#user", "alice");
     browser.open(&format!("{URL}/routes"));
     browser.shows("#routes [data-label=Certificate]", "d left");
+    browser.open(&format!("{URL}/stacks/blog"));
+    browser.shows("[data-action=maintenance-on]", "Start maintenance");
 
     let log = || server.run("access log --format json").ok().to_owned();
     let before = log();

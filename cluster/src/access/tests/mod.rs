@@ -2,6 +2,7 @@
 
 mod audit;
 mod names;
+mod readers;
 mod restricted;
 mod rights;
 mod users;
