@@ -114,16 +114,18 @@ impl Step<'_> {
         // Another source may have adopted the stack.
         let is_free =
             !self.state.stacks.contains_key(&stack) && self.state.owner_of(&stack).is_none();
-        if preview.deletes_volumes() && is_free {
-            self.delete_preview_data(name, &stack);
-        }
+        let deletes_volumes = preview.deletes_volumes();
+        // This comes first, because the trash records the owner of a deleted volume.
         let directory = VolumeSpec::working_directory(name).name;
         let volume = self.state.volumes.get(&directory);
         let is_kept = volume.is_some_and(|kept| kept.spec.is_working_directory() && !kept.removing);
         if is_kept && is_free {
             self.state
-                .mark_volume(&directory, |marks| marks.left_by = Some(stack));
+                .mark_volume(&directory, |marks| marks.left_by = Some(stack.clone()));
             self.touch_volume(&directory);
+        }
+        if deletes_volumes && is_free {
+            self.delete_preview_data(name, &stack);
         }
         self.state.sources.remove(name);
         self.events

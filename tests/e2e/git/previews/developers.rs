@@ -52,8 +52,17 @@ fn a_developer_debugs_resets_and_removes_a_preview_by_its_branch() {
     }
 
     dev("git rm infra").exits(1);
+    dev("-p preview/a run --rm web demo write /state/row last").ok();
+    let copies = || {
+        let volumes = dev("trash ls --format {{.Volume}}").ok().to_owned();
+        volumes.matches(&format!("git.{name}")).count()
+    };
+    let copies_before = copies();
     dev("git rm preview/a").ok();
     eventually("the preview is gone", || previews(&machine).is_empty());
+    eventually("the developer finds its files in the trash", || {
+        copies() > copies_before
+    });
     machine
         .run(&format!("-p {name} access log"))
         .says("git sync")
