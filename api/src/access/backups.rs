@@ -31,7 +31,9 @@ impl Call {
                 }
             }
             JobsCall::Catalog { target } => self.check_target(target.clone()).await?,
-            JobsCall::PlanRestore { service, .. } => self.check_data_access(&service.stack).await?,
+            JobsCall::PlanRestore { service, snapshot } => {
+                self.check_restore(service, snapshot).await?;
+            }
             JobsCall::ListRepository { repository } => {
                 self.check_target(repository.target.clone()).await?
             }
