@@ -1,6 +1,6 @@
 //! `orc git rm`: stops following a source.
 
-use client::cluster::{SourceAction, start_order};
+use client::cluster::{SourceAction, StackName, start_order};
 use client::failure::Outcome;
 use client::source::Sources;
 
@@ -57,6 +57,12 @@ pub(super) async fn run(
             "removing preview `{}`{volumes}; the next push to `{}` brings it back",
             view.name, preview.branch
         ));
+        return Ok(());
+    }
+    let stacks = client.list(None).await?;
+    let is_owned = |name: &StackName| view.stacks.get(name).is_some_and(|stack| stack.is_owned);
+    if !stacks.iter().any(|stack| is_owned(&stack.name)) {
+        output.note(&format!("removed source `{}`", view.name));
         return Ok(());
     }
     if !args.down {
