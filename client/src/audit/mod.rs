@@ -4,6 +4,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use cluster::access::Role;
 use cluster::view::StackView;
 use compose_spec::{Loaded, Network, Service, Volume};
 use serde::Serialize;
@@ -74,6 +75,8 @@ pub fn of_files(loaded: &Loaded) -> Outcome<Vec<Finding>> {
 
 /// Like [`of_files`], for a stack as it runs.
 pub async fn of_stack(client: &mut crate::Client, view: &StackView) -> Outcome<Vec<Finding>> {
+    // Lower roles do not see attributes such as `cap_add`, so they would miss the worst risks.
+    client.require(Role::Deploy, Some(&view.name)).await?;
     let (resources, mut findings) = (client.resources().await?, Vec::new());
     for (name, service) in view
         .services

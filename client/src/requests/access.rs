@@ -44,6 +44,22 @@ impl Client {
         caller.is_none_or(|caller| caller.can(role, stack))
     }
 
+    /// Fails if this client lacks a role. The engine leaves out what a client may not see, so ask this before you report
+    /// that something does not exist.
+    pub async fn require(&mut self, role: Role, stack: Option<&StackName>) -> Outcome {
+        let Ok(caller) = self.identify().await else {
+            return Ok(());
+        };
+        let allowed = caller.require(role, stack);
+        allowed.map_err(|reason| refusal("access denied", &api::refusal::to_status(&reason)))
+    }
+
+    /// Fails unless this client sees the objects that belong to no stack, as admins and read-only keys do.
+    pub async fn require_cluster_view(&mut self) -> Outcome {
+        self.require(Role::Read, Some(&StackName::standalone()))
+            .await
+    }
+
     pub async fn users(&mut self) -> Outcome<Users> {
         let reply = self.access.list_users(Empty {}).await;
         let users = self.access_reply(reply, "cannot list the users").await?;

@@ -1,5 +1,6 @@
 //! `orc job`: shows and starts the jobs of a stack. Backups are jobs, too.
 
+use client::cluster::access::Role;
 use client::cluster::jobs::{Action, JobKey, JobView, Overview, Run, VERIFY, Verdict};
 use client::cluster::{StackName, Timestamp, age};
 use client::docker::rfc3339;
@@ -67,7 +68,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         let overview = global.connect().await?.jobs().await?;
         return list(overview.jobs.iter(), JobKey::to_string, format, output);
     }
-    let (mut client, stack, overview) = open(global, output).await?;
+    let (mut client, stack, overview) = open(Role::Read, global, output).await?;
     match command {
         Command::Ls { format, .. } => list(overview.of(&stack), JobKey::short, format, output),
         Command::History { format, job } => {
@@ -153,14 +154,18 @@ async fn stop(client: &mut Client, view: &JobView, output: &Output) -> Outcome {
     Ok(())
 }
 
-/// Returns a client, the stack of the command, and all jobs.
+/// Returns a client, the stack of the command, and all jobs. `role` is the one that the command needs.
 pub(super) async fn open(
+    role: Role,
     global: &Global,
     output: &Output,
 ) -> Outcome<(Client, StackName, Overview)> {
     let stack = StackName(project::existing_stack(global, output).await?.name);
     let mut client = global.connect().await?;
     let overview = client.jobs().await?;
+    if overview.of(&stack).next().is_none() {
+        client.require(role, Some(&stack)).await?;
+    }
     Ok((client, stack, overview))
 }
 

@@ -80,6 +80,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             );
         }
         Command::Rm { stacks, registry } => {
+            client.require_cluster_view().await?;
             let (registry, mut logins) = (
                 images::registry_name(registry),
                 client.stored_logins().await?,
@@ -104,6 +105,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             }
         }
         Command::Ls { format } => {
+            client.require_cluster_view().await?;
             let (mut table, mut rows) =
                 (Table::new(&["REGISTRY", "STACKS", "CREATED"]), Vec::new());
             for login in client.stored_logins().await? {

@@ -65,8 +65,10 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             (prefix, TrustAction::Remove(key), "cannot remove the key")
         }
         Command::Ls { format } => {
+            let mut client = global.connect().await?;
+            client.require_cluster_view().await?;
             let (mut table, mut rows) = (Table::new(&["PREFIX", "KEY"]), Vec::new());
-            for (prefix, keys) in global.connect().await?.rules().await?.trusted_keys {
+            for (prefix, keys) in client.rules().await?.trusted_keys {
                 for key in keys {
                     // The start of a key names only its algorithm.
                     let text = String::from_iter(key.lines().filter(|line| !line.starts_with('-')));

@@ -1,8 +1,9 @@
 //! Finds the repository and the backup that a command names.
 
 use client::Client;
-use client::cluster::Timestamp;
-use client::cluster::jobs::{Mark, Snapshot};
+use client::cluster::access::Role;
+use client::cluster::jobs::{Mark, Overview, RepositoryName, Snapshot};
+use client::cluster::{StackName, Timestamp};
 use client::failure::{Failure, Outcome};
 use client::ops::backups::Backups;
 
@@ -28,27 +29,53 @@ pub(crate) struct Choice {
     backup: Option<String>,
 }
 
-/// Lists the backups of a service of the current stack, or of any `STACK/SERVICE`.
+/// Lists the backups of a service of the current stack, or of any `STACK/SERVICE`. If that fails for a user without `role`,
+/// which the whole command needs, the error names that role.
 pub(super) async fn named_backups(
     client: &mut Client,
     name: &str,
     target: Option<&str>,
+    role: Role,
     global: &Global,
     output: &Output,
 ) -> Outcome<Backups> {
     let overview = client.jobs().await?;
     if name.contains('/') {
-        return Backups::of_any_service(client, &overview, name, target).await;
+        return backups_of_any_stack(client, &overview, name, target, role).await;
     }
-    let stack = client::cluster::StackName(project::existing_stack(global, output).await?.name);
-    let view = select(&overview, &stack, &[name.to_owned()])?[0];
-    super::warn_of_moved_repository(&overview, view, output);
-    match (target, &view.repository) {
-        (Some(_), Some(repository)) => {
-            Backups::of_any_service(client, &overview, &repository.to_string(), target).await
+    let stack = StackName(project::existing_stack(global, output).await?.name);
+    let listing = async {
+        let view = select(&overview, &stack, &[name.to_owned()])?[0];
+        super::warn_of_moved_repository(&overview, view, output);
+        match (target, &view.repository) {
+            (Some(_), Some(repository)) => {
+                Backups::of_any_service(client, &overview, &repository.to_string(), target).await
+            }
+            _ => Backups::of_job(client, view).await,
         }
-        _ => Backups::of_job(client, view).await,
+    };
+    let backups = listing.await;
+    if backups.is_err() {
+        client.require(role, Some(&stack)).await?;
     }
+    backups
+}
+
+/// Does the same for a name that must be `STACK/SERVICE`.
+pub(super) async fn backups_of_any_stack(
+    client: &mut Client,
+    overview: &Overview,
+    name: &str,
+    target: Option<&str>,
+    role: Role,
+) -> Outcome<Backups> {
+    let backups = Backups::of_any_service(client, overview, name, target).await;
+    if backups.is_err()
+        && let Some(key) = RepositoryName::parse("", name).and_then(|name| name.service())
+    {
+        client.require(role, Some(&key.stack)).await?;
+    }
+    backups
 }
 
 impl Choice {

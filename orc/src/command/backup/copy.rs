@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::Client;
 use client::cluster::StackName;
+use client::cluster::access::Role;
 use client::cluster::jobs::{Action, COPY_IS_OPEN, JobKey, Overview, RunOptions, VERIFY};
 use client::failure::{Failure, Outcome};
 use client::report::Messages;
@@ -29,7 +30,7 @@ pub(crate) struct OpenArgs {
 }
 
 pub(super) async fn verify(services: &[String], global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Operate, global, output).await?;
     let key = JobKey::new(&select(&overview, &stack, &[])?[0].key.service, VERIFY);
     select(&overview, &stack, services)?;
     let mut options = RunOptions::default();
@@ -39,7 +40,7 @@ pub(super) async fn verify(services: &[String], global: &Global, output: &Output
 }
 
 pub(super) async fn open(args: &OpenArgs, global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Admin, global, output).await?;
     let name = &args.service;
     let key = JobKey::new(
         &select(&overview, &stack, std::slice::from_ref(name))?[0]
@@ -51,6 +52,7 @@ pub(super) async fn open(args: &OpenArgs, global: &Global, output: &Output) -> O
         &mut client,
         name,
         args.choice.target.as_deref(),
+        Role::Admin,
         global,
         output,
     )
@@ -79,7 +81,7 @@ pub(super) async fn open(args: &OpenArgs, global: &Global, output: &Output) -> O
 }
 
 pub(super) async fn exec(args: &exec::Args, global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Admin, global, output).await?;
     let (job, _) = require_open(&overview, &stack)?;
     let view = client.stack(&stack.copy().0).await?;
     let name = args.service();
@@ -101,7 +103,7 @@ pub(super) async fn exec(args: &exec::Args, global: &Global, output: &Output) ->
 }
 
 pub(super) async fn close(global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Admin, global, output).await?;
     let (job, number) = require_open(&overview, &stack)?;
     client
         .change_jobs(Action::Cancel {

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use client::Client;
+use client::cluster::access::Role;
 use client::cluster::jobs::{Call, SavedFile, Snapshot};
 use client::failure::{Context, Failure, Outcome};
 use serde_json::json;
@@ -75,6 +76,7 @@ async fn open(
         &mut client,
         service,
         choice.target.as_deref(),
+        Role::Deploy,
         global,
         output,
     )

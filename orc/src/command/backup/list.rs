@@ -2,6 +2,7 @@
 
 use client::Client;
 use client::cluster::StackName;
+use client::cluster::access::Role;
 use client::cluster::jobs::{Call, Mark, Overview, RepositoryName};
 use client::docker::rfc3339;
 use client::failure::Outcome;
@@ -56,6 +57,9 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     } else if args.services.is_empty() {
         let stack = StackName(project::existing_stack(global, output).await?.name);
+        if overview.of(&stack).next().is_none() {
+            client.require(Role::Operate, Some(&stack)).await?;
+        }
         targets(&overview, target)?;
         for view in select(&overview, &stack, &[])? {
             if target.is_none_or(|target| view.target.as_deref() == Some(target)) {
@@ -65,9 +69,15 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         }
     } else {
         for name in std::collections::BTreeSet::from_iter(&args.services) {
-            found.push(Ok(
-                named_backups(&mut client, name, target, global, output).await?
-            ));
+            found.push(Ok(named_backups(
+                &mut client,
+                name,
+                target,
+                Role::Operate,
+                global,
+                output,
+            )
+            .await?));
         }
     }
     // A target that does not answer must not hide the others.

@@ -10,6 +10,7 @@ pub(crate) mod target;
 
 use client::Client;
 use client::cluster::StackName;
+use client::cluster::access::Role;
 use client::cluster::jobs::{Action, Call, JobKey, JobView, Overview, RepositoryName, RunOptions};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::await_idle;
@@ -143,7 +144,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             accept_size,
             services,
         } => {
-            let (mut client, stack, overview) = job::open(global, output).await?;
+            let (mut client, stack, overview) = job::open(Role::Operate, global, output).await?;
             let options = RunOptions {
                 accepts_size: *accept_size,
                 ..RunOptions::default()
@@ -176,15 +177,22 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
             backups: ids,
         } => {
             let mut client = global.connect().await?;
-            let backups =
-                named_backups(&mut client, service, target.as_deref(), global, output).await?;
+            let backups = named_backups(
+                &mut client,
+                service,
+                target.as_deref(),
+                Role::Admin,
+                global,
+                output,
+            )
+            .await?;
             remove(&mut client, &backups, ids, global, output).await
         }
     }
 }
 
 async fn skip(service: &String, global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Deploy, global, output).await?;
     let job = select(&overview, &stack, std::slice::from_ref(service))?[0]
         .key
         .clone();
@@ -201,6 +209,9 @@ async fn check(
     output: &Output,
 ) -> Outcome {
     let overview = client.jobs().await?;
+    if client::ops::backups::targets(&overview, target).is_err() {
+        client.require(Role::Admin, None).await?;
+    }
     let mut failures = Vec::new();
     for target in client::ops::backups::targets(&overview, target)? {
         let key = JobKey::check_of_target(target);
@@ -323,7 +334,7 @@ async fn save(
         }
     }
     // The leader saves the cluster state in any case, but only admins may follow that job.
-    if !client.can(client::cluster::access::Role::Admin, None).await {
+    if !client.can(Role::Admin, None).await {
         targets.clear();
     }
     for key in targets.into_iter().map(|name| JobKey::of_target(name)) {

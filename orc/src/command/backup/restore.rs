@@ -1,19 +1,19 @@
 //! Brings data back: that of a service, or that of a revision.
 
 use client::Client;
+use client::cluster::access::Role;
 use client::cluster::jobs::{JobKey, JobView, RESTORE, Snapshot};
 use client::cluster::view::{ClusterView, StackView};
 use client::cluster::{NodeState, ServiceKey};
 use client::failure::{Failure, Outcome};
 use client::ops::restore::{self, await_health};
 
-use super::choice::{Choice, named_backups};
+use super::choice::{Choice, backups_of_any_stack, named_backups};
 use super::select;
 use crate::command::job;
 use crate::global::Global;
 use crate::output::Output;
 use client::ago;
-use client::ops::backups::Backups;
 
 /// Flags of `orc backup restore`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(global, output).await?;
+    let (mut client, stack, overview) = job::open(Role::Deploy, global, output).await?;
     let restore_job = overview.job(&JobKey::new(
         &ServiceKey::new(&stack, &args.service),
         RESTORE,
@@ -50,8 +50,20 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let key = &view.key.service;
     let target = args.choice.target.as_deref();
     let backups = match &args.from {
-        Some(name) => Backups::of_any_service(&mut client, &overview, name, target).await?,
-        None => named_backups(&mut client, &args.service, target, global, output).await?,
+        Some(name) => {
+            backups_of_any_stack(&mut client, &overview, name, target, Role::Deploy).await?
+        }
+        None => {
+            named_backups(
+                &mut client,
+                &args.service,
+                target,
+                Role::Deploy,
+                global,
+                output,
+            )
+            .await?
+        }
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
     if let Some((_, id)) = view.job.unresolved_reset(restore_job.map(|view| &view.job))

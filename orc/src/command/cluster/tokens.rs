@@ -131,6 +131,7 @@ pub(super) fn in_words(duration: Duration) -> String {
 }
 
 async fn list_tokens(client: &mut Client, format: &Form, output: &Output) -> Outcome {
+    client.require_cluster_view().await?;
     let (cluster, rules) = (client.cluster().await?, client.rules().await?);
     let now = Timestamp(now_ms());
     let mut table = Table::new(&["ID", "ROLE", "NODES LEFT", "EXPIRES", "LABELS"]);
