@@ -109,7 +109,7 @@ impl Call {
             let admitted = state.admit_stack(caller, &user, &mut put)?;
             Ok((put, admitted))
         });
-        let (put, mut admitted) = admitted.await?;
+        let (mut put, mut admitted) = admitted.await?;
         if is_dry_run {
             // Nothing was uploaded, pulled or built for it, and nothing will run.
             admitted.change = None;
@@ -119,6 +119,7 @@ impl Call {
             };
         }
         self.complete_admission(put.spec.clone(), admitted).await?;
+        self.keep_real_bases(&mut put.spec).await?;
         Ok(put)
     }
 

@@ -1,10 +1,12 @@
 //! Limits a user to the images that their stacks may use, and confines the user's builds.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
-use cluster::StackName;
 use cluster::access::Role;
 use cluster::trust::repository;
+use cluster::updates::split_name;
+use cluster::{StackName, StackSpec};
 use tonic::Status;
 
 use super::call::Call;
@@ -77,6 +79,12 @@ fn keep_sent_logins(docker_config: &mut String, environment: &mut HashMap<String
 /// Returns how the engine remembers that a user's build has given an image this name.
 pub(super) fn built_as(name: &str, id: &str) -> String {
     format!("built {} {id}", repository(name))
+}
+
+/// Returns whether a reference is the tag of a base image, or a digest in its repository.
+fn is_version_of(reference: &str, base: &str) -> bool {
+    let (tag, _) = split_name(base);
+    reference == tag || reference.contains('@') && repository(reference) == repository(tag)
 }
 
 impl Call {
@@ -172,12 +180,46 @@ impl Call {
         self.check_pulled(&request.reference).await
     }
 
+    /// Also lets the user look up the base images of their stack, which they may be unable to pull.
     pub(super) async fn check_resolve(&self, incoming: &mut Incoming) -> Result<(), Status> {
         let mut request: node::ImageResolveRequest = incoming.decode()?;
         keep_sent_logins(&mut request.docker_config, &mut request.environment);
         self.keep_own_stack(&mut request.stack);
         incoming.replace(&request);
-        self.check_pulled(&request.reference).await
+        let reference = &request.reference;
+        if !request.stack.is_empty() {
+            let bases = self.recorded_bases(StackName(request.stack)).await?;
+            if bases.iter().any(|base| is_version_of(reference, base)) {
+                return Ok(());
+            }
+        }
+        self.check_pulled(reference).await
+    }
+
+    async fn recorded_bases(&self, stack: StackName) -> Result<BTreeSet<String>, Status> {
+        self.guard
+            .read(move |state| state.recorded_bases(&stack))
+            .await
+    }
+
+    /// Removes the base images that neither the stack nor a build on this node has recorded. A user could otherwise look
+    /// up any private image by calling it a base.
+    pub(super) async fn keep_real_bases(&self, spec: &mut StackSpec) -> Result<(), Status> {
+        let known = self.recorded_bases(spec.name.clone()).await?;
+        for service in spec.services.values_mut() {
+            if service.base_images.keys().all(|name| known.contains(name)) {
+                continue;
+            }
+            let name = service.compose.image.clone().unwrap_or_default();
+            let build = NodeClient::new(self.services.clone())
+                .build_sources(node::BuildSourcesRequest { name })
+                .await?
+                .into_inner();
+            Arc::make_mut(service)
+                .base_images
+                .retain(|name, _| known.contains(name) || build.bases.contains_key(name));
+        }
+        Ok(())
     }
 
     /// Allows only the check of a signature, because the answer for a made-up restriction would describe any image.

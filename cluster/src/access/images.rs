@@ -325,6 +325,15 @@ impl State {
         (given, foreign.into_iter().map(str::to_owned).collect())
     }
 
+    /// Returns the names of the base images that the revisions of a stack have recorded.
+    #[must_use]
+    pub fn recorded_bases(&self, stack: &StackName) -> BTreeSet<String> {
+        let history = self.histories.get(stack).into_iter();
+        let specs = history.flat_map(|history| history.specs.values());
+        let names = specs.flat_map(|spec| spec.base_images.keys());
+        names.cloned().collect()
+    }
+
     /// Returns the names under which users may have built images.
     pub(super) fn built_names(&self) -> impl Iterator<Item = &str> {
         let of_users = self.users.values().flat_map(|user| &user.permits);
