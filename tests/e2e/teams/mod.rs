@@ -3,6 +3,8 @@
 mod calls;
 mod dashboard;
 mod deploying;
+mod images;
+mod reasons;
 mod sharing;
 mod wire;
 

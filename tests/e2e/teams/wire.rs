@@ -113,9 +113,14 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn open(laptop: &Machine, host: &str) -> Self {
-        let (mut near, far) = UnixStream::pair().expect("a socket");
         let script = format!("exec ~/as-user ssh git@{host} orc engine connect");
-        let ssh = (laptop.command("sh".as_ref()).args(["-c", &script]))
+        Self::through(laptop, &script)
+    }
+
+    /// Connects through a script that runs `orc engine connect`.
+    pub(super) fn through(machine: &Machine, script: &str) -> Self {
+        let (mut near, far) = UnixStream::pair().expect("a socket");
+        let ssh = (machine.command("sh".as_ref()).args(["-c", script]))
             .stdin(OwnedFd::from(far.try_clone().expect("a second handle")))
             .stdout(OwnedFd::from(far))
             .spawn()
