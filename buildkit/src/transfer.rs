@@ -43,9 +43,12 @@ impl Filter {
             let pattern = clean(pattern.trim());
             (!pattern.is_empty()).then(|| format!("{sign}{pattern}"))
         });
+        // The client may not even be allowed to read these files.
+        let restored = format!("**/{}", units::RESTORE_DIRECTORY);
+        let excluded = excluded.take(MAX_IGNORE_PATTERNS).chain([restored]);
         Self {
             paths: if is_usable { paths } else { Vec::new() },
-            excluded: excluded.take(MAX_IGNORE_PATTERNS).collect(),
+            excluded: excluded.collect(),
         }
     }
 }
@@ -222,7 +225,8 @@ mod tests {
             let filter = Filter::new(&paths.split(' ').map(str::to_owned).collect(), ignore);
             let found = (BTreeSet::from_iter(filter.paths), filter.excluded.join(" "));
             let paths = expect.0.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(found, (paths, expect.1.to_owned()));
+            let excluded = format!("{} **/.orc-restore", expect.1);
+            assert_eq!(found, (paths, excluded.trim().to_owned()));
         }
     }
 }

@@ -21,7 +21,7 @@ struct Rule {
 }
 
 impl IgnoreFile {
-    /// Excludes nothing.
+    /// Has no patterns.
     pub const EMPTY: Self = Self { rules: Vec::new() };
 
     /// Reads the text of an ignore file. Patterns beyond the limit do not count.
@@ -55,8 +55,13 @@ impl IgnoreFile {
         Self::parse(&lines.join("\n"))
     }
 
-    /// The line of the pattern that excludes a path; `None` if the path is part of the context. The path is relative to
-    /// the context and clean.
+    /// Whether a path stays out of the context. The path is relative to the context and clean.
+    #[must_use]
+    pub fn excludes(&self, path: &str) -> bool {
+        is_in_restore_directory(path) || self.excluded_by(path).is_some()
+    }
+
+    /// The line of the pattern that excludes such a path, if there is one.
     #[must_use]
     pub fn excluded_by(&self, path: &str) -> Option<usize> {
         if self.rules.is_empty() {
@@ -79,10 +84,13 @@ impl IgnoreFile {
             .split('/')
             .filter(|name| !name.is_empty())
             .collect();
-        self.rules
-            .iter()
-            .any(|rule| rule.include && begins_like(&rule.parts, &names))
+        let includes = |rule: &Rule| rule.include && begins_like(&rule.parts, &names);
+        !is_in_restore_directory(directory) && self.rules.iter().any(includes)
     }
+}
+
+fn is_in_restore_directory(path: &str) -> bool {
+    path.split('/').any(|name| name == units::RESTORE_DIRECTORY)
 }
 
 impl Rule {
@@ -129,10 +137,7 @@ mod tests {
 
     fn excluded(file: &str, paths: &[&str]) -> Vec<bool> {
         let file = IgnoreFile::parse(file);
-        paths
-            .iter()
-            .map(|path| file.excluded_by(path).is_some())
-            .collect()
+        paths.iter().map(|path| file.excludes(path)).collect()
     }
 
     #[test]
@@ -150,6 +155,15 @@ mod tests {
         assert_eq!(excluded("!a", &paths), [false; 4]);
         // The context itself is never excluded.
         assert_eq!(excluded("*\n!a", &["", "a", "b"]), [false, false, true]);
+    }
+
+    #[test]
+    fn no_pattern_includes_the_files_that_a_restore_keeps() {
+        let paths = [".orc-restore", "a/.orc-restore/b/c", "a.orc-restore"];
+        for file in ["", "*\n!**"] {
+            assert_eq!(excluded(file, &paths), [true, true, false]);
+            assert!(!IgnoreFile::parse(file).may_include_below(paths[0]));
+        }
     }
 
     #[test]

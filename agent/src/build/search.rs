@@ -9,7 +9,7 @@ use super::copy::Origin;
 
 /// Returns whether a path belongs to the context. A directory that is excluded does if something below it does not.
 pub(super) fn is_part(tree: &Tree, ignore: &IgnoreFile, path: &str) -> bool {
-    if ignore.excluded_by(path).is_none() {
+    if !ignore.excludes(path) {
         return true;
     }
     ignore.may_include_below(path)
@@ -55,7 +55,7 @@ fn directories(tree: &Tree, top: &str, ignore: &IgnoreFile) -> Vec<String> {
     while let Some(parent) = found.get(next).cloned() {
         for name in tree.names(Path::new(&parent)) {
             let path = join(&parent, &name);
-            let is_hidden = ignore.excluded_by(&path).is_some() && !ignore.may_include_below(&path);
+            let is_hidden = ignore.excludes(&path) && !ignore.may_include_below(&path);
             let is_directory = tree.is_directory(Path::new(&path)) == Some(true);
             if is_directory && !is_hidden && !tree.is_link(Path::new(&path)) {
                 found.push(path);

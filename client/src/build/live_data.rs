@@ -93,34 +93,13 @@ fn data_below<'a>(
             || target.ends_with("data");
         (is_data && !is_empty).then(|| (inside.to_owned(), name))
     });
-    let mut found = BTreeMap::new();
-    for (path, name) in data {
-        found.extend(
-            replaced_copies(context, &path)
-                .into_iter()
-                .map(|copy| (copy, name)),
-        );
-        found.insert(path, name);
-    }
-    found
-}
-
-/// Returns the directories beside a mounted one in which restores have kept its earlier files.
-fn replaced_copies(context: &Path, mounted: &str) -> Vec<String> {
-    let parent = Path::new(mounted).parent().unwrap_or(Path::new(""));
-    let entries = context.join(parent).read_dir().into_iter().flatten();
-    let paths = entries.filter_map(|entry| {
-        let path = parent.join(entry.ok()?.file_name());
-        path.into_os_string().into_string().ok()
-    });
-    let prefix = format!("{mounted}-before-");
-    paths.filter(|path| path.starts_with(&prefix)).collect()
+    data.collect()
 }
 
 /// Returns whether one of the sources of a build is a directory, lies above it or lies in it.
 fn is_copied(directory: &str, sources: &[String], ignore: &str) -> bool {
     let ignore = IgnoreFile::parse(ignore);
-    let is_ignored = |path: &str| ignore.excluded_by(path).is_some();
+    let is_ignored = |path: &str| ignore.excludes(path);
     let is_read = |source: &String| {
         let pattern = Pattern::new(source);
         matches!(pattern.as_str(), "" | ".")

@@ -23,8 +23,8 @@ pub(crate) fn list(top: &Path, ignore: &IgnoreFile) -> io::Result<BTreeMap<PathB
             let entry = entry?;
             let (path, kind) = (path.join(entry.file_name()), entry.file_type()?);
             let name = path.to_string_lossy();
-            let is_wanted = ignore.excluded_by(&name).is_none()
-                || kind.is_dir() && ignore.may_include_below(&name);
+            let is_wanted =
+                !ignore.excludes(&name) || kind.is_dir() && ignore.may_include_below(&name);
             if is_wanted && (kind.is_dir() || kind.is_file() || kind.is_symlink()) {
                 next.push((path, entry.metadata()?));
             }

@@ -7,9 +7,9 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|text: &str| {
     let (path, patterns) = text.split_once('\n').unwrap_or(("a/b", text));
     let file = IgnoreFile::parse(patterns);
-    let is_excluded = file.excluded_by(path).is_some();
+    let is_excluded = file.excludes(path);
     if let Some((parent, _)) = path.rsplit_once('/') {
-        let is_skipped = file.excluded_by(parent).is_some() && !file.may_include_below(parent);
+        let is_skipped = file.excludes(parent) && !file.may_include_below(parent);
         assert!(is_excluded || !is_skipped);
     }
 });

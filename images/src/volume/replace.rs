@@ -3,13 +3,14 @@
 //! The new files wait beside their places. A plan on the disk lists them, so that the next engine can finish after a crash:
 //! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
 
+mod restore_directory;
 mod reversal;
 mod spared;
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
@@ -131,7 +132,7 @@ impl Replacement {
         })
     }
 
-    /// Does the same for a path of the host.
+    /// Does the same for a path of the host. The new and the old files are in [`units::RESTORE_DIRECTORY`] beside it.
     ///
     /// # Errors
     /// The path is the top of a file system, or an I/O error.
@@ -148,8 +149,9 @@ impl Replacement {
         };
         fs::create_dir_all(parent).map_err(Error::file("cannot create", parent))?;
         let kept = format!("{}{suffix}", name.to_string_lossy());
-        let old = parent.join(unused_name(parent, &kept));
-        let new = self.staging(parent).join(entry);
+        let directory = parent.join(units::RESTORE_DIRECTORY);
+        let old = directory.join(unused_name(&directory, &kept));
+        let new = self.staging(&directory).join(entry);
         self.add(Item {
             new,
             volume: None,
@@ -193,7 +195,7 @@ impl Replacement {
         self.items.push(item);
         let create = || {
             self.write_plan()?;
-            DirBuilder::new().mode(0o700).create(&directory)
+            restore_directory::create_staging(&directory)
         };
         create().map_err(Error::file("cannot create", &directory))?;
         Ok(directory)
@@ -412,6 +414,9 @@ impl Drop for Replacement {
             .iter()
             .all(|item| delete(item.directory()).is_ok())
         {
+            for item in &self.items {
+                let _ = restore_directory::remove_if_unused(item.directory());
+            }
             let _ = fs::remove_file(self.plan(FETCH));
         }
     }

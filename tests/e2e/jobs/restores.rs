@@ -1,6 +1,8 @@
 //! A restore brings back everything that the service needs, or else leaves it as it was.
 
 use super::{NEVER, add_directory, in_box, job, leaves_nothing, start_box};
+use crate::bad_days::with_demo;
+use crate::data::{demo, stack};
 use crate::support::{GitServer, Machine, eventually};
 
 #[test]
@@ -37,7 +39,10 @@ fn the_previous_data_returns_if_the_service_fails_on_the_restored_data() {
         in_box(&machine, "cat /data/file /host/file; ls /uploads"),
         "new\nnew"
     );
-    assert_eq!(machine.shell("cat host-rejected-*/file").ok(), "old");
+    assert_eq!(
+        machine.shell("cat .orc-restore/host-rejected-*/file").ok(),
+        "old"
+    );
     eventually("no empty volume is left", || {
         !machine.run("volume ls").ok().contains("-before-")
     });
@@ -341,4 +346,33 @@ fn a_restore_says_why_the_database_cannot_start_for_its_dump() {
         .exits(1)
         .says("`box` cannot start")
         .says("settings");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_replaced_files_of_a_bind_mount_reach_neither_an_image_nor_git() {
+    let machine = Machine::new("restore-private");
+    add_directory(&machine, "vault");
+    let backup = format!("x-backup: {{to: vault, schedule: {NEVER}}}");
+    let web = format!("volumes: ['./app/uploads:/uploads'], {backup}");
+    let built = format!("  app: {{build: app, {}}}", with_demo("sleep"));
+    machine
+        .file("app/Dockerfile", "FROM scratch\nCOPY . /src\n")
+        .file("app/.dockerignore", "uploads\n")
+        .file("app/.gitignore", "uploads\n")
+        .compose(&(stack(&[("web", &web)]) + &built));
+    machine.run("up -d").ok();
+    demo(&machine, "web", "write /uploads/private old").ok();
+    machine.run("backup run web").ok();
+    demo(&machine, "web", "write /uploads/private new").ok();
+    machine.run("backup restore web").ok();
+
+    machine.run("up -d --build").ok();
+    let copied = machine.run("exec -T app /bin/demo ls /src");
+    let copied = Vec::from_iter(copied.ok().split_whitespace());
+    assert_eq!(copied, [".dockerignore", ".gitignore", "Dockerfile"]);
+    let added = machine.shell("cd app; git init -q; git add .; git ls-files");
+    assert_eq!(added.ok(), copied.join("\n"));
+    let kept = machine.shell("cat app/.orc-restore/uploads-before-*/private");
+    assert_eq!(kept.ok(), "new");
 }

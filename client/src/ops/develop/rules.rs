@@ -245,7 +245,7 @@ fn passes((top, patterns): &(PathBuf, IgnoreFile), path: &Path, or_below: bool) 
         return true;
     };
     let below = below.to_string_lossy();
-    patterns.excluded_by(&below).is_none() || or_below && patterns.may_include_below(&below)
+    !patterns.excludes(&below) || or_below && patterns.may_include_below(&below)
 }
 
 #[cfg(test)]

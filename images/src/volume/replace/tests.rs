@@ -32,15 +32,16 @@ fn assert_all(top: &Path, places: &[PathBuf], expected: &str) {
             "{place:?}"
         );
     }
-    let entries = [top, &top.join("volumes")].map(|own| fs::read_dir(own).unwrap());
+    let entries = ["", "volumes", ".orc-restore"].map(|path| fs::read_dir(top.join(path)));
     let mut names = entries
         .into_iter()
         .flatten()
+        .flatten()
         .map(|own| own.unwrap().file_name());
-    assert_eq!(
-        names.find(|name| name.to_string_lossy().starts_with('.')),
-        None
-    );
+    let is_temporary = |name: &std::ffi::OsString| {
+        name.to_string_lossy().starts_with('.') && name != ".orc-restore" && name != ".gitignore"
+    };
+    assert_eq!(names.find(is_temporary), None);
 }
 
 #[test]
@@ -59,9 +60,14 @@ fn after_a_crash_at_any_step_all_places_are_old_or_all_are_new() {
         Volumes::open(top).unwrap();
         assert_all(top, &places, moved.map_or("old", |_| "new"));
         assert_eq!(receipt.kept().map(|all| all.len()), moved.map(|_| 3));
-        let kept =
-            ["volumes/a-old/_data", "volumes/b-old/_data/x", "db-old"].map(|own| top.join(own));
+        let kept = [
+            "volumes/a-old/_data",
+            "volumes/b-old/_data/x",
+            ".orc-restore/db-old",
+        ]
+        .map(|own| top.join(own));
         assert_all(top, &kept[..moved.map_or(0, |_| 3)], "old");
+        assert_eq!(top.join(".orc-restore").exists(), moved.is_some());
     }
 }
 
@@ -69,7 +75,7 @@ fn after_a_crash_at_any_step_all_places_are_old_or_all_are_new() {
 fn a_place_that_cannot_be_replaced_leaves_all_as_they_were() {
     let top = tempfile::tempdir().unwrap();
     let (top, (volumes, new, places)) = (top.path(), prepare(top.path()));
-    fs::create_dir_all(top.join("db-old/taken")).unwrap();
+    fs::create_dir_all(top.join(".orc-restore/db-old/taken")).unwrap();
     new.switch().unwrap_err();
     assert_all(top, &places, "old");
     assert_eq!(volumes.list().unwrap().len(), 2);
@@ -97,7 +103,7 @@ fn a_repeated_suffix_keeps_the_old_files_of_every_replacement() {
         let kept = [
             format!("volumes/a{suffix}/_data"),
             format!("volumes/b{suffix}/_data/x"),
-            format!("db{suffix}"),
+            format!(".orc-restore/db{suffix}"),
         ];
         assert_all(top, &kept.map(|path| top.join(path)), "old");
     }
@@ -148,4 +154,52 @@ fn spared_paths_keep_their_files_through_a_crash_a_failure_and_a_reversal() {
         }
         assert_all(top, &[current.join("a/pg"), current.join("young")], "old");
     }
+}
+
+#[test]
+fn the_restore_directory_is_ignored_by_git_and_stays_while_a_replacement_uses_it() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, (volumes, first, _)) = (top.path(), prepare(top.path()));
+    let mut second = volumes.replacement("2");
+    let staging = second.add_path(&top.join("other"), "x", "-old").unwrap();
+    drop(first);
+    let directory = top.join(".orc-restore");
+    assert!(staging.is_dir());
+    assert_eq!(fs::read(directory.join(".gitignore")).unwrap(), b"*\n");
+    drop(second);
+    assert!(!directory.exists());
+}
+
+#[test]
+fn a_link_in_place_of_the_restore_directory_is_not_followed() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, volumes) = (top.path(), Volumes::open(top.path()).unwrap());
+    fs::create_dir(top.join("host")).unwrap();
+    fs::write(top.join("host/.gitignore"), "kept").unwrap();
+    std::os::unix::fs::symlink("host", top.join(".orc-restore")).unwrap();
+    let mut new = volumes.replacement("1");
+    new.add_path(&top.join("db"), "x", "-old").unwrap_err();
+    drop(new);
+    assert_eq!(fs::read(top.join("host/.gitignore")).unwrap(), b"kept");
+}
+
+#[test]
+fn a_plan_and_a_reversal_of_release_0_5_finish() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, (volumes, mut new, places)) = (top.path(), prepare(top.path()));
+    let item = &mut new.items[2];
+    fs::rename(item.directory(), top.join(".restoring-1-2")).unwrap();
+    fs::remove_dir_all(top.join(".orc-restore")).unwrap();
+    (item.new, item.old) = (top.join(".restoring-1-2/x"), top.join("db-old"));
+    let reversal = new.reversal();
+    new.write_plan().unwrap();
+    fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+    std::mem::forget(new);
+    Volumes::open(top).unwrap();
+    assert_all(top, &places, "new");
+
+    let back = volumes.reverse("2", reversal, "-rejected").unwrap();
+    back.switch().unwrap();
+    assert_all(top, &places, "old");
+    assert_all(top, &[top.join(".orc-restore/db-rejected")], "new");
 }
