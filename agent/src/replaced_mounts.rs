@@ -110,8 +110,6 @@ impl MountPoints {
         let mounted = fs::symlink_metadata(self.outside(&target)).ok()?;
         let differs = match source.metadata() {
             Ok(found) => (found.dev(), found.ino()) != (mounted.dev(), mounted.ino()),
-            // A deleted directory has no files and can get none. The next start mentions it.
-            Err(_) if mounted.is_dir() && mounted.nlink() == 0 => false,
             Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
         };
         differs.then_some(Replaced {
@@ -125,6 +123,10 @@ impl MountPoints {
     /// replace files and directories with each change, so a replacement alone does not count.
     pub(crate) fn may_lack_writes(&self, replaced: &Replaced, started_at_ms: u64) -> bool {
         let on_host = replaced.source.metadata();
+        // A deleted directory has no files and can get none.
+        if on_host.is_err() && replaced.mounted.is_dir() && replaced.mounted.nlink() == 0 {
+            return false;
+        }
         // Another disk may also lack what earlier containers have written.
         let since_ms = match on_host.is_ok_and(|found| found.dev() == replaced.mounted.dev()) {
             true => started_at_ms.saturating_sub(START_MARGIN_MS),

@@ -4,7 +4,7 @@
 //! in its place on the same file system, or on a copy that was made after the last container had exited.
 
 use cluster::jobs::Location;
-use cluster::{Consent, Contents, Directory, Place};
+use cluster::{Consent, Contents, Directory, Place, StackName};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, FailureKind, Outcome};
@@ -130,10 +130,7 @@ impl Loss {
                 "has been replaced by an empty directory",
                 "put the data back",
             ),
-            Self::Vanished => (
-                "has vanished",
-                "put it back, run `orc up -d` if the project has moved",
-            ),
+            Self::Vanished => ("has vanished", "put it back"),
             Self::Unmounted(disk) => {
                 return (
                     format!("lacks its data, because no disk is mounted at `{disk}`"),
@@ -157,6 +154,14 @@ pub(crate) fn missing_disk(disk: &impl DataDisk, location: &Location) -> Option<
     matches!(Loss::at(disk, location, &old)?, Loss::Unmounted(_)).then_some(old.directory.disk)
 }
 
+/// Returns whether a user has deleted a recorded directory that no database has used.
+pub(crate) fn is_deleted(disk: &impl DataDisk, location: &Location) -> bool {
+    let Some(DataRecord::Data(old)) = disk.record(location) else {
+        return false;
+    };
+    !old.is_database && disk.is_deleted(location, &old.directory)
+}
+
 impl DataMount {
     fn loss(&self, disk: &impl DataDisk, old: &Recorded) -> Option<Loss> {
         match Loss::at(disk, &self.location, old)? {
@@ -174,7 +179,7 @@ impl DataMount {
         let is_users = matches!(self.place, Place::Host(_) | Place::Checkout(..))
             && !self.is_database
             && !self.is_shared;
-        matches!(disk.record(&self.location), Some(DataRecord::Data(old)) if is_users && !old.is_database && disk.is_deleted(&self.location, &old.directory))
+        is_users && is_deleted(disk, &self.location)
     }
 
     /// Records the directory that a container is about to start with, unless that is recorded.
@@ -201,12 +206,13 @@ impl DataMount {
         self.place.describe_loss(&self.target, &loss.describe().0)
     }
 
-    fn refusal(&self, loss: &Loss) -> Failure {
-        let (cause, remedy, command) = (
-            self.describe(loss),
-            loss.describe().1,
-            self.place.forget_command(),
-        );
+    fn refusal(&self, loss: &Loss, stack: &StackName) -> Failure {
+        let cause = self.describe(loss);
+        let mut remedy = loss.describe().1.to_owned();
+        if matches!((loss, &self.place), (Loss::Vanished, Place::Host(_))) {
+            remedy = format!("{remedy}, {}", stack.moved_project_hint());
+        }
+        let command = self.place.forget_command();
         Failure {
             message: format!("{cause}; {remedy}, or start without that data with `{command}`"),
             kind: FailureKind::Transient,
@@ -223,6 +229,7 @@ pub(crate) fn is_same(old: &Directory, new: &Directory) -> bool {
 /// The arguments of [`super::Action::CheckData`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckData {
+    pub(super) stack: StackName,
     pub(super) mounts: Vec<DataMount>,
     /// `None` if the managers record no consent for the service.
     pub(super) orders: Option<cluster::DataCheck>,
@@ -243,7 +250,7 @@ impl CheckData {
                 continue;
             };
             if !self.accepts(&mount.place, &loss) && !mount.is_deleted(disk) {
-                return Err(mount.refusal(&loss));
+                return Err(mount.refusal(&loss, &self.stack));
             }
             disk.set_record(&mount.location, &DataRecord::Empty);
             // The start creates no directory on a node that `orc up` did not run on.

@@ -71,6 +71,8 @@ impl Client {
         if path.is_none() {
             // A volume's device stays mounted while any container uses it.
             hint += "; if other containers share the volume, stop them before the restart";
+        } else if task.spec.relative_paths {
+            hint = format!("{}; otherwise {hint}", stack.moved_project_hint());
         }
         let places = mounts.iter().map(|(target, path)| match path {
             Some(path) => format!("`{path}`"),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use compose_spec::Mount;
 use serde::{Deserialize, Serialize};
 
-use crate::{PathKind, Place, Service, ServiceKey, ServiceSpec, State, Task};
+use crate::{PathKind, Place, Service, ServiceKey, ServiceSpec, StackName, State, Task};
 
 /// What nodes need to know to check the mounts of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -93,6 +93,14 @@ impl Place {
             true => format!("orc volume forget {place}"),
             false => format!("orc volume forget '{}'", place.replace('\'', r"'\''")),
         }
+    }
+}
+
+impl StackName {
+    /// Returns the way forward if the directory of a stack's project was renamed. Without `-p`, that would rename the stack.
+    #[must_use]
+    pub fn moved_project_hint(&self) -> String {
+        format!("run `orc -p {self} up -d` in the project's new directory if it has moved")
     }
 }
 

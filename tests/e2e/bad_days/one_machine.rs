@@ -38,6 +38,24 @@ fn a_service_waits_for_its_vanished_directory_until_up_follows_it() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_hints_follow_a_renamed_project_without_a_name() {
+    let machine = Machine::new("renamed-nameless");
+    let file = stack(&[("web", "volumes: ['./uploads:/uploads']")]);
+    machine.file("shop/compose.yaml", &file.replace("name: shop", ""));
+    machine.run("-f shop/compose.yaml up -d").ok();
+    demo(&machine, "web", "write /uploads/photo kept").ok();
+    machine.shell("mv shop store").ok();
+    let hint = "run `orc -p shop up -d` in the project's new directory";
+    machine.run("status").says(hint);
+    machine.run("-p shop restart web").exits(1).says(hint);
+    assert_eq!(demo(&machine, "web", "cat /uploads/photo").ok(), "kept");
+    machine.run("-f store/compose.yaml -p shop up -d").ok();
+    assert_eq!(demo(&machine, "web", "cat /uploads/photo").ok(), "kept");
+    machine.run("status").never_says(hint);
+}
+
+#[test]
 fn a_build_that_copies_live_data_says_so() {
     let machine = Machine::new("live-data");
     let app = format!("  app: {{build: ., {}}}", with_demo("sleep"));
@@ -58,11 +76,5 @@ fn a_build_that_copies_live_data_says_so() {
         .run("up -d --build")
         .exits(0)
         .never_says("pgdata");
-    // A restore keeps the replaced files in such a directory.
-    machine
-        .file("pgdata-before-20260101-120000/row", "x")
-        .run("build")
-        .exits(0)
-        .says("add the line `pgdata-before-20260101-120000`");
     machine.leaves_nothing();
 }

@@ -44,6 +44,7 @@ impl LocalTask {
         }
         let has_run = !matches!(self.container, Container::Absent | Container::Created);
         Step::CheckData.with(Action::CheckData(Box::new(CheckData {
+            stack: task.service.stack.clone(),
             mounts,
             orders,
             has_run,
