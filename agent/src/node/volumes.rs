@@ -170,7 +170,7 @@ pub(super) fn check_unused(
         return refuse(
             &format!("{} uses it", user.container_name),
             Some(&format!(
-                "run `orc -p {} stop {}` first",
+                "run `orc -p {} stop {}` first, with `--override` if the stack is Git-managed",
                 key.stack, key.service
             )),
         );
