@@ -142,10 +142,9 @@ impl Bench {
             for mut report in reports {
                 if let ChangeKind::Report { statuses, .. } = &mut report {
                     for (id, status) in statuses {
-                        status.data = status
-                            .data
-                            .take()
-                            .or_else(|| Some(facts_of(&self.state.tasks[id].spec)));
+                        let task = &self.state.tasks[id];
+                        let known = task.status.data.clone();
+                        status.data = known.or_else(|| Some(facts_of(&task.spec)));
                     }
                 }
                 self.apply(report).expect("a report");

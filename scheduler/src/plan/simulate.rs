@@ -100,6 +100,10 @@ fn answers(state: &State) -> impl Iterator<Item = ChangeKind> {
 
 fn outcome(state: &State, task: &Task, now: Timestamp) -> TaskStatus {
     let mut status = started_or_stopped(task, now);
+    if task.container().is_none() && status.container.is_some() {
+        // Only an agent of the previous release reports nothing, and its containers count as databases.
+        status.data.get_or_insert_default();
+    }
     if let Some(container) = &mut status.container
         && container.state == ContainerState::Running
         && (&task.desired, &task.gate) == (&DesiredState::Run, &Gate::Open)

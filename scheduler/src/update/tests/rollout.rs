@@ -188,10 +188,17 @@ fn the_plan_explains_why_start_first_is_impossible() {
 #[test]
 fn the_plan_mentions_start_first() {
     let mut bench = Bench::with_nodes(1);
-    let deploy = json!({"update_config": {"order": "start-first", "delay": "1h"}});
-    bench.up(web("old", 2, &deploy)).unwrap();
+    let deploy = json!({"replicas": 2, "update_config": {"order": "start-first", "delay": "1h"}});
+    let with_volume = |image: &str| {
+        let mount = json!({"type": "volume", "source": "data", "target": "/files"});
+        let web = json!({"image": image, "volumes": [mount], "deploy": deploy});
+        stack(
+            json!({"name": "hello", "services": {"web": web}, "volumes": {"data": {"name": "data"}}}),
+        )
+    };
+    bench.up(with_volume("old")).unwrap();
     bench.converge();
-    let change = ChangeKind::ApplyStack(Box::new(web("new", 2, &deploy)));
+    let change = ChangeKind::ApplyStack(Box::new(with_volume("new")));
     let plan = crate::dry_run(
         &bench.state,
         cluster::Change {
