@@ -407,6 +407,30 @@ fn a_failed_up_does_not_deploy_when_a_node_gets_room_for_its_dependency() {
 }
 
 #[test]
+fn a_failed_up_does_not_deploy_when_a_new_dependency_fits_no_node() {
+    let machine = Machine::new("release-unfit");
+    machine
+        .run("cluster init --no-install --advertise 127.0.0.1")
+        .ok();
+    for order in ["stop-first", "start-first"] {
+        let update = format!("deploy: {{update_config: {{order: {order}, monitor: 1ms}}}}");
+        let good = shop(1, &update);
+        machine.compose(&good).run("up -d --remove-orphans").ok();
+        let rest = format!(
+            "{update}
+    depends_on: [db]
+  db: {{image: orc/demo, deploy: {{placement: {{constraints: [node.platform.os==none]}}}}}}"
+        );
+        (machine.compose(&shop(2, &rest)).run("up -d"))
+            .exits(1)
+            .says("`web` will keep the previous version");
+        machine.run("history").says("withdraws the waiting updates");
+        assert_eq!(release(&machine), "1");
+    }
+    machine.run("down").ok();
+}
+
+#[test]
 fn a_failed_up_does_not_deploy_when_its_dependency_recovers() {
     let machine = Machine::new("release-withdrawn");
     let deploy = |number| {

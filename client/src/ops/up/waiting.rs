@@ -2,7 +2,7 @@
 //! after it has exited.
 
 use cluster::view::ServiceView;
-use cluster::{ApplyStack, RevisionOrigin, RunAction, StopOptions};
+use cluster::{ApplyStack, RevisionOrigin, RunAction, RunState, StopOptions};
 
 use super::{Up, newer_images, selected_services};
 use crate::failure::Outcome;
@@ -30,34 +30,39 @@ impl Up {
 
     /// Returns the services that do not run yet, and that the engine starts as soon as their dependencies are ready.
     pub fn waiting_services(&self, condition: &WaitCondition) -> Vec<String> {
-        self.held_services(condition, |service| !is_alive(service))
+        self.select_services(condition, |service| {
+            awaits_dependencies(service) && !is_alive(service)
+        })
     }
 
     /// Returns the services whose old containers still run, and are replaced as soon as their dependencies are ready.
     pub fn waiting_updates(&self, condition: &WaitCondition) -> Vec<String> {
-        self.held_services(condition, |service| {
-            let mut tasks = service.tasks.values();
-            tasks.any(|view| !view.current && view.task.is_serving() && view.waits.is_some())
-                && service
-                    .tasks
-                    .values()
-                    .all(|view| view.task.problem().is_none())
+        let unfinished = condition.unfinished(self.watch.view());
+        self.select_services(condition, |service| {
+            let tasks = || service.tasks.values();
+            let needs = |name: &String| service.spec.compose.depends_on.contains_key(name);
+            // With `order: start-first`, no new task exists before the dependencies are ready.
+            let awaits_creation = service.run == RunState::Started
+                && tasks().all(|view| !view.current)
+                && unfinished.iter().any(|(name, _)| needs(name));
+            (awaits_dependencies(service) || awaits_creation)
+                && tasks().any(|view| !view.current && view.task.is_serving())
+                && tasks().all(|view| view.task.problem().is_none())
         })
     }
 
-    fn held_services(
+    fn select_services(
         &self,
         condition: &WaitCondition,
         select: impl Fn(&ServiceView) -> bool,
     ) -> Vec<String> {
-        let waits = |service| awaits_dependencies(service) && select(service);
         let services = self
             .watch
             .view()
             .into_iter()
             .flat_map(|view| &view.services);
         let waiting =
-            services.filter(|(name, found)| condition.names.contains(*name) && waits(found));
+            services.filter(|(name, found)| condition.names.contains(*name) && select(found));
         waiting.map(|(name, _)| name.clone()).collect()
     }
 
