@@ -118,7 +118,7 @@ fn a_broken_image_is_rolled_back_once_and_the_next_good_one_stays() {
 }
 
 #[test]
-fn up_keeps_an_update_that_has_no_verdict_yet() {
+fn up_and_run_keep_an_update_that_has_no_verdict_yet() {
     let machine = Machine::new("update-undecided");
     let registry = Registry::new(&machine, REGISTRY);
     let web = format!(
@@ -135,6 +135,8 @@ fn up_keeps_an_update_that_has_no_verdict_yet() {
     let container = machine.run("ps -q").ok().to_owned();
     machine.run("up -d").ok();
     assert_eq!(machine.run("ps -q").ok(), container);
+    let read_file = "run --rm -T --entrypoint /bin/demo web cat /etc/hello";
+    machine.run(read_file).exits(1).says("No such file");
     machine.run("job stop web/update").ok();
     machine.leaves_nothing();
 }

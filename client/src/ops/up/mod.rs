@@ -331,7 +331,8 @@ async fn resolve_images(
     } else {
         single_machine::pin_present(client, before, put, (tags, built), output).await?;
     }
-    newer_images::keep_updates(client, before, put, &unpinned, output).await?;
+    let followed = newer_images::followed_tags(put.spec.services.values());
+    newer_images::keep_updates(client, before, put, (&unpinned, &followed), output).await?;
     if !put.no_recreate {
         let mut moved = match tags {
             MovedTags::Ignore => pin::with_replaced_image(before, put),

@@ -73,18 +73,23 @@ pub(super) async fn outdated_services(
     Ok(newer)
 }
 
+/// Returns the image names that `x-update` follows for some services.
+pub(super) fn followed_tags<'a>(
+    specs: impl Iterator<Item = &'a Arc<ServiceSpec>>,
+) -> BTreeSet<String> {
+    let followed = specs.filter(|spec| spec.update_rule().is_some() && !spec.is_built());
+    followed.filter_map(|spec| name_of(spec)).collect()
+}
+
 /// Keeps the deployed images of `x-update` where their tags lead to one that was rolled back or replaced, unless the user pulls.
 /// A tag moves only after its update has succeeded, and stays there after a rollback.
 pub(super) async fn keep_updates(
     client: &mut Client,
     before: Option<&StackView>,
     put: &mut ApplyStack,
-    resolved: &BTreeSet<String>,
+    (resolved, followed): (&BTreeSet<String>, &BTreeSet<String>),
     output: &dyn Report,
 ) -> Outcome {
-    let specs = put.spec.services.values();
-    let followed = specs.filter(|spec| spec.update_rule().is_some() && !spec.is_built());
-    let followed = BTreeSet::from_iter(followed.filter_map(|spec| name_of(spec)));
     if followed.is_empty() {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster::{ApplyStack, ServiceSpec, StackName, StackSpec};
 
-use super::{MovedTags, Up, pin, single_machine};
+use super::{MovedTags, Up, newer_images, pin, single_machine};
 use crate::Client;
 use crate::failure::Outcome;
 use crate::ops::images::{BuiltImages, NeededImages, Platforms};
@@ -46,13 +46,18 @@ impl RunImages {
             volumes: BTreeMap::new(),
         });
         let choices = (MovedTags::Apply, &self.0);
+        let view = client.stack(&stack.0).await?;
         if client.site.is_node() {
             // The service's image counts if the only manager that knows its name is down.
-            let view = client.stack(&stack.0).await?;
             pin::pin(client, view.as_ref(), &mut put, choices, output).await?;
         } else {
             single_machine::pin_present(client, None, &mut put, choices, output).await?;
         }
+        // A one-off has no jobs, so only the deployed services say which tags `x-update` follows.
+        let deployed = view.iter().flat_map(|view| view.services.values());
+        let followed = newer_images::followed_tags(deployed.map(|service| &service.spec));
+        let names = (&super::selected_services(&put), &followed);
+        newer_images::keep_updates(client, view.as_ref(), &mut put, names, output).await?;
         let pinned = put.spec.services.get(service);
         spec.image_id = pinned.and_then(|pinned| pinned.image_id.clone());
         Ok(())
