@@ -31,21 +31,31 @@ struct Reported {
 }
 
 impl Commits {
-    /// Assumes that an earlier leader has reported all outcomes so far.
+    /// Assumes that an earlier engine has reported all outcomes, except for a commit that is still being deployed.
     pub(super) fn inherit(input: &Input<'_>) -> Self {
         let mut commits = Self::default();
         for (source, view) in sources(input) {
             let reported = commits.0.entry(view.name.clone()).or_default();
+            reported.update(source, &view);
             // An image update deploys a commit again.
+            let is_redeployed = |name: &StackName| input.state.running_update(name).is_some();
+            let is_unreported =
+                view.mistake.is_none() && deploying_stacks(&view).any(|name| !is_redeployed(name));
+            let newest = view.commit.as_ref().map(|commit| &commit.id);
             for (name, stack) in &source.stacks {
-                if let Some(applied) = &stack.applied
-                    && input.state.running_update(name).is_some()
+                let applied = stack.applied.as_ref();
+                let is_unchanged = applied.is_some_and(|applied| {
+                    Some(&applied.commit) != newest && applied.inputs == stack.definition.inputs
+                });
+                if let Some(applied) = applied
+                    && is_redeployed(name)
                 {
                     let result = (Outcome::Applied, applied.inputs.clone());
-                    reported.stacks.insert(name.clone(), result);
+                    reported.stacks.entry(name.clone()).or_insert(result);
+                } else if is_unreported && !is_unchanged {
+                    reported.stacks.remove(name);
                 }
             }
-            reported.update(source, &view);
         }
         commits
     }
@@ -55,12 +65,7 @@ impl Commits {
         let previews = removed.filter_map(|(name, reported)| Some((name, reported.preview?)));
         let mut messages = Vec::from_iter(previews.map(|(name, view)| removal(&name, &view)));
         for (source, view) in sources(input) {
-            let mut stacks = view.stacks.values();
-            let is_deploying = stacks.any(|stack| {
-                matches!(stack.state, SyncState::Applying | SyncState::Updating)
-                    && stack.is_progressing
-            });
-            if view.mistake.is_some() || !is_deploying {
+            if view.mistake.is_some() || deploying_stacks(&view).next().is_none() {
                 messages.extend(
                     self.0
                         .entry(view.name.clone())
@@ -76,6 +81,13 @@ impl Commits {
 fn sources<'a>(input: &Input<'a>) -> impl Iterator<Item = (&'a Source, SourceView)> {
     let sources = input.state.sources.iter();
     sources.filter_map(|(name, source)| Some((source, input.state.source_view(name, input.now)?)))
+}
+
+fn deploying_stacks(view: &SourceView) -> impl Iterator<Item = &StackName> {
+    let deploying = view.stacks.iter().filter(|(_, stack)| {
+        matches!(stack.state, SyncState::Applying | SyncState::Updating) && stack.is_progressing
+    });
+    deploying.map(|(name, _)| name)
 }
 
 impl Reported {

@@ -112,10 +112,10 @@ pub(super) struct NotifyController {
     pub(super) losses: BTreeMap<String, LostMessages>,
     /// The receivers that the last decision found removed.
     pub(super) removed: Vec<String>,
-    /// What the receivers have heard from the leader; `None` on a follower.
-    reported: Option<(Incidents, Commits)>,
+    /// The problems that the receivers have heard of from the leader; `None` on a follower.
+    incidents: Option<Incidents>,
     /// `None` until the first decision with a receiver.
-    updates: Option<Updates>,
+    results: Option<(Commits, Updates)>,
     quorum: Incidents,
     queues: BTreeMap<Receiver, Queue>,
 }
@@ -141,12 +141,12 @@ impl Controller for NotifyController {
         self.losses
             .retain(|name, loss| input.now < loss.expires_at() && !self.removed.contains(name));
         if receivers.is_empty() {
-            (self.reported, self.updates) = (None, None);
+            (self.incidents, self.results) = (None, None);
             return;
         }
         let mut messages = self.quorum_messages(input, agenda);
-        messages.extend(self.leader_messages(input, agenda));
-        messages.extend(self.update_messages(input.state));
+        messages.extend(self.problem_messages(input, agenda));
+        messages.extend(self.result_messages(input));
         let numbered = messages.iter().enumerate();
         let bodies = Vec::from_iter(
             numbered.map(|(index, message)| message.to_json(input.state, input.now, index)),
@@ -228,9 +228,14 @@ impl NotifyController {
         messages
     }
 
-    fn update_messages(&mut self, state: &State) -> Vec<Message> {
-        let is_first = self.updates.is_none();
-        let messages = self.updates.get_or_insert_default().advance(state);
+    /// Followers keep track of the results too, so a new leader neither repeats one nor misses one that follows at once.
+    fn result_messages(&mut self, input: &Input<'_>) -> Vec<Message> {
+        let is_first = self.results.is_none();
+        let (commits, updates) = self
+            .results
+            .get_or_insert_with(|| (Commits::inherit(input), Updates::default()));
+        let mut messages = commits.update(input);
+        messages.extend(updates.advance(input.state));
         let leads = (self.group.as_ref()).is_none_or(|(node, group)| group.leader == Some(*node));
         match leads && !is_first {
             true => messages,
@@ -238,9 +243,9 @@ impl NotifyController {
         }
     }
 
-    fn leader_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
+    fn problem_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
         let Some(list) = &self.list else {
-            self.reported = None;
+            self.incidents = None;
             return Vec::new();
         };
         let problems = Vec::from_iter(
@@ -248,14 +253,10 @@ impl NotifyController {
                 .iter()
                 .filter(|problem| problem.kind != Kind::QuorumLost),
         );
-        let (incidents, commits) = self.reported.get_or_insert_with(|| {
-            (
-                Incidents::inherit(&problems, input),
-                Commits::inherit(input),
-            )
-        });
-        let mut messages = incidents.update(&problems, input);
-        messages.extend(commits.update(input));
+        let incidents = self
+            .incidents
+            .get_or_insert_with(|| Incidents::inherit(&problems, input));
+        let messages = incidents.update(&problems, input);
         agenda.wake_by_uptime(incidents.next_due(input.uptime_ms));
         messages
     }

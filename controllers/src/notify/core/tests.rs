@@ -1,5 +1,6 @@
 //! Follows incidents over time, from the state through the list of problems to the delivered messages.
 
+mod commits;
 mod delivery;
 
 use cluster::problems::Observations;

@@ -1,6 +1,4 @@
 //! The messages about the runs of `x-update`.
-//!
-//! Followers keep track of them too, so a new leader neither repeats a message nor misses a run that ends at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
