@@ -510,3 +510,37 @@ fn a_rollback_keeps_the_present_backup_rule() {
         assert_eq!(newest(&state).change, "same as r2");
     }
 }
+
+#[test]
+fn a_rollback_takes_the_newest_backup_rule_that_fits() {
+    let mut state = State::new();
+    let target = crate::jobs::Target {
+        location: "/vault".to_owned(),
+        digest: "0".repeat(64),
+    };
+    let add = crate::jobs::Action::Target("vault".to_owned(), Some(target));
+    let add = ChangeKind::SetResource(ResourceAction::Jobs(Box::new(add)));
+    apply(&mut state, add).unwrap();
+    let rule =
+        |consistency| json!({"to": "vault", "schedule": "@daily", "consistency": consistency});
+    let dump = rule(json!({"dump": ["dump"], "load": ["load"], "covers": ["/data"]}));
+    // A backup of files cannot save a writable volume of each replica.
+    for (is_read_only, backup) in [
+        (false, None),
+        (false, Some(dump.clone())),
+        (true, Some(rule(json!("live")))),
+    ] {
+        let mount = json!({"type": "volume", "source": "data", "target": "/data", "read_only": is_read_only});
+        let mut web = json!({"image": "web", "scale": 0, "volumes": [mount]});
+        if let Some(backup) = backup {
+            web["x-backup"] = backup;
+        }
+        let volumes = json!({"data": {"name": "data-{{.Task.Slot}}"}});
+        let project = json!({"name": "shop", "services": {"web": web}, "volumes": volumes});
+        up(&mut state, request(project)).unwrap();
+    }
+    let rollback = restore(&state, 1);
+    up(&mut state, rollback).unwrap();
+    let restored = &state.service(&key("web")).unwrap().spec;
+    assert_eq!(restored.backup_rule(), Some(&dump));
+}

@@ -54,22 +54,49 @@ impl State {
         let Some(present) = self.last_spec(key) else {
             return Ok(None);
         };
+        let has_target = |spec: &ServiceSpec| {
+            let rule = spec.backup();
+            rule.is_some_and(|rule| self.targets.contains_key(&rule.to))
+        };
         // A release that has failed must not end the backups.
-        let has_target = restored
-            .backup()
-            .is_some_and(|rule| self.targets.contains_key(&rule.to));
-        let resumes = is_automatic && has_target && present.backup_rule().is_none();
+        let resumes = is_automatic && has_target(restored) && present.backup_rule().is_none();
         if resumes || present.backup_rule() == restored.backup_rule() {
             return Ok(None);
         }
-        let adapted = ServiceSpec::clone(restored).with_backup_rule(present.backup_rule());
-        if let Err(reason) = adapted.check_backup() {
-            let name = &key.service;
-            let note = format!("`{name}` cannot keep its backup rule: {reason}");
-            return Ok(Some(note.replace("; ", ", ")));
+        let with_rule = |rule| {
+            let adapted = ServiceSpec::clone(restored).with_backup_rule(rule);
+            adapted.check_backup().map(|()| adapted)
+        };
+        let (adapted, note) = match with_rule(present.backup_rule()) {
+            Ok(adapted) => (Some(adapted), None),
+            Err(reason) => {
+                // The backups go on with the newest rule that fits, even if it came after the restored revision.
+                let mut earlier = self.deployed_specs(key).filter(|spec| has_target(spec));
+                let adapted = earlier.find_map(|spec| with_rule(spec.backup_rule()).ok());
+                let note = format!("`{}` cannot keep its backup rule: {reason}", key.service);
+                (adapted, Some(note.replace("; ", ", ")))
+            }
+        };
+        if let Some(adapted) = adapted {
+            *restored = Arc::new(adapted);
         }
-        *restored = Arc::new(adapted);
-        Ok(None)
+        Ok(note)
+    }
+
+    /// Returns a service's spec in each revision that has it, the newest first.
+    pub(super) fn deployed_specs<'a>(
+        &'a self,
+        key: &'a ServiceKey,
+    ) -> impl Iterator<Item = &'a Arc<ServiceSpec>> {
+        let history = self.histories.get(&key.stack);
+        history.into_iter().flat_map(move |history| {
+            let revisions = history.revisions.iter().rev();
+            revisions.filter_map(move |revision| {
+                history
+                    .specs
+                    .get(&revision.services.get(&key.service)?.spec)
+            })
+        })
     }
 
     /// Returns a service's spec in the newest revision, which outlasts `orc down`.

@@ -23,15 +23,8 @@ impl State {
     }
 
     /// Returns the last deployed spec with a task's hash. The task's own copy misses changes that replace no container.
-    fn deployed_spec_of(&self, task: &Task) -> Option<&Arc<ServiceSpec>> {
-        let history = self.histories.get(&task.service.stack)?;
-        let services = history
-            .revisions
-            .iter()
-            .rev()
-            .filter_map(|revision| revision.services.get(&task.service.service));
-        services
-            .filter_map(|service| history.specs.get(&service.spec))
+    fn deployed_spec_of<'a>(&'a self, task: &'a Task) -> Option<&'a Arc<ServiceSpec>> {
+        self.deployed_specs(&task.service)
             .find(|spec| spec.hash == task.spec.hash)
     }
 }
