@@ -7,7 +7,7 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
-use cluster::view::StackView;
+use cluster::view::{StackView, TaskView};
 use cluster::{RunAction, StopOptions, VolumeName};
 
 use self::volumes::Selection;
@@ -213,7 +213,7 @@ async fn run_hooks(
     let stack = &view.name.0;
     if hooks.is_empty()
         || view.removing
-        || tasks.clone().any(|task| task.is_node_down)
+        || tasks.clone().any(may_run_unreachably)
         || client.followed(stack).await.is_some()
     {
         return Ok(());
@@ -299,6 +299,11 @@ async fn send_removal(
     Ok(true)
 }
 
+/// Returns whether a container may be running on a node that is down. A node that has left the cluster has no name.
+fn may_run_unreachably(view: &TaskView) -> bool {
+    view.is_node_down && !view.node.is_empty() && !view.task.is_at_rest()
+}
+
 /// Reports the removed containers that may still run.
 fn warn_of_down_nodes(removed: Option<&StackView>, output: &dyn Report) {
     let tasks = removed
@@ -306,7 +311,7 @@ fn warn_of_down_nodes(removed: Option<&StackView>, output: &dyn Report) {
         .flat_map(|view| view.services.values())
         .flat_map(|service| service.tasks.values());
     for node in tasks
-        .filter(|view| view.is_node_down)
+        .filter(|view| may_run_unreachably(view))
         .map(|view| &view.node)
         .collect::<BTreeSet<_>>()
     {
