@@ -11,6 +11,8 @@ pub(super) struct Before {
     /// The number of the planned stack's newest revision.
     pub(super) revision: Option<u64>,
     pub(super) volumes: BTreeSet<VolumeName>,
+    /// The volumes that an earlier change is still removing.
+    pub(super) doomed_volumes: BTreeSet<VolumeName>,
     /// Ordered by task.
     pub(super) runs: Vec<Run>,
     pub(super) jobs: jobs::Declared,
@@ -36,7 +38,9 @@ impl Before {
             }));
         }
         runs.sort_by_key(|run| run.task);
+        let doomed = state.volumes.iter().filter(|(_, volume)| volume.removing);
         Self {
+            doomed_volumes: doomed.map(|(name, _)| name.clone()).collect(),
             revision: newest_revision(state, stack).map(|revision| revision.number),
             volumes: state.volumes.keys().cloned().collect(),
             runs,

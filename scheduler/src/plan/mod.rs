@@ -16,7 +16,7 @@ use std::fmt;
 
 use cluster::{
     Change, ChangeKind, DesiredState, Event, Forgotten, Gate, Refusal, Service, ServiceKey,
-    StackName, State, Task, TaskId, Timestamp, Touched,
+    StackName, State, Task, TaskId, Timestamp, Touched, VolumeName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -134,6 +134,7 @@ pub fn simulate(state: &mut State, change: Change) -> Result<Plan, Refusal> {
     let mut planner = Planner {
         state,
         stack: stack.clone(),
+        doomed_volumes: &before.doomed_volumes,
         plan: Plan::default(),
         replaced: BTreeMap::new(),
         replaced_objects: BTreeSet::new(),
@@ -158,6 +159,8 @@ struct Planner<'a> {
     state: &'a mut State,
     /// The stack that the change is about, if there is one.
     stack: Option<StackName>,
+    /// See [`Before::doomed_volumes`].
+    doomed_volumes: &'a BTreeSet<VolumeName>,
     plan: Plan,
     /// Why the former tasks of slots were removed.
     replaced: BTreeMap<(ServiceKey, u32), String>,

@@ -17,6 +17,9 @@ impl Planner<'_> {
             ChangeKind::Forget(Forgotten::Network(name)) => {
                 self.state.networks.get(name).map(|network| &network.stack)
             }
+            ChangeKind::Forget(Forgotten::Volume(name)) => {
+                return !self.doomed_volumes.contains(name);
+            }
             _ => None,
         };
         stack.is_none_or(|stack| {

@@ -172,3 +172,23 @@ fn a_long_dependency_chain_is_planned_to_its_end() {
     let plan = dry_run(&running, chain("new")).unwrap();
     assert_eq!((plan.steps.len(), plan.cut_after_rounds), (400, None));
 }
+
+#[test]
+fn a_volume_that_is_already_being_removed_is_not_part_of_a_plan() {
+    let mut bench = Bench::with_nodes(1);
+    let mut other = hello();
+    other["name"] = json!("other");
+    other["services"]["web"]["ports"] = json!([]);
+    for project in [hello(), other] {
+        bench.up(stack(project)).unwrap();
+    }
+    bench.converge();
+    let removal = ChangeKind::RemoveStack {
+        stack: StackName("other".into()),
+        volumes: true,
+        only: None,
+        stop_options: StopOptions::default(),
+    };
+    bench.apply(removal).unwrap();
+    check(&bench, up(stack(hello())), "start   seed-1  (exited)");
+}
