@@ -233,3 +233,17 @@ fn a_changed_service_still_says_that_its_node_is_down() {
     let stages = explained(&stack(vec![("web", service(1, vec![old]))]));
     assert!(stages[1].starts_with("web-1 ?placed: its data is on n3"));
 }
+
+#[test]
+fn a_followed_stack_is_told_to_scale_only_if_it_allows_that() {
+    let view = stack(vec![("web", service(0, Vec::new()))]);
+    for (refuses_scaling, expected) in [
+        (true, "scaled to 0; push a commit to run it"),
+        (false, "scaled to 0; use `orc scale` to start some"),
+    ] {
+        let mut web = explain(&view, "web", &Pulls::default(), NOW).remove(0);
+        assert!(web.advises_manual_change());
+        web.advise_sync("infra", refuses_scaling);
+        assert_eq!(web.stages[0].text, expected);
+    }
+}

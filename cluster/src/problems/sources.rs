@@ -21,18 +21,15 @@ impl Survey {
                     && source
                         .suspension_of(followed)
                         .is_some_and(|suspension| suspension.until.is_none())
+                    && let Some(command) = source.resume_command(name, stack)
                 {
-                    let suspended = match source.suspension {
-                        Some(_) => name.clone(),
-                        None => format!("{name}/{stack}"),
-                    };
                     let message =
                         format!("stack {stack} is suspended, so its newest commit is not deployed");
                     let subject = Subject::Stack {
                         name: stack.clone(),
                     };
                     let problem = Problem::new(Kind::SyncSuspended, subject, self.now, message);
-                    self.add(problem.hint(format!("run `orc git resume {suspended}`")));
+                    self.add(problem.hint(format!("run `{command}`")));
                 }
             }
         }

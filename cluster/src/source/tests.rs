@@ -434,3 +434,19 @@ fn a_scheduled_update_gives_way_to_a_rollback_and_to_its_own_failure() {
         assert_eq!(bench.problems().is_empty(), !is_rollback);
     }
 }
+
+#[test]
+fn the_command_for_an_image_update_first_ends_a_suspension() {
+    for (suspended, resume) in [
+        (Some(name("a")), "orc git resume infra/a && "),
+        (Some(name("b")), ""),
+        (None, "orc git resume infra && "),
+    ] {
+        let mut bench = Bench::new("a1 b1");
+        bench.act(SourceAction::Suspend(suspended, Suspension::default()));
+        assert_eq!(
+            bench.state.update_command(&name("a"), &[]),
+            format!("{resume}orc git sync --pull infra/a")
+        );
+    }
+}

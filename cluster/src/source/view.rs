@@ -122,6 +122,9 @@ pub struct FollowedView {
     pub is_outdated: bool,
     /// Its own suspension, or that of its source.
     pub suspension: Option<Suspension>,
+    /// The command that ends that suspension.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resume_command: Option<String>,
     /// The answer to a manual change, unless users may change it.
     pub refusal: Option<Refusal>,
     /// The commands that do not get that answer.
@@ -154,6 +157,7 @@ impl State {
                 view.detail += &format!("; take it down with `orc git sync {name} --prune`");
             }
             view.refusal = source.refusal_of_changes(name, stack);
+            view.resume_command = source.resume_command(name, stack);
             view.skipped_previews = previews.skipped(stack, |_| true);
             if followed.definition.previews.is_some() && source.branches.len() >= PREVIEW_BRANCHES {
                 let text = format!("no preview for new branches: {PREVIEW_BRANCHES} branches match, which is the limit");
@@ -228,6 +232,7 @@ impl State {
             is_owned: stack.is_owned,
             is_outdated: stack.is_outdated,
             suspension: source.suspension_of(stack).cloned(),
+            resume_command: None,
             refusal: None,
             allow_manual: stack.definition.allow_manual.clone(),
             logs_command: (stack.applied.as_ref())
@@ -278,5 +283,23 @@ impl Source {
                 format!("push a commit, or add `--override`, which suspends the stack until `orc git resume {name}/{stack}`"),
             ),
         })
+    }
+
+    /// Returns the command that ends the suspension of one of its stacks, if that has one. `name` is the source's own.
+    pub(crate) fn resume_command(&self, name: &str, stack: &StackName) -> Option<String> {
+        self.suspension_of(self.stacks.get(stack)?)?;
+        Some(match self.suspension {
+            Some(_) => format!("orc git resume {name}"),
+            None => format!("orc git resume {name}/{stack}"),
+        })
+    }
+}
+
+impl FollowedView {
+    /// Returns whether the stack refuses `orc scale`.
+    #[must_use]
+    pub fn refuses_scaling(&self) -> bool {
+        let scale = compose_spec::manifest::ManualCommand::Scale;
+        self.refusal.is_some() && !self.allow_manual.contains(&scale)
     }
 }

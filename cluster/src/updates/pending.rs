@@ -336,23 +336,35 @@ impl State {
     /// Returns the command with which a user deploys the newest images of a stack.
     #[must_use]
     pub fn update_command(&self, stack: &StackName, replacements: &[Replacement]) -> String {
-        let source = self.owner_of(stack).map(|(name, ..)| name.as_str());
-        Replacement::command(stack, source, replacements)
+        let owner = self.owner_of(stack);
+        let resume = owner.and_then(|(name, source, _)| source.resume_command(name, stack));
+        let source = owner.map(|(name, ..)| name.as_str());
+        Replacement::command(stack, source, resume.as_deref(), replacements)
     }
 }
 
 impl Replacement {
-    /// Returns the command that deploys some replacements in a stack, which may belong to a source.
+    /// Returns the command that deploys some replacements in a stack, which may belong to a source. A sync skips a
+    /// suspended stack, so the command that resumes it comes first.
     #[must_use]
-    pub fn command(stack: &StackName, source: Option<&str>, all: &[Self]) -> String {
+    pub fn command(
+        stack: &StackName,
+        source: Option<&str>,
+        resume: Option<&str>,
+        all: &[Self],
+    ) -> String {
         let has_base = all.iter().any(|it| it.old.usage == Usage::Base);
         let build = if has_base { " --build" } else { "" };
         let services = BTreeSet::from_iter(all.iter().map(|it| it.old.service.as_str()));
         let services = Vec::from_iter(services).join(" ");
-        match source {
+        let command = match source {
             Some(source) if source == stack.0 => format!("orc git sync --pull {source}"),
             Some(source) => format!("orc git sync --pull {source}/{stack}"),
             None => format!("orc up --wait --rollback{build} --pull always {services}"),
+        };
+        match resume {
+            Some(resume) => format!("{resume} && {command}"),
+            None => command,
         }
     }
 }

@@ -162,23 +162,15 @@ fn replicas(
     Ok(found)
 }
 
-/// Corrects the advice for a followed stack, which refuses `orc up`.
+/// Corrects the advice for a followed stack, which refuses manual changes.
 async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation]) {
-    let stages = replicas.iter_mut().flat_map(|replica| &mut replica.stages);
-    let advice = Vec::from_iter(stages.filter(|stage| stage.text.contains("`orc up")));
-    if advice.is_empty() {
+    if !replicas.iter().any(Explanation::advises_manual_change) {
         return;
     }
     let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(stack));
-    if let Ok(Some((source, _))) = followed.await {
-        let sync = format!("`orc git sync {source}`");
-        for stage in advice {
-            let text = stage
-                .text
-                .replace("fix the Compose file, then", "push a fix, then");
-            stage.text = text
-                .replace("`orc up -d`", &sync)
-                .replace("`orc up`", &sync);
+    if let Ok(Some((source, followed))) = followed.await {
+        for replica in replicas {
+            replica.advise_sync(&source, followed.refuses_scaling());
         }
     }
 }

@@ -221,11 +221,12 @@ async fn waiting_services(client: &mut Client, stack: &str) -> Outcome<BTreeSet<
 
 /// Returns what to do if a skipped service is a setup service.
 async fn setup_hint(client: &Client, stack: &str, service: &str) -> String {
-    match client.refuse_followed(stack).await {
-        Ok(()) => format!(
+    let followed = client.followed(stack).await;
+    match followed.is_some_and(|(_, followed)| followed.refuses_scaling()) {
+        true => "if it is no migration, set `x-on-rollback: run` in your next commit".to_owned(),
+        false => format!(
             "if it is no migration, run `orc scale {service}=1`, and set `x-on-rollback: run`"
         ),
-        Err(_) => "if it is no migration, set `x-on-rollback: run` in your next commit".to_owned(),
     }
 }
 

@@ -113,8 +113,9 @@ impl Listing {
         }
         moved.retain(|replacement| !history.updates.is_rejected(&replacement.new));
         if !moved.is_empty() {
-            let source = client.followed(&stack.0).await.map(|(source, _)| source);
-            let command = Replacement::command(stack, source.as_deref(), &moved);
+            let (source, followed) = client.followed(&stack.0).await.unzip();
+            let resume = followed.and_then(|followed| followed.resume_command);
+            let command = Replacement::command(stack, source.as_deref(), resume.as_deref(), &moved);
             self.commands.push((stack.clone(), command));
         }
         Ok(())
