@@ -76,7 +76,7 @@ pub(crate) const ROUTE_ERRORS_MS: u64 = 10_000;
 /// Milliseconds after its end for which a watch follows up on the faults that began during it, at most.
 pub const FOLLOW_UP_MS: u64 = 5 * 60_000;
 /// Milliseconds that the result of a health check needs to reach the leader.
-pub(crate) const REPORT_MS: u64 = 2_000;
+pub const REPORT_MS: u64 = 2_000;
 /// Milliseconds within which the leader knows whether a node is there.
 pub(crate) const NODE_LOSS_MS: u64 = 5_000;
 /// Milliseconds by which a fault may precede the news of the outage that explains it.
@@ -93,6 +93,8 @@ pub(crate) const QUICK_RUN_MS: u64 = 2_000;
 pub(crate) const DEFAULT_STOP_MS: u64 = 10_000;
 /// Exits and unhealthy periods that the state keeps for each task.
 pub(crate) const DOWNTIMES: usize = 20;
+/// Silences that the state keeps for each revision that is being judged.
+pub(crate) const SILENCES: usize = 20;
 /// Milliseconds after the start of a container for which its agent looks for an open port.
 pub const LISTEN_SCAN_MS: u64 = 10 * 60_000;
 /// Milliseconds for which commands keep waiting for a rollout that an outside cause has paused.

@@ -71,15 +71,13 @@ fn image_of(state: &State, service: &str) -> String {
     image.map(String::from).unwrap_or_default()
 }
 
-/// Returns the number of rollbacks, unless an image was deployed again after one.
+/// Returns the number of rollbacks, unless an image was deployed again after one, or a crashing one has passed its watch.
 fn check_history(state: &State) -> Result<usize, Violation> {
     let mut left = BTreeSet::new();
-    for revision in state
-        .histories
-        .get(&stack())
-        .iter()
-        .flat_map(|it| &it.revisions)
-    {
+    let Some(history) = state.histories.get(&stack()) else {
+        return Ok(0);
+    };
+    for revision in &history.revisions {
         let [web, worker, admin] = ["web", "worker", "admin"].map(|name| {
             let image = revision.services[name].image.clone();
             image.map(String::from).unwrap_or_default()
@@ -90,6 +88,10 @@ fn check_history(state: &State) -> Result<usize, Violation> {
                 "r{} has {web}, {worker} and {admin}",
                 revision.number
             ));
+        }
+        let has_passed = revision.rollout == Rollout::Succeeded && !history.is_watched(revision);
+        if has_passed && web.contains("crashing") {
+            return Err(format!("r{} has succeeded with {web}", revision.number));
         }
         left.extend(matches!(revision.rollout, Rollout::RolledBack(_)).then_some(web));
     }

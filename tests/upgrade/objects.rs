@@ -36,6 +36,7 @@ const CHANGED: &[(usize, &str)] = &[
     (3, "job/ADDED"),
     // Deadlines, doubts about revisions, and wording follow today's rules.
     (5, "history/1/assessment(/excused|$)"),
+    (5, "history/1/assessment/watch/(since|reports_due_at)"),
     (4, "history/1/(guard/(deadline|paused_at)|assessment)"),
     (4, r"history/1/revisions/\d+/rollout/failed"),
     (4, "job/is_outdated"),

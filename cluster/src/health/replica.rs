@@ -110,6 +110,13 @@ impl<'a> Replica<'a> {
             && (self.task.ready_at.is_none() || last.is_some_and(|last| self.is_slow_start(last)))
     }
 
+    /// Returns whether the container has crashed, and nothing else has ever happened to it.
+    pub(crate) fn is_down_after_first_run(&self) -> bool {
+        let container = self.task.container();
+        container.is_some_and(|container| container.restarts == 0)
+            && matches!(self.downtimes(), [only] if only.cause.is_crash())
+    }
+
     /// Returns the excuse for the present downtime.
     pub(crate) fn excuse(&self) -> Option<Excuse> {
         self.downtimes()

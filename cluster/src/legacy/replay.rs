@@ -186,6 +186,14 @@ impl State {
 
     /// Removes what the release did not record, because today's rules would refuse its changes or act on that.
     fn forget_later_records(&mut self) {
+        // A revision had no watch if `monitor` was over at the end of its rollout.
+        for (name, history) in self.histories.select_mut(|history| {
+            let watch = history.assessment.watch.as_ref();
+            watch.is_some_and(|watch| watch.period_ms == 0)
+        }) {
+            history.assessment.watch = None;
+            self.lookup.update_history(name, Some(history));
+        }
         if self.predates(ClusterVersion::V0_2) {
             self.homes.retain(|_, _| false);
             self.volumes

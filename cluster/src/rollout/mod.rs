@@ -13,6 +13,7 @@ mod requests;
 mod rules;
 mod secrets;
 mod setup;
+mod silence;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;
@@ -94,8 +95,10 @@ pub enum Supervision {
     /// Starts the failed containers of these services again, because they were not at fault. The deadline or the watch
     /// period starts again, too.
     Retry(BTreeSet<String>),
-    /// Keeps a watch that has ended open for a moment, so that agents can report what happened during it.
+    /// Occurs only in the logs of release 0.5, and has no effect.
     AwaitReports,
+    /// Records since when the leader has not heard from the revision's containers, or that it hears them again.
+    Silence(Option<Timestamp>),
     /// Records how a route of a watched revision fails, or that none does.
     RouteFault(Option<String>),
     /// Records which routes of a watched revision lead to open ports.

@@ -21,8 +21,8 @@ pub enum RolloutPhase<'a> {
     Paused { guard: &'a Guard, pause: &'a Pause },
     /// It has failed, and the engine has until then to read the container's last output.
     Failing { until: Timestamp },
-    /// It has succeeded, but a fault that begins before this time still counts.
-    Watching { until: Timestamp },
+    /// It has succeeded, but a new fault still counts.
+    Watching,
     /// It has failed and was kept, so it may recover.
     Failed,
     /// Its result is final.
@@ -44,10 +44,8 @@ impl History {
             },
             (Some(Rollout::Running(_)), None) => RolloutPhase::Applying { guard: None },
             (Some(Rollout::Failed(_)), _) => RolloutPhase::Failed,
-            _ => match &self.assessment.watch {
-                Some(watch) => RolloutPhase::Watching { until: watch.end() },
-                None => RolloutPhase::Settled,
-            },
+            _ if self.assessment.watch.is_some() => RolloutPhase::Watching,
+            _ => RolloutPhase::Settled,
         }
     }
 

@@ -120,7 +120,7 @@ impl State {
                 of_stack.filter_map(|(id, _)| Responses::of(id, proxies.values()).errors);
             let step = if fault.is_some() != self.route_fault(stack).is_some() {
                 Supervision::RouteFault(fault)
-            } else if self.watch_of(stack)?.end().ms_since(now) < WATCH_MS / 2
+            } else if self.watch_end(stack, now)?.ms_since(now) < WATCH_MS / 2
                 && errors.any(|errors| now.ms_since(errors.last_at) < WATCH_MS)
                 && self
                     .outages(stack, now)

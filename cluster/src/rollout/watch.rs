@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::silence::Silences;
 use crate::health::{Cause, Condition, Judge, Replica, Verdict};
 use crate::limits::{CRASH_LOOP_RECOVERY_MS, FOLLOW_UP_MS, REPORT_MS, WATCH_DOWN_MS, WATCH_MS};
 use crate::{
@@ -29,6 +30,8 @@ pub(crate) struct Assessment {
     /// The routes that a watch has found leading to open ports. The proxies know only of requests, and forget them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) open_routes: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub(crate) silences: Silences,
 }
 
 /// The time after a rollout in which its revision can still fail.
@@ -40,16 +43,6 @@ pub(crate) struct Watch {
     pub(crate) policy: Option<RolloutPolicy>,
     /// The restarts of containers before a watch of release 0.4. A client of 0.5 cannot read a history without this field.
     pub(crate) restarts: BTreeMap<TaskId, u32>,
-    /// See [`crate::Supervision::AwaitReports`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) reports_due_at: Option<Timestamp>,
-}
-
-impl Watch {
-    /// Returns the time until which the report of a new fault counts.
-    pub(super) fn end(&self) -> Timestamp {
-        self.since.plus_ms(self.period_ms).plus_ms(REPORT_MS)
-    }
 }
 
 /// The state of a watch.
@@ -81,14 +74,25 @@ impl History {
     }
 }
 
-impl Replica<'_> {
-    /// Returns until when a watch that ends at `end` follows up on the replica, or `None` if its trouble did not begin
-    /// during the watch. It must work for a whole watch period after each downtime, and after a move to another node.
-    fn followed_until(&self, watch: &Watch, end: Timestamp) -> Option<Timestamp> {
+impl Assessment {
+    /// Returns until when the watch follows up on a replica, or `None` if its trouble did not begin within `ms` after `start`.
+    /// It must work for a whole watch period after each downtime, and after a move to another node.
+    fn followed_until(
+        &self,
+        replica: &Replica<'_>,
+        (start, ms): (Timestamp, u64),
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let task = replica.task;
+        let has_moved = task.created_at > self.watch.as_ref()?.since;
+        let end = self.silences.end_after(start, ms, now);
         let limit = end.plus_ms(FOLLOW_UP_MS);
-        let task = self.task;
-        let has_moved = task.created_at > watch.since;
-        let downtimes = self
+        // The report of a first exit proves that the container ran until then, even if nobody was listening.
+        let latest_start = match !has_moved && replica.is_down_after_first_run() {
+            true => start.end_after(ms, now),
+            false => end,
+        };
+        let downtimes = replica
             .downtimes()
             .iter()
             .filter(|downtime| downtime.cause != Cause::Completed);
@@ -99,15 +103,26 @@ impl Replica<'_> {
             .into_iter()
             .chain(periods)
         {
-            if since > followed_until.unwrap_or(end) {
+            if since > followed_until.unwrap_or(latest_start) {
                 return None;
             }
-            let recovered_at = until.map_or(limit, |at| at.plus_ms(WATCH_MS + REPORT_MS));
+            let recovered_at = until.map_or(limit, |at| {
+                self.silences.end_after(at, WATCH_MS + REPORT_MS, now)
+            });
             followed_until = Some(recovered_at.clamp(end, limit));
         }
         followed_until
     }
+}
 
+impl Watch {
+    /// Returns the start and the length of the time in which the report of a new fault counts, without silences.
+    fn period(&self) -> (Timestamp, u64) {
+        (self.since, self.period_ms.saturating_add(REPORT_MS))
+    }
+}
+
+impl Replica<'_> {
     fn named_fault(&self) -> String {
         format!("`{}` {}", self.task.service.service, self.describe_fault())
     }
@@ -116,6 +131,14 @@ impl Replica<'_> {
 impl State {
     pub(crate) fn watch_of(&self, stack: &StackName) -> Option<&Watch> {
         self.histories.get(stack)?.assessment.watch.as_ref()
+    }
+
+    /// Returns the time until which the report of a new fault counts, if a stack's newest revision is being watched.
+    #[must_use]
+    pub fn watch_end(&self, stack: &StackName, now: Timestamp) -> Option<Timestamp> {
+        let assessment = &self.histories.get(stack)?.assessment;
+        let (start, ms) = assessment.watch.as_ref()?.period();
+        Some(assessment.silences.end_after(start, ms, now))
     }
 
     /// Returns whether the time limit of a rollout, an update or a watch is running.
@@ -131,28 +154,33 @@ impl State {
     /// Returns the state of the watch over a stack's newest revision, if there is one.
     #[must_use]
     pub fn watch_progress(&self, stack: &StackName, now: Timestamp) -> Option<WatchProgress> {
-        let watch = self.watch_of(stack)?;
-        let end = watch
-            .since
-            .end_after(watch.end().ms_since(watch.since), now);
-        let mut times = vec![end];
-        times.extend(
-            watch
-                .reports_due_at
-                .filter(|at| at.ms_since(now) <= WATCH_MS),
-        );
+        let assessment = &self.histories.get(stack)?.assessment;
+        let watch = assessment.watch.as_ref()?;
+        // By then, a node that was not heard until the end of a period is suspect.
+        let lag_ms = self.node_timeout().scale(REPORT_MS);
+        let heard_end =
+            |start, ms: u64| (assessment.silences).end_after(start, ms.saturating_add(lag_ms), now);
+        let mut end = heard_end(watch.since, watch.period_ms);
+        let mut times = Vec::new();
         for task in self.judged_tasks(stack) {
+            let monitor = self.monitor_period(task);
+            // A silence before the watch may have postponed the end of `monitor`.
+            if let Some((start, ms)) = monitor
+                && !self.has_completed(task)
+            {
+                end = end.max(heard_end(start, ms));
+            }
             let replica = self.replica(task).as_evidence(watch.since);
-            let Some(until) =
-                replica.followed_until(watch, self.monitor_end(task, now).unwrap_or(end))
-            else {
+            let period = monitor.unwrap_or(watch.period());
+            let Some(until) = assessment.followed_until(&replica, period, now) else {
                 continue;
             };
             let verdict = replica.verdict(Judge::Watch, now);
             if verdict == Verdict::Fail && replica.faults().next().is_some() {
                 return Some(WatchProgress::Failed(replica.named_fault()));
             }
-            times.extend(verdict.look_again().into_iter().chain([until]));
+            times.extend(verdict.look_again());
+            end = end.max(until);
         }
         if let Some((since, fault)) = self.route_fault(stack) {
             // A server that was restarted or moved may need long to open its port.
@@ -172,26 +200,19 @@ impl State {
             }
             times.push(limit);
         }
+        let is_silent = assessment.silences.is_ongoing();
+        times.extend((!is_silent).then_some(end));
         let look_again = times.into_iter().filter(|time| now < *time).min();
-        Some(
-            match look_again.is_some() || self.is_release_interrupted(stack) {
-                true => WatchProgress::Pending { look_again },
-                false => WatchProgress::Passed,
-            },
-        )
-    }
-
-    /// Returns whether a watch has ended while the leader may not have been listening to the agents.
-    #[must_use]
-    pub fn may_have_missed_reports(&self, stack: &StackName, now: Timestamp) -> bool {
-        self.watch_of(stack).is_some_and(|watch| {
-            watch.reports_due_at.is_none() && now.ms_since(watch.end()) > REPORT_MS
+        Some(match look_again.is_some() || is_silent {
+            true => WatchProgress::Pending { look_again },
+            false => WatchProgress::Passed,
         })
     }
 
     /// Returns why a revision should count as failed although its watch is cut short.
     pub(crate) fn suspicion(&self, stack: &StackName, now: Timestamp) -> Option<String> {
-        let watch = self.watch_of(stack)?;
+        let assessment = &self.histories.get(stack)?.assessment;
+        let watch = assessment.watch.as_ref()?;
         if let Some((_, fault)) = self.route_fault(stack) {
             return Some(fault.clone());
         }
@@ -200,7 +221,7 @@ impl State {
                 return (judge.suspicion)(watch, task);
             }
             let replica = self.replica(task).as_evidence(watch.since);
-            replica.followed_until(watch, watch.end())?;
+            assessment.followed_until(&replica, watch.period(), now)?;
             let is_down = replica.present().is_failing() && !replica.is_victim();
             (replica.faults().count() > usize::from(!is_down)).then(|| replica.named_fault())
         })
@@ -251,9 +272,16 @@ impl State {
 
     /// Returns the end of the time that `update_config.monitor` sets for a task that the newest revision has started.
     pub(crate) fn monitor_end(&self, task: &Task, now: Timestamp) -> Option<Timestamp> {
+        let (start, ms) = self.monitor_period(task)?;
+        let silences = &self.histories.get(&task.service.stack)?.assessment.silences;
+        Some(silences.end_after(start, ms, now))
+    }
+
+    /// Returns the start and the length of that time, without silences.
+    fn monitor_period(&self, task: &Task) -> Option<(Timestamp, u64)> {
         let monitor_ms = task.spec.monitor_ms()?;
         let newest = self.histories.get(&task.service.stack)?.newest()?;
         let ready_at = task.ready_at.filter(|at| *at >= newest.at)?;
-        Some(ready_at.end_after(monitor_ms, now))
+        Some((ready_at, monitor_ms))
     }
 }

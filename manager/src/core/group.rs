@@ -101,6 +101,7 @@ impl ManagerCore {
         if is_leading && !self.is_leading {
             self.decide_everything();
             self.liveness.start_grace_period(&self.state, now);
+            self.queue.decide(self.state.begin_silences());
         }
         if !self.group.is_leader() {
             self.discard_draft(out);

@@ -1,5 +1,6 @@
 //! Runs the scheduler, and starts the next batch of changes.
 
+use cluster::limits::REPORT_MS;
 use cluster::{CertificatesAction, ChangeKind, ManagersAction, Timestamp};
 
 use super::ManagerCore;
@@ -35,6 +36,15 @@ impl ManagerCore {
             return;
         }
         self.decide_after = None;
+        let time = self.time_of_day(now);
+        // A leader that is this late was frozen, and has heard as little as a new one.
+        if (self.next_check).is_some_and(|at| time.ms_since(at) > REPORT_MS) {
+            self.next_check = Some(time);
+            let silences = self.state.begin_silences();
+            if !silences.is_empty() {
+                return self.queue.decide(silences);
+            }
+        }
         if self.state.touched.nodes_changed {
             self.queue.decide(self.decide_for_all_nodes());
         }

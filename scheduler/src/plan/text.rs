@@ -162,7 +162,9 @@ fn supervision_text(step: &cluster::Supervision) -> &'static str {
         cluster::Supervision::Pause(_) => "pause the rollout of",
         cluster::Supervision::Resume => "resume the rollout of",
         cluster::Supervision::Retry(_) => "restart the interrupted services of",
-        cluster::Supervision::AwaitReports => "await the reports about",
+        cluster::Supervision::AwaitReports | cluster::Supervision::Silence(_) => {
+            "await the reports about"
+        }
         cluster::Supervision::RouteFault(_) | cluster::Supervision::OpenRoutes(_) => {
             "record the state of the routes of"
         }

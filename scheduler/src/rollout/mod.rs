@@ -32,7 +32,9 @@ pub(crate) fn finish(round: &mut Round<'_>, is_affected: impl Fn(&StackName) -> 
         else {
             continue;
         };
+        let silence = state.silence_step(name, round.now);
         let transition = match history.phase() {
+            _ if silence.is_some() => silence.map(Transition::Supervise),
             RolloutPhase::Applying { guard: None } => {
                 is_ready(round, name).then_some(Transition::Finish)
             }
@@ -43,7 +45,7 @@ pub(crate) fn finish(round: &mut Round<'_>, is_affected: impl Fn(&StackName) -> 
                 let end = Transition::Fail(RolloutStep::End { output: None });
                 has_passed(round, until).then_some(end)
             }
-            RolloutPhase::Watching { until } => judge_watch(round, name, until),
+            RolloutPhase::Watching => judge_watch(round, name),
             RolloutPhase::Failed => has_recovered(round, name).then_some(Transition::Finish),
             RolloutPhase::Settled => None,
         };
@@ -150,12 +152,9 @@ fn failure(
     }
 }
 
-fn judge_watch<'a>(
-    round: &mut Round<'a>,
-    stack: &'a StackName,
-    until: Timestamp,
-) -> Option<Transition> {
+fn judge_watch<'a>(round: &mut Round<'a>, stack: &'a StackName) -> Option<Transition> {
     let state = round.state;
+    let until = state.watch_end(stack, round.now)?;
     let progress = state.watch_progress(stack, round.now)?;
     let victims = Victims::of(round, stack, until);
     let step = match (progress, victims.pause) {
@@ -173,7 +172,6 @@ fn judge_watch<'a>(
         {
             return None;
         }
-        _ if state.may_have_missed_reports(stack, round.now) => Supervision::AwaitReports,
         _ => Supervision::EndWatch,
     };
     Some(Transition::Supervise(step))
@@ -183,6 +181,7 @@ fn judge_watch<'a>(
 fn has_recovered(round: &mut Round<'_>, stack: &StackName) -> bool {
     let state = round.state;
     state.route_fault(stack).is_none()
+        && state.suspect_since(stack).is_none()
         && is_ready(round, stack)
         && (state.instability(stack, round.now)).is_none_or(|(_, until)| has_passed(round, until))
 }

@@ -278,6 +278,7 @@ impl State {
 fn end_rollout(history: &mut History, progress: Option<RolloutProgress>) {
     let was_watched = history.assessment.watch.take().is_some();
     history.assessment.excused.clear();
+    history.assessment.silences = Default::default();
     history.assessment.route_fault = None;
     let Some(last) = history.revisions.last_mut() else {
         return;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::{Step, conflict};
 use crate::health::Condition;
-use crate::limits::{NODE_LOSS_MS, WATCH_MS};
+use crate::limits::WATCH_MS;
 use crate::rollout::watch::Watch;
 use crate::stack::rules::up::request_start;
 use crate::{
@@ -32,12 +32,13 @@ impl Step<'_> {
         let has_servers = state
             .judged_tasks(name)
             .any(|task| !state.has_completed(task));
-        (has_servers && period_ms > 0).then(|| Watch {
+        // Even if `monitor` is over, it shows only later whether another node was heard until its end.
+        let is_open = period_ms > 0 || state.nodes.len() > 1;
+        (has_servers && is_open).then(|| Watch {
             since: self.at,
             period_ms,
             policy: state.guard_of(name).map(|guard| guard.policy),
             restarts: Default::default(),
-            reports_due_at: None,
         })
     }
 
@@ -58,20 +59,6 @@ impl Step<'_> {
         }
     }
 
-    /// Gives the watches that could observe nothing during the outage of a node their full time again.
-    pub(crate) fn restart_interrupted_watches(&mut self) {
-        let stacks = self.state.undecided_stacks();
-        let interrupted = stacks.filter(|name| self.state.is_release_interrupted(name));
-        for name in Vec::from_iter(interrupted.cloned()) {
-            if let Some(history) = self.state.histories.get_mut(&name)
-                && let Some(watch) = &mut history.assessment.watch
-            {
-                watch.since = self.at;
-                self.touch_stack(&name);
-            }
-        }
-    }
-
     pub(crate) fn supervise(
         &mut self,
         name: &StackName,
@@ -80,6 +67,7 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         let history = self.state.histories.get(name);
         let history = history.filter(|history| is_newest(history, revision));
+        let is_undecided = history.is_some_and(History::is_undecided);
         let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
         let has_failed = history.is_some_and(|history| history.phase() == RolloutPhase::Failed);
         let is_guarded =
@@ -98,11 +86,7 @@ impl Step<'_> {
             Supervision::Retry(services) if is_watched || is_guarded => {
                 self.retry_failures(name, |key| services.contains(&key.service));
                 self.restart_deadline(name);
-                let at = self.at;
-                if let Some(watch) = self.watch_mut(name) {
-                    // The start stays, because the faults of other services still count.
-                    watch.period_ms = watch.period_ms.max(at.ms_since(watch.since) + WATCH_MS);
-                }
+                self.prolong_watch(name);
             }
             Supervision::RouteFault(fault) if is_watched || has_failed => {
                 if let Some(history) = self.state.histories.get_mut(name) {
@@ -114,12 +98,15 @@ impl Step<'_> {
                     history.assessment.open_routes = routes;
                 }
             }
-            Supervision::AwaitReports if is_watched => {
-                let due_at = self.at.plus_ms(NODE_LOSS_MS);
-                if let Some(watch) = self.watch_mut(name) {
-                    watch.reports_due_at = Some(due_at);
+            Supervision::Silence(since) if is_undecided => {
+                if let Some(history) = self.state.histories.get_mut(name) {
+                    match since {
+                        Some(since) => history.assessment.silences.begin(since, self.at),
+                        None => history.assessment.silences.end(self.at),
+                    }
                 }
             }
+            Supervision::AwaitReports if is_watched => {}
             _ => {
                 return Err(conflict(format!(
                     "revision r{revision} of stack `{name}` is not being supervised"
@@ -132,13 +119,15 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn watch_mut(&mut self, name: &StackName) -> Option<&mut Watch> {
-        self.state
-            .histories
-            .get_mut(name)?
-            .assessment
-            .watch
-            .as_mut()
+    /// Lets a watch last for another whole period. Its start stays, because the faults of other services still count.
+    fn prolong_watch(&mut self, name: &StackName) {
+        let history = self.state.histories.get_mut(name);
+        if let Some(assessment) = history.map(|history| &mut history.assessment)
+            && let Some(watch) = &mut assessment.watch
+        {
+            let heard_ms = assessment.silences.heard_ms(watch.since, self.at);
+            watch.period_ms = watch.period_ms.max(heard_ms + WATCH_MS);
+        }
     }
 
     /// Sets why a rollout waits, and gives it its full time again.

@@ -38,9 +38,6 @@ impl Step<'_> {
         }
         let former = old.and_then(|old| old.description.control);
         let has_moved = former.is_some() && former != new.description.control;
-        if old.is_some_and(|old| old.state.is_down()) {
-            self.restart_interrupted_watches();
-        }
         if has_moved {
             self.record_move(id);
         }

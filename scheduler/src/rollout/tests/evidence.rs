@@ -112,10 +112,10 @@ fn an_exit_that_is_reported_late_counts_only_if_it_happened_during_the_watch() {
         shop.run_for(5_000);
         let at = shop.bench.now.plus_ms(exit_ms);
         // The engine is down for an hour. Its scheduler then runs before its agent has reported.
-        shop.bench.now = shop.bench.now.plus_ms(3_600_000);
+        shop.lose_leader_for(3_600_000);
         shop.run_for(1_000);
         report_exit(&mut shop, at, None, ContainerState::Exited);
-        shop.run_for(30_000);
+        shop.run_for(70_000);
         assert_eq!(shop.results()[1], result);
     }
 }

@@ -7,6 +7,7 @@ mod migrations;
 mod roles;
 mod routes;
 mod secrets;
+mod silence;
 mod watch;
 
 use cluster::{
