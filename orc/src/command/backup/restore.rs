@@ -34,7 +34,8 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let (mut client, stack, overview) = job::open(Role::Deploy, global, output).await?;
+    let role = Role::Deploy;
+    let (mut client, stack, overview) = job::open(role, global, output).await?;
     let restore_job = overview.job(&JobKey::new(
         &ServiceKey::new(&stack, &args.service),
         RESTORE,
@@ -50,20 +51,8 @@ pub(super) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let key = &view.key.service;
     let target = args.choice.target.as_deref();
     let backups = match &args.from {
-        Some(name) => {
-            backups_of_any_stack(&mut client, &overview, name, target, Role::Deploy).await?
-        }
-        None => {
-            named_backups(
-                &mut client,
-                &args.service,
-                target,
-                Role::Deploy,
-                global,
-                output,
-            )
-            .await?
-        }
+        Some(name) => backups_of_any_stack(&mut client, &overview, name, target, role).await?,
+        None => named_backups(&mut client, &args.service, target, role, global, output).await?,
     };
     let mut snapshot = args.choice.pick(&backups, output)?;
     if let Some((_, id)) = view.job.unresolved_reset(restore_job.map(|view| &view.job))
