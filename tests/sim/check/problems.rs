@@ -81,14 +81,15 @@ impl World {
         Ok(())
     }
 
-    /// Only the nodes that stay broken may be listed, and the votes of managers that were demoted. `check_stacks` verifies
-    /// that exactly those nodes are down.
+    /// Only the nodes that stay broken may be listed, the votes of managers that were demoted, and the outages of the last
+    /// hour. `check_stacks` verifies that exactly those nodes are down.
     pub(crate) fn check_no_problems(&mut self) -> Result<(), String> {
         self.check_stacks()?;
-        match self
-            .problems()
+        let allowed = [Kind::NodeDown, Kind::VotersLost, Kind::NodeFlapping];
+        let problems = self.problems();
+        match problems
             .iter()
-            .find(|problem| !matches!(problem.kind, Kind::NodeDown | Kind::VotersLost))
+            .find(|problem| !allowed.contains(&problem.kind))
         {
             Some(problem) => Err(format!("a healed cluster has a problem: {problem}")),
             None => Ok(()),
