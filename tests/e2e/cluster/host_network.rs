@@ -29,8 +29,7 @@ fn status(manager: &Machine) -> String {
 fn works(manager: &Machine) {
     eventually("the containers reach each other", || has_traffic(manager));
     eventually("there is no problem", || {
-        let kinds = crate::jobs::problem_kinds(manager);
-        kinds.split(' ').all(|kind| kind == "no_start_at_boot")
+        crate::jobs::problem_kinds(manager).is_empty()
     });
 }
 

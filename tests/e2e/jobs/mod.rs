@@ -88,12 +88,13 @@ fn has(machine: &Machine, value: &str) {
     });
 }
 
-/// Returns the kinds of all problems, separated by spaces.
+/// Returns the kinds of problems, separated by spaces. It omits the one that every machine without a service manager gets.
 pub(crate) fn problem_kinds(machine: &Machine) -> String {
     let status = machine.run("status --format json").stdout;
     let status: Value = serde_json::from_str(&status).expect("JSON");
     let problems = status["Problems"].as_array().expect("a list").iter();
-    Vec::from_iter(problems.filter_map(|problem| problem["Kind"].as_str())).join(" ")
+    let kinds = problems.filter_map(|problem| problem["Kind"].as_str());
+    Vec::from_iter(kinds.filter(|kind| *kind != "no_start_at_boot")).join(" ")
 }
 
 /// Returns a job from `orc job ls`.
