@@ -154,14 +154,6 @@ pub(crate) fn missing_disk(disk: &impl DataDisk, location: &Location) -> Option<
     matches!(Loss::at(disk, location, &old)?, Loss::Unmounted(_)).then_some(old.directory.disk)
 }
 
-/// Returns whether a user has deleted a recorded directory that no database has used.
-pub(crate) fn is_deleted(disk: &impl DataDisk, location: &Location) -> bool {
-    let Some(DataRecord::Data(old)) = disk.record(location) else {
-        return false;
-    };
-    !old.is_database && disk.is_deleted(location, &old.directory)
-}
-
 impl DataMount {
     fn loss(&self, disk: &impl DataDisk, old: &Recorded) -> Option<Loss> {
         match Loss::at(disk, &self.location, old)? {
@@ -179,7 +171,7 @@ impl DataMount {
         let is_users = matches!(self.place, Place::Host(_) | Place::Checkout(..))
             && !self.is_database
             && !self.is_shared;
-        is_users && is_deleted(disk, &self.location)
+        matches!(disk.record(&self.location), Some(DataRecord::Data(old)) if is_users && !old.is_database && disk.is_deleted(&self.location, &old.directory))
     }
 
     /// Records the directory that a container is about to start with, unless that is recorded.

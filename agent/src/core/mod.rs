@@ -43,7 +43,7 @@ pub use action::{
     Output, ProbeRequest, Report, TrackedMount, Update,
 };
 pub use data_check::{CheckData, DataDisk, DataRecord, RecordData, Recorded};
-pub(crate) use data_check::{Loss, is_deleted, is_same, missing_disk};
+pub(crate) use data_check::{Loss, is_same, missing_disk};
 pub use endpoints::routes::RoutePlan;
 pub use task::record::{LogAuthor, ORIGIN_LABEL, Origin, Record};
 

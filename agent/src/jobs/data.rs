@@ -16,7 +16,7 @@ use tokio::task::block_in_place;
 
 use super::{Done, Failure, Work, failed};
 use crate::NodeService;
-use crate::core::{DataDisk, DataRecord, is_deleted, missing_disk};
+use crate::core::missing_disk;
 use crate::execute::HostDisk;
 use crate::replaced_mounts::{MountPoints, source_of};
 
@@ -151,7 +151,10 @@ impl Work {
         }
         match has_data {
             true => Ok(mounts),
-            false => Err(no_data()),
+            false => Err(Failure {
+                verdict: Verdict::Skipped,
+                ..failed(NO_DATA)
+            }),
         }
     }
 
@@ -160,7 +163,7 @@ impl Work {
         let id = task.to_string();
         let container = containers.iter().find(|found| found.config.id == id);
         let container = container.ok_or_else(|| failed("its container was removed"))?;
-        let (mut mounts, mut has_deleted) = (Vec::new(), false);
+        let mut mounts = Vec::new();
         for (mount, source) in written_mounts(&container.config) {
             let target = mount.target.as_str();
             if order
@@ -179,15 +182,10 @@ impl Work {
                 }),
                 _ => (false, false),
             };
-            let metadata = match source.metadata() {
-                Ok(metadata) => metadata,
-                Err(_) if !lacks_writes && block_in_place(|| self.is_deleted(&source)) => {
-                    has_deleted = true;
-                    continue;
-                }
-                Err(_) if is_replaced => return Err(self.replaced_mount(target, &source)),
-                Err(error) => return Err(failed(format!("cannot open `{target}`: {error}"))),
-            };
+            let metadata = source.metadata().map_err(|error| match is_replaced {
+                true => self.replaced_mount(target, &source),
+                false => failed(format!("cannot open `{target}`: {error}")),
+            })?;
             mounts.push(Mounted {
                 target: target.trim_end_matches('/').to_owned(),
                 source,
@@ -195,20 +193,7 @@ impl Work {
                 metadata,
             });
         }
-        match has_deleted && mounts.is_empty() {
-            true => Err(no_data()),
-            false => Ok(mounts),
-        }
-    }
-
-    /// Returns whether a user has deleted a bind-mounted directory, which would not hold up a start either.
-    fn is_deleted(&self, source: &Source) -> bool {
-        let location = Location::Host(source.root.to_string_lossy().into_owned());
-        let disk = HostDisk(self.node.volumes.clone());
-        // An update accepts the loss when it prepares the next container, which comes before its backup.
-        let is_accepted = disk.record(&location) == Some(DataRecord::Empty);
-        matches!(disk.identify(&location), Ok(None))
-            && (is_accepted || is_deleted(&disk, &location))
+        Ok(mounts)
     }
 
     /// Refuses to save other files in place of a volume's data, even if its container is stopped.
@@ -292,13 +277,6 @@ impl NodeService {
         let sources = view.sources.iter();
         let places = Vec::from_iter(sources.map(|source| source.root.join(&source.inner)));
         Ok(writers(&self.runtime.list().await?, &places))
-    }
-}
-
-fn no_data() -> Failure {
-    Failure {
-        verdict: Verdict::Skipped,
-        ..failed(NO_DATA)
     }
 }
 

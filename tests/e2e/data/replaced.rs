@@ -79,7 +79,7 @@ fn a_disk_that_hides_files_in_a_mount_or_a_volume_is_reported() {
 
 #[test]
 #[ignore = "slow"]
-fn a_deleted_directory_is_reported_and_blocks_nothing() {
+fn a_deleted_directory_is_reported_and_gets_no_incomplete_backup() {
     let machine = machine_with_backups("deleted-mount");
     let release = |number: u32| {
         let common = format!("environment: {{RELEASE: {number}}}, {BACKUP}");
@@ -88,22 +88,18 @@ fn a_deleted_directory_is_reported_and_blocks_nothing() {
         let file = stack(&[("db", &db), ("web", &web)]);
         machine.compose(&file).run("up -d --wait")
     };
-    let write_and_delete = || {
-        demo(&machine, "db", "write /logs/today x").ok();
-        demo(&machine, "web", "write /uploads/photo x").ok();
-        machine.shell("rm -r logs uploads").ok();
-    };
     release(1).ok();
     demo(&machine, "db", "write /data/row kept").ok();
-    write_and_delete();
+    demo(&machine, "db", "write /logs/today x").ok();
+    demo(&machine, "web", "write /uploads/photo x").ok();
+    machine.shell("rm -r logs uploads").ok();
     assert!(problem_kinds(&machine).contains("mount_replaced"));
     release(1).exits(0).says("orc -p shop restart web");
-    machine.run("backup run db").ok();
-    machine.run("backup files db").exits(0).says("/data");
+    machine.run("backup run db").exits(1).says("/logs");
 
     machine.run("-p shop restart").ok();
     assert!(!problem_kinds(&machine).contains("mount_replaced"));
-    write_and_delete();
+    demo(&machine, "web", "write /uploads/photo x").ok();
+    machine.run("backup run db").ok();
     release(2).ok();
-    write_and_delete();
 }
