@@ -48,17 +48,20 @@ fn around(staging: &Path) -> Option<&Path> {
 }
 
 fn create(directory: &Path) -> io::Result<()> {
-    match rustix::fs::mkdir(directory, Mode::from_raw_mode(0o755)) {
-        Ok(()) | Err(Errno::EXIST) => {}
+    let is_new = match rustix::fs::mkdir(directory, Mode::from_raw_mode(0o755)) {
+        Ok(()) => true,
+        Err(Errno::EXIST) => false,
         Err(error) => return Err(error.into()),
-    }
+    };
     // A container that mounts the parent may have put links here.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let opened = File::from(rustix::fs::open(directory, flags, Mode::empty())?);
-    let parent = fs::metadata(directory.with_file_name(""))?;
-    // Some file systems have no owners, and a rootless engine cannot name every user.
-    let _ = fchown(&opened, Some(parent.uid()), Some(parent.gid()));
-    let _ = opened.set_permissions(parent.permissions());
+    if is_new {
+        let parent = fs::metadata(directory.with_file_name(""))?;
+        // Some file systems have no owners, and a rootless engine cannot name every user.
+        let _ = fchown(&opened, Some(parent.uid()), Some(parent.gid()));
+        let _ = opened.set_permissions(parent.permissions());
+    }
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mode = Mode::from_raw_mode(0o644);
     let mut file = match rustix::fs::openat(&opened, IGNORE_FILE, flags, mode) {

@@ -65,7 +65,7 @@ fn after_a_crash_at_any_step_all_places_are_old_or_all_are_new() {
             "volumes/b-old/_data/x",
             ".orc-restore/db-old",
         ]
-        .map(|own| top.join(own));
+        .map(|path| top.join(path));
         assert_all(top, &kept[..moved.map_or(0, |_| 3)], "old");
         assert_eq!(top.join(".orc-restore").exists(), moved.is_some());
     }
