@@ -51,6 +51,7 @@ pub(super) async fn run(
     global.confirm_on_terminal(&question)?;
     let mut client = global.connect().await?;
     let jobs_before = client.jobs().await.unwrap_or_default();
+    let stacks = client.list(None).await?;
     sources.change(&view.name, &SourceAction::Unfollow).await?;
     if let Some(preview) = &view.preview {
         output.note(&format!(
@@ -59,7 +60,6 @@ pub(super) async fn run(
         ));
         return Ok(());
     }
-    let stacks = client.list(None).await?;
     let is_owned = |name: &StackName| view.stacks.get(name).is_some_and(|stack| stack.is_owned);
     if !stacks.iter().any(|stack| is_owned(&stack.name)) {
         output.note(&format!("removed source `{}`", view.name));
