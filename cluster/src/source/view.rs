@@ -285,7 +285,7 @@ impl Source {
         })
     }
 
-    /// Returns the command that ends the suspension of one of its stacks, if that has one. `name` is the source's own.
+    /// Returns the command that resumes a stack, if the stack is suspended. `name` is the source's name.
     pub(crate) fn resume_command(&self, name: &str, stack: &StackName) -> Option<String> {
         self.suspension_of(self.stacks.get(stack)?)?;
         Some(match self.suspension {

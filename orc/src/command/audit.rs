@@ -23,7 +23,7 @@ Examples:
 pub(crate) struct Args {
     /// Audit the running stack instead of the Compose file
     ///
-    /// This is the default if you pass `-p NAME` without `-f`.
+    /// This is the default if you pass `-p NAME` without `-f`. It needs the role `deploy`.
     #[arg(long)]
     running: bool,
     /// Exit with code 2 if a finding has this risk level or a higher one
