@@ -1,7 +1,7 @@
 //! The audit log, newest entry first.
 
 use cluster::access::AuditResult;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::parts::{badge, loading, nothing, prose};
@@ -9,7 +9,7 @@ use crate::limits::AUDIT_ENTRIES;
 use client::status::summary::Tone;
 
 impl View<'_> {
-    pub(super) fn audit_log(&self) -> Markup {
+    pub(super) fn audit_log(&self) -> Html {
         let entries = match &self.details.audit_log {
             None => return loading(),
             Some(Err(reason)) => return nothing("The audit log is not available", reason),

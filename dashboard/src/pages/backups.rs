@@ -5,14 +5,14 @@ use client::status::task_text::span;
 use cluster::ServiceKey;
 use cluster::jobs::{JobKey, RESTORE, Snapshot};
 use cluster::view::StackView;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::offers::Action;
 use super::parts::{loading, nothing, size};
 
 impl View<'_> {
-    pub(super) fn backups(&self, stack: &StackView) -> Markup {
+    pub(super) fn backups(&self, stack: &StackView) -> Html {
         let key = ServiceKey::new(&stack.name, self.place.service());
         if !self.has_role(cluster::access::Role::Operate, Some(&stack.name)) {
             return nothing(
@@ -57,7 +57,7 @@ impl View<'_> {
         }
     }
 
-    fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot) -> Markup {
+    fn restore_button(&self, key: &ServiceKey, snapshot: &Snapshot) -> Html {
         self.button(&Action {
             kind: "restore",
             label: "Restore",

@@ -4,14 +4,14 @@ use client::status::task_text::{self, span};
 use cluster::compose_spec::{Mount, MountKind};
 use cluster::view::{StackView, TaskView};
 use cluster::{Node, ServiceSpec, Task};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, nothing, prose};
 use super::{Tab, View};
 use client::status::summary::Tone;
 
 impl View<'_> {
-    pub(super) fn container(&self, stack: &StackView) -> Markup {
+    pub(super) fn container(&self, stack: &StackView) -> Html {
         let (service, slot) = (self.place.service(), self.place.query.get("slot"));
         let tasks = stack
             .services
@@ -51,7 +51,7 @@ impl View<'_> {
         }
     }
 
-    fn summary(&self, view: &TaskView, tone: Tone) -> Markup {
+    fn summary(&self, view: &TaskView, tone: Tone) -> Html {
         let (task, text) = (&view.task, task_text::describe(view, self.now));
         let (key, compose) = (&task.service, &task.spec.compose);
         let node = self.model.nodes.get(&task.node).map(Node::name);
@@ -87,7 +87,7 @@ impl View<'_> {
 }
 
 /// Returns a table, or nothing if it has no rows.
-fn listing(id: &str, headings: &[&str], rows: Vec<Vec<String>>) -> Markup {
+fn listing(id: &str, headings: &[&str], rows: Vec<Vec<String>>) -> Html {
     html! {
         section id=(id) {
             @if !rows.is_empty() {

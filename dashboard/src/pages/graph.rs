@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::view::StackView;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Tab, View};
 use crate::limits::{GRAPH_SERVICES, OPEN_GRAPH_SERVICES};
@@ -80,7 +80,7 @@ fn shortened(name: &str) -> String {
 }
 
 impl View<'_> {
-    pub(super) fn graph(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
+    pub(super) fn graph(&self, stack: &StackView, services: &[(&String, Health)]) -> Html {
         if services.is_empty() || services.len() > GRAPH_SERVICES {
             return html! {};
         }

@@ -2,7 +2,7 @@
 
 use client::status::task_text::span;
 use cluster::jobs::{JobView, Run, Verdict};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, loading, nothing, prose};
 use super::{Tab, View, encode};
@@ -39,7 +39,7 @@ impl View<'_> {
         )
     }
 
-    fn output(&self, output: &RunOutput) -> Markup {
+    fn output(&self, output: &RunOutput) -> Html {
         let query = &self.place.query;
         let download = format!(
             "?job={}&run={}&download",
@@ -56,7 +56,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn jobs(&self) -> Markup {
+    pub(super) fn jobs(&self) -> Html {
         let Some(all) = &self.model.jobs else {
             return loading();
         };
@@ -79,7 +79,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn job(&self, view: &JobView, is_open: bool) -> Markup {
+    pub(super) fn job(&self, view: &JobView, is_open: bool) -> Html {
         let runs = || view.job.history.iter().chain(&view.job.running);
         html! {
             article.card data-job=(view.key) data-name=(view.key) {

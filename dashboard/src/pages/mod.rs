@@ -25,7 +25,7 @@ mod volumes;
 
 use cluster::access::{Rights, Role};
 use cluster::{StackName, Timestamp};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::details::Details;
 use crate::limits::ROWS;
@@ -58,7 +58,7 @@ impl<'a> View<'a> {
         }
     }
 
-    pub(crate) fn document(&self) -> Markup {
+    pub(crate) fn document(&self) -> Html {
         let (root, stack) = (&self.ui.root, self.place.stack.as_ref());
         html! {
             (DOCTYPE)
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the part of the page that follows the state.
-    pub(crate) fn content(&self) -> Markup {
+    pub(crate) fn content(&self) -> Html {
         html! {
             div {
                 @if let Some(reason) = &self.model.lost {
@@ -144,7 +144,7 @@ impl<'a> View<'a> {
         !self.ui.is_read_only() && self.has_role(role, stack)
     }
 
-    fn tabs(&self) -> Markup {
+    fn tabs(&self) -> Html {
         let stack = self.place.stack.as_ref();
         let has_audit_log = self
             .model
@@ -173,7 +173,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the part of a list that this page shows, and the links to the other parts.
-    fn page_of<'l, T>(&self, list: &'l [T]) -> (&'l [T], Markup) {
+    fn page_of<'l, T>(&self, list: &'l [T]) -> (&'l [T], Html) {
         let last = list.len().div_ceil(ROWS).max(1);
         let page = self
             .place

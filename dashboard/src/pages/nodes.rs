@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::node::{DiskUsageReply, Image};
 use client::requests::membership::node_state;
 use cluster::{Availability, Node, NodeId, NodeState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::offers::Action;
@@ -14,7 +14,7 @@ use super::plot::Plotted;
 use crate::limits::ROWS;
 use client::status::summary::Tone;
 
-fn state(node: &Node) -> Markup {
+fn state(node: &Node) -> Html {
     let tone = match node.state {
         NodeState::Ready if node.member.availability == Availability::Active => Tone::Good,
         NodeState::Ready => Tone::Idle,
@@ -38,7 +38,7 @@ impl View<'_> {
         nodes
     }
 
-    pub(super) fn node_table(&self) -> Markup {
+    pub(super) fn node_table(&self) -> Html {
         let (nodes, mut tasks) = (self.sorted_nodes(), BTreeMap::<_, usize>::new());
         let services = self
             .model
@@ -69,7 +69,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn nodes(&self) -> Markup {
+    pub(super) fn nodes(&self) -> Html {
         let nodes = self.sorted_nodes();
         let (shown, pages) = self.page_of(&nodes);
         let costs = self
@@ -105,9 +105,9 @@ impl View<'_> {
     }
 
     /// Says what a single machine would lose with its disk.
-    fn data_risk(&self, node: &Node) -> Markup {
+    fn data_risk(&self, node: &Node) -> Html {
         let Some(outlook) = &self.model.outlook else {
-            return Markup::default();
+            return Html::default();
         };
         let text = match outlook.backup_gap(node.name()) {
             Some(gap) => format!("Data would be lost: {gap}."),
@@ -136,7 +136,7 @@ impl View<'_> {
         })
     }
 
-    fn node_button(&self, node: &Node) -> Markup {
+    fn node_button(&self, node: &Node) -> Html {
         let (kind, label) = match node.member.availability {
             Availability::Active => ("drain", "Drain"),
             _ => ("activate", "Activate"),
@@ -145,7 +145,7 @@ impl View<'_> {
     }
 }
 
-fn disk(usage: &DiskUsageReply, images: &[Image]) -> Markup {
+fn disk(usage: &DiskUsageReply, images: &[Image]) -> Html {
     let parts = [
         ("images", usage.images),
         ("volumes", usage.volumes),

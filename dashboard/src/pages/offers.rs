@@ -6,7 +6,7 @@ use cluster::health::StackHealth;
 use cluster::jobs::JobView;
 use cluster::view::{ServiceView, StackView};
 use cluster::{ContainerState, RunState, StackName};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Tab, View};
 
@@ -63,7 +63,7 @@ fn can_stop(service: &ServiceView) -> bool {
 }
 
 impl View<'_> {
-    pub(super) fn button(&self, action: &Action<'_>) -> Markup {
+    pub(super) fn button(&self, action: &Action<'_>) -> Html {
         let has_quorum = self
             .model
             .cluster
@@ -89,7 +89,7 @@ impl View<'_> {
                 .is_none_or(|own| own.refusal.is_none() || own.allow_manual.contains(&command))
     }
 
-    pub(super) fn stack_buttons(&self, stack: &StackView) -> Markup {
+    pub(super) fn stack_buttons(&self, stack: &StackView) -> Html {
         let (name, object) = (&stack.name.0, &format!("stack {}", stack.name));
         let button = |kind, label| {
             self.button(&Action {
@@ -119,7 +119,7 @@ impl View<'_> {
     }
 
     /// Returns the button that starts or ends maintenance mode, which a Git-managed stack allows, too.
-    pub(super) fn maintenance_button(&self, stack: &StackView) -> Markup {
+    pub(super) fn maintenance_button(&self, stack: &StackView) -> Html {
         let (kind, label) = match stack.maintenance {
             None => ("maintenance-on", "Start maintenance"),
             Some(_) => ("maintenance-off", "End maintenance"),
@@ -138,7 +138,7 @@ impl View<'_> {
         stack: &StackView,
         name: &str,
         service: &ServiceView,
-    ) -> Markup {
+    ) -> Html {
         let button = |kind, label, replicas| {
             self.button(&Action {
                 kind,
@@ -175,7 +175,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn job_button(&self, view: &JobView) -> Markup {
+    pub(super) fn job_button(&self, view: &JobView) -> Html {
         let (name, service) = (&view.key.to_string(), &view.key.service.to_string());
         let (label, object) = match view.is_backup() {
             true => ("Back up", service),
@@ -190,7 +190,7 @@ impl View<'_> {
     }
 
     /// Returns the link to the backups that a job has made.
-    pub(super) fn backups_link(&self, view: &JobView) -> Markup {
+    pub(super) fn backups_link(&self, view: &JobView) -> Html {
         let key = &view.key.service;
         html! {
             @if view.is_backup() && self.has_role(Role::Operate, Some(&key.stack)) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use cluster::short_commit;
 use cluster::view::StackView;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, maintenance_badge, nothing};
 use super::problems::Stacks;
@@ -12,7 +12,7 @@ use super::{Tab, View};
 use client::status::summary::{Health, Tone};
 
 impl View<'_> {
-    pub(super) fn overview(&self) -> Markup {
+    pub(super) fn overview(&self) -> Html {
         let mut stacks = self.stacks();
         let problems = self.problems(&stacks);
         let is_searching = !self.place.query.get("filter").trim().is_empty();
@@ -38,7 +38,7 @@ impl View<'_> {
     }
 
     /// Lists the services of all stacks that pass the filter.
-    fn found_services(&self, stacks: &Stacks<'_>) -> Markup {
+    fn found_services(&self, stacks: &Stacks<'_>) -> Html {
         let mut found = Vec::new();
         for (stack, services) in stacks {
             for (name, health) in services {
@@ -69,7 +69,7 @@ impl View<'_> {
         }
     }
 
-    fn stack_table(&self, stacks: &Stacks<'_>) -> Markup {
+    fn stack_table(&self, stacks: &Stacks<'_>) -> Html {
         let (shown, pages) = self.page_of(stacks);
         html! {
             @if stacks.is_empty() {
@@ -84,7 +84,7 @@ impl View<'_> {
         }
     }
 
-    fn stack_row(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
+    fn stack_row(&self, stack: &StackView, services: &[(&String, Health)]) -> Html {
         let (sum, source) = (Health::sum(services), self.model.source_of(&stack.name));
         let running = source.and_then(|source| source.stacks.get(&stack.name)?.running.as_ref());
         let mut services = Vec::from_iter(services);

@@ -1,12 +1,12 @@
 //! The frames for logs and for a shell. Scripts fill them in. They are outside of the content, so that an update does not disturb
 //! the user's typing.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 
 impl View<'_> {
-    pub(super) fn log_pane(&self) -> Markup {
+    pub(super) fn log_pane(&self) -> Html {
         let form = &self.place.query;
         let stack = self
             .place
@@ -50,7 +50,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn shell_pane(&self) -> Markup {
+    pub(super) fn shell_pane(&self) -> Html {
         html! {
             link rel="stylesheet" href={ (self.ui.root) "/xterm.css" };
             div.card.shell {

@@ -1,11 +1,11 @@
 //! The small parts that several pages have.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use client::status::summary::Tone;
 
 /// Returns the confirmation of actions, which the script fills in.
-pub(super) fn dialog() -> Markup {
+pub(super) fn dialog() -> Html {
     html! {
         dialog aria-labelledby="question" {
             form {
@@ -24,17 +24,17 @@ pub(super) fn dialog() -> Markup {
     }
 }
 
-pub(super) fn badge(tone: Tone, text: &str) -> Markup {
+pub(super) fn badge(tone: Tone, text: &str) -> Html {
     html! { span.badge.(tone.name()) { (text) } }
 }
 
 /// Maintenance mode is neither a failure nor progress, so it has a tone of its own.
-pub(super) fn maintenance_badge() -> Markup {
+pub(super) fn maintenance_badge() -> Html {
     html! { span.badge.planned { "maintenance" } }
 }
 
 /// Returns a message of the engine, with its `names` as code.
-pub(super) fn prose(text: &str) -> Markup {
+pub(super) fn prose(text: &str) -> Html {
     let last = text.matches('`').count();
     html! {
         @for (index, part) in text.split('`').enumerate() {
@@ -44,12 +44,12 @@ pub(super) fn prose(text: &str) -> Markup {
 }
 
 /// Returns the card in place of an empty list.
-pub(super) fn nothing(title: &str, advice: &str) -> Markup {
+pub(super) fn nothing(title: &str, advice: &str) -> Html {
     html! { div.card.empty { h2 { (title) } p { (prose(advice)) } } }
 }
 
 /// Returns the same for a list that has not arrived.
-pub(super) fn loading() -> Markup {
+pub(super) fn loading() -> Html {
     html! { div.card.empty { p { "Waiting for the engine…" } } }
 }
 

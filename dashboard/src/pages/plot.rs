@@ -1,7 +1,7 @@
 //! Plots of processors and memory. Each begins at 0, and names its top. The large ones mark the revisions of the page's stack.
 
 use cluster::load::PERIOD_MS;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::offers::Action;
@@ -54,7 +54,7 @@ impl Plotted<'_> {
 
 impl View<'_> {
     /// Returns the cells for processors and memory in the row of a table.
-    pub(super) fn usage_cells(&self, own: &Plotted<'_>) -> Markup {
+    pub(super) fn usage_cells(&self, own: &Plotted<'_>) -> Html {
         html! {
             @for part in [CPU, MEMORY] {
                 td.usage.memory[part == MEMORY] { span { (self.present(own, part)) } @if !own.series.is_empty() { (self.plot(own, part, false)) } }
@@ -63,7 +63,7 @@ impl View<'_> {
     }
 
     /// Returns both as large plots.
-    pub(super) fn charts(&self, own: &Plotted<'_>) -> Markup {
+    pub(super) fn charts(&self, own: &Plotted<'_>) -> Html {
         html! {
             div.charts {
                 @for (part, title) in [(CPU, "CPU"), (MEMORY, "Memory")] {
@@ -77,7 +77,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn recording_note(&self) -> Markup {
+    pub(super) fn recording_note(&self) -> Html {
         html! {
             @if !self.model.usage.unrecorded.is_empty() && self.can(cluster::access::Role::Admin, None) {
                 p.aside {
@@ -106,7 +106,7 @@ impl View<'_> {
         age.next_multiple_of(PLOT_MS.1).clamp(PLOT_MS.1, PLOT_MS.0)
     }
 
-    fn plot(&self, own: &Plotted<'_>, part: usize, is_large: bool) -> Markup {
+    fn plot(&self, own: &Plotted<'_>, part: usize, is_large: bool) -> Html {
         let span = self.plot_span();
         let columns = (span / PERIOD_MS).min(if is_large { COLUMNS.1 } else { COLUMNS.0 });
         // Columns have fixed times, so that the shape only moves.

@@ -1,7 +1,7 @@
 //! The previews of a stack, and the origin of a stack that is a preview.
 
 use cluster::{FollowedView, PreviewView, SourceView, StackName, age, short_commit};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, prose};
 use super::{Tab, View};
@@ -9,7 +9,7 @@ use client::status::summary::Tone;
 
 impl View<'_> {
     /// Lists the previews of one stack, or of all. This is empty if there are none.
-    pub(super) fn previews(&self, stack: Option<&StackName>) -> Markup {
+    pub(super) fn previews(&self, stack: Option<&StackName>) -> Html {
         let is_shown = |name: &StackName| stack.is_none_or(|stack| stack == name);
         let sources = self.model.sources.iter();
         let all = (sources.clone()).filter_map(|source| Some((source, source.preview.as_ref()?)));
@@ -25,7 +25,7 @@ impl View<'_> {
         }
     }
 
-    fn preview_row(&self, source: &SourceView, preview: &PreviewView, names_stack: bool) -> Markup {
+    fn preview_row(&self, source: &SourceView, preview: &PreviewView, names_stack: bool) -> Html {
         let followed = source.stacks.iter().next();
         let deployed = followed.filter(|(_, followed)| followed.running.is_some());
         let detail = followed.filter(|(_, it)| Tone::of_sync(it.state) == Tone::Bad);
@@ -51,7 +51,7 @@ impl View<'_> {
     }
 
     /// Describes a preview on its own page.
-    pub(super) fn preview_origin(&self, source: &SourceView, preview: &PreviewView) -> Markup {
+    pub(super) fn preview_origin(&self, source: &SourceView, preview: &PreviewView) -> Html {
         let warnings = source.stacks.values().flat_map(|stack| &stack.warnings);
         html! {
             p.muted {
@@ -71,7 +71,7 @@ impl View<'_> {
 }
 
 /// Shows the end of the output of a stack's failed build, if it has one.
-pub(super) fn failed_build(stack: &StackName, followed: &FollowedView) -> Markup {
+pub(super) fn failed_build(stack: &StackName, followed: &FollowedView) -> Html {
     html! {
         @if let Some(build) = &followed.failed_build {
             details.build open {

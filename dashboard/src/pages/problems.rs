@@ -4,7 +4,7 @@ use client::why::Explanation;
 use cluster::TaskId;
 use cluster::problems::{Kind, Problem, Subject};
 use cluster::view::StackView;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, loading, prose};
 use super::{Tab, View};
@@ -45,7 +45,7 @@ impl<'a> View<'a> {
         tasks
     }
 
-    pub(super) fn problems(&self, stacks: &Stacks<'_>) -> Markup {
+    pub(super) fn problems(&self, stacks: &Stacks<'_>) -> Html {
         let is_overview = self.place.stack.is_none();
         let mut all = Vec::from_iter(
             self.model
@@ -104,7 +104,7 @@ impl<'a> View<'a> {
         })
     }
 
-    fn problem(&self, problem: &Problem, stacks: &Stacks<'_>, is_open: bool) -> Markup {
+    fn problem(&self, problem: &Problem, stacks: &Stacks<'_>, is_open: bool) -> Html {
         let service = failing_service(problem, stacks);
         let (tone, label) = match problem.is_error() {
             _ if waits_for_dependency(problem, stacks) => (Tone::Busy, "Waiting"),
@@ -178,7 +178,7 @@ impl<'a> View<'a> {
         stack: &StackView,
         health: &Health,
         is_open: bool,
-    ) -> Markup {
+    ) -> Html {
         let replica = &health.troubles[0];
         let summary = match problem.kind {
             Kind::CrashLoop => "keeps crashing",
@@ -228,7 +228,7 @@ fn waits_for_dependency(problem: &Problem, stacks: &Stacks<'_>) -> bool {
 }
 
 /// Returns the stages of `orc why`.
-fn stages(replica: &Explanation) -> Markup {
+fn stages(replica: &Explanation) -> Html {
     html! {
         dl.stages {
             @for stage in &replica.stages { dt.(Tone::of_stage(stage).name()) { (stage.stage) } dd { (prose(&stage.text)) } }

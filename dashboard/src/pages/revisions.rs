@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use client::history::{self, ServiceChange};
 use client::status::task_text::span;
 use cluster::{History, Revision, Rollout, StackName};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::offers::Action;
 use super::parts::{badge, prose};
@@ -13,7 +13,7 @@ use super::{Tab, View};
 use client::status::summary::Tone;
 
 impl View<'_> {
-    pub(super) fn revisions(&self, stack: &StackName) -> Markup {
+    pub(super) fn revisions(&self, stack: &StackName) -> Html {
         let Some(history) = &self.details.history else {
             return html! { div.card.empty { h2 { "The stack has no revisions" } } };
         };
@@ -30,7 +30,7 @@ impl View<'_> {
         history: &History,
         revision: &Revision,
         before: Option<&Revision>,
-    ) -> Markup {
+    ) -> Html {
         let (name, (result, reason)) = (
             format!("r{}", revision.number),
             history::result_parts(&revision.rollout),
@@ -79,7 +79,7 @@ impl View<'_> {
     }
 }
 
-fn differences(changes: &BTreeMap<String, ServiceChange>) -> Markup {
+fn differences(changes: &BTreeMap<String, ServiceChange>) -> Html {
     html! {
         @if !changes.is_empty() {
             table.diff { tbody { @for (service, change) in changes { tr {

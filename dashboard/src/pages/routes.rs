@@ -1,14 +1,14 @@
 //! The routes with their requests and certificates.
 
 use client::status::routes::Routes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{loading, nothing, prose};
 use super::{Tab, View};
 
 impl View<'_> {
     /// On the page of a stack without routes, this is empty.
-    pub(super) fn routes(&self) -> Markup {
+    pub(super) fn routes(&self) -> Html {
         let is_own_page = self.place.stack.is_none();
         let Some(all) = &self.model.routes else {
             return html! { @if is_own_page { (loading()) } };

@@ -6,7 +6,7 @@ use client::status::task_text;
 use cluster::health::StackHealth;
 use cluster::view::{PublishedPort, ServiceView, StackView, TaskView};
 use cluster::{ContainerState, ServiceKey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, prose};
 use super::plot::Plotted;
@@ -16,11 +16,7 @@ use crate::series::Series;
 use client::status::summary::{Health, Tone};
 
 impl View<'_> {
-    pub(super) fn service_table(
-        &self,
-        stack: &StackView,
-        services: &[(&String, Health)],
-    ) -> Markup {
+    pub(super) fn service_table(&self, stack: &StackView, services: &[(&String, Health)]) -> Html {
         let only = self.place.service();
         let mut chosen = Vec::from_iter(services.iter().filter(|(name, health)| {
             self.place.shows_service(name)
@@ -55,7 +51,7 @@ impl View<'_> {
     }
 
     /// Returns the field for [`Self::passes_filter`].
-    pub(super) fn filter_form(&self, label: &str) -> Markup {
+    pub(super) fn filter_form(&self, label: &str) -> Html {
         html! {
             form.finder role="search" {
                 input type="search" name="filter" value=(self.place.query.get("filter")) placeholder=(label) aria-label=(label) maxlength="200";
@@ -77,7 +73,7 @@ impl View<'_> {
         self.model.usage.of(key, 0..=u32::MAX).collect()
     }
 
-    fn service(&self, stack: &StackView, name: &str, health: &Health) -> Markup {
+    fn service(&self, stack: &StackView, name: &str, health: &Health) -> Html {
         let service = &stack.services[name];
         let key = ServiceKey::new(&stack.name, name);
         let usage = Plotted {
@@ -110,7 +106,7 @@ impl View<'_> {
     }
 
     /// Returns the rows of the replicas that this page shows, and the links to the others.
-    fn replicas(&self, stack: &StackView, name: &str, service: &ServiceView) -> (Markup, Markup) {
+    fn replicas(&self, stack: &StackView, name: &str, service: &ServiceView) -> (Html, Html) {
         let stack_health = StackHealth::of(stack);
         let tone = |view: &TaskView| Tone::of_task(&stack_health, service, view);
         let mut tasks = Vec::from_iter(service.tasks.values());
@@ -130,7 +126,7 @@ impl View<'_> {
         (rows, links)
     }
 
-    fn replica(&self, service: &str, view: &TaskView, tone: Tone) -> Markup {
+    fn replica(&self, service: &str, view: &TaskView, tone: Tone) -> Html {
         let (task, text) = (&view.task, task_text::describe(view, self.now));
         let series = self
             .model
@@ -165,7 +161,7 @@ impl View<'_> {
     }
 
     /// Returns a published port, as a link if the browser can reach it.
-    fn port(&self, port: &PublishedPort) -> Markup {
+    fn port(&self, port: &PublishedPort) -> Html {
         let text = format!("{} → {}", port.host_port, port.target);
         html! {
             @match url(port, self.ui.site.host()) {

@@ -1,6 +1,6 @@
 //! The pages of the shared dashboard for visitors who are not signed in.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::parts::prose;
 
@@ -30,7 +30,7 @@ pub(crate) fn refused(reason: &str) -> String {
     })
 }
 
-fn page(content: Markup) -> String {
+fn page(content: Html) -> String {
     let document = html! {
         (DOCTYPE)
         html lang="en" {

@@ -4,7 +4,7 @@ use client::status::task_text::span;
 use cluster::jobs::RESTORE;
 use cluster::view::StackView;
 use cluster::{ServiceKey, SourceView, StackName, short_commit};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::offers::Action;
 use super::parts::{badge, maintenance_badge, nothing, prose};
@@ -14,7 +14,7 @@ use crate::limits::LOG_TASKS;
 use client::status::summary::{Health, Tone};
 
 impl View<'_> {
-    pub(super) fn stack(&self, stack: &StackView) -> Markup {
+    pub(super) fn stack(&self, stack: &StackView) -> Html {
         let stacks = vec![(
             stack,
             Health::of_all(stack, self.model.problems(), self.now),
@@ -56,7 +56,7 @@ impl View<'_> {
     }
 
     /// Returns the pages of a stack that is down, but still has a history or deleted volumes.
-    pub(super) fn removed_stack(&self, name: &StackName) -> Markup {
+    pub(super) fn removed_stack(&self, name: &StackName) -> Html {
         html! {
             header.title { h1 { (name) } (badge(Tone::Idle, "down")) }
             div {}
@@ -71,7 +71,7 @@ impl View<'_> {
         }
     }
 
-    fn running_restores(&self, stack: &StackName) -> Markup {
+    fn running_restores(&self, stack: &StackName) -> Html {
         let jobs = self
             .model
             .jobs
@@ -81,7 +81,7 @@ impl View<'_> {
         html! { section #restores { @for view in restores { (self.job(view, false)) } } }
     }
 
-    fn maintenance(&self, stack: &StackView) -> Markup {
+    fn maintenance(&self, stack: &StackView) -> Html {
         html! {
             @if let Some(mode) = &stack.maintenance {
                 div #maintenance .card.commit {
@@ -99,7 +99,7 @@ impl View<'_> {
         }
     }
 
-    fn commit(&self, stack: &StackView, source: &SourceView) -> Markup {
+    fn commit(&self, stack: &StackView, source: &SourceView) -> Html {
         let Some((followed, commit)) = source.stacks.get(&stack.name).zip(source.commit.as_ref())
         else {
             return html! {};
@@ -123,7 +123,7 @@ impl View<'_> {
         }
     }
 
-    fn stack_overview(&self, stack: &StackView, services: &[(&String, Health)]) -> Markup {
+    fn stack_overview(&self, stack: &StackView, services: &[(&String, Health)]) -> Html {
         let names = services.iter().map(|(name, _)| name);
         let series = names
             .filter(|name| self.place.shows_service(name))

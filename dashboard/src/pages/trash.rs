@@ -3,7 +3,7 @@
 use client::ops::trash::Entry;
 use client::status::task_text::span;
 use cluster::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use super::offers::Action;
@@ -16,7 +16,7 @@ impl View<'_> {
     }
 
     /// This is empty if the trash is.
-    pub(super) fn trash(&self) -> Markup {
+    pub(super) fn trash(&self) -> Html {
         let trash = &self.details.trash;
         html! {
             @if self.has_trash() || !trash.failures.is_empty() {
@@ -33,7 +33,7 @@ impl View<'_> {
         }
     }
 
-    fn trash_entry(&self, Entry { node, details, .. }: &Entry) -> Markup {
+    fn trash_entry(&self, Entry { node, details, .. }: &Entry) -> Html {
         let restore = Action {
             kind: "undelete",
             label: "Restore",

@@ -2,7 +2,7 @@
 
 use client::status::task_text::span;
 use cluster::{NodeId, ServiceKey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::parts::{badge, loading, nothing, size};
 use super::{Tab, View};
@@ -16,7 +16,7 @@ struct Row {
 }
 
 impl View<'_> {
-    pub(super) fn volumes(&self) -> Markup {
+    pub(super) fn volumes(&self) -> Html {
         let Some(resources) = &self.details.resources else {
             return loading();
         };
@@ -61,7 +61,7 @@ impl View<'_> {
         }
     }
 
-    fn volume(&self, row: &Row) -> Markup {
+    fn volume(&self, row: &Row) -> Html {
         let nodes = Vec::from_iter(row.nodes.iter().filter_map(|id| self.model.nodes.get(id)));
         let sizes = row
             .nodes
