@@ -265,13 +265,15 @@ impl<'a> Retirement<'a> {
         let is_down = self.node.state.is_down();
         if !is_down {
             obstacles::check_global_services(&mut client, &self.node).await?;
+            // A move that was interrupted after its switch still returns to this node.
+            await_moves(&mut client, &self.node).await?;
             moves::drain(&mut client, &self.node, false, true, output).await?;
             let staying = self.services(&mut client).await?;
             if !staying.is_empty() {
                 return Err(Failure::new(format!("{staying} cannot leave {name}"))
                     .hint(format!("give them another node, or bring {name} back into service with `orc node activate {name}`")));
             }
-            await_discards(&mut client, &self.node).await?;
+            await_moves(&mut client, &self.node).await?;
         }
 
         self.take_out(&mut client, output).await?;
@@ -334,13 +336,17 @@ async fn name_ways_to_data(others: &Address, context: &str, output: &Output) -> 
     Ok(())
 }
 
-/// Waits until a node has moved its old copies of volumes to the trash. After leaving, it would keep them as its own.
-async fn await_discards(client: &mut Client, node: &Node) -> Outcome {
+/// Waits until no volume is leaving a node, and its old copies are in the trash. After leaving, it would keep them as its own.
+async fn await_moves(client: &mut Client, node: &Node) -> Outcome {
     let start = Instant::now();
     loop {
         let volumes = client.resources().await?.volumes;
         let mut volumes = volumes.iter().map(|view| &view.volume);
-        let Some(left) = volumes.find(|volume| volume.tracking.discarded.contains(&node.id)) else {
+        let Some(left) = volumes.find(|volume| {
+            let tracking = &volume.tracking;
+            tracking.discarded.contains(&node.id)
+                || tracking.moving.is_some_and(|moving| moving.from == node.id)
+        }) else {
             return Ok(());
         };
         if start.elapsed() > SERVER_READY_WAIT {
