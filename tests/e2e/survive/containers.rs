@@ -130,10 +130,6 @@ fn f33_a_container_that_cannot_be_created_leaves_nothing() {
         ),
         ("working_dir: /etc/hosts", "/etc/hosts"),
         ("tmpfs: [/etc/hosts]", "/etc/hosts"),
-        (
-            "volumes: [{type: image, source: no/such, target: /x}]",
-            "no/such",
-        ),
     ] {
         machine.compose(&format!(
             "services:\n  good: {{image: orc/demo, command: [demo, sleep]}}\n  bad:\n    image: orc/demo\n    \
@@ -149,6 +145,10 @@ fn f33_a_container_that_cannot_be_created_leaves_nothing() {
         assert!(machine.pids_of("demo sleep 77").is_empty(), "{attribute}");
         machine.orc(&["down", "-v", "-t", "1"]).ok();
     }
+    // A deployment resolves the images of mounts before it starts anything.
+    let mount = "volumes: [{type: image, source: no/such, target: /x}]";
+    machine.compose(&format!("services: {{bad: {{image: orc/demo, {mount}}}}}"));
+    machine.run("up -d").exits(1).says("no/such");
     machine.leaves_nothing();
 }
 
