@@ -86,7 +86,7 @@ impl RevisionData {
     pub(super) fn show(&self, view: Option<&StackView>, output: &dyn Report) {
         for (key, own) in &self.0 {
             let (name, id) = (&key.service, own.short_id());
-            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in the replaced data, which goes to the trash.", own.revision, ago(own.at)));
+            output.note(&format!("`{name}` goes back to backup {id} of r{}, from {}. Later writes stay only in the replaced data, which orc keeps.", own.revision, ago(own.at)));
             for warning in restore::warnings(view, key, own) {
                 output.warning(&warning);
             }
