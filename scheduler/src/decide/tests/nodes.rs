@@ -58,7 +58,7 @@ fn tasks_of_a_lost_node_move_if_another_node_fits() {
             version,
         })
         .unwrap();
-    check(&alone.decide().0, "");
+    check(&alone.decide().0, "await the reports about hello");
     assert_eq!(
         alone.waits(),
         "web-1: its node `a` is down, and no node is ready: 1 down"
