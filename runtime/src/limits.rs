@@ -107,3 +107,5 @@ pub(crate) const SHORT_RUN_MS: u64 = 10_000;
 pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to get that lock.
 pub(crate) const LOCK_RETRY_MS: i64 = 50;
+/// The size of a tmpfs that only hides a directory.
+pub(crate) const COVER_BYTES: u64 = 4096;

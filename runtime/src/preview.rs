@@ -1,4 +1,4 @@
-//! Finds the mistakes that would fail a start, from the image and the sources of the mounts. It mounts and changes nothing.
+//! Finds the mistakes that would fail a start, from the image and the sources of the mounts. The checks change nothing.
 //!
 //! A false alarm would block a good update, so everything that cannot be known counts as correct.
 
@@ -7,7 +7,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use images::volume::has_files;
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, openat2, unlinkat};
 use rustix::io::Errno;
 
 use crate::bundle::Failure;
@@ -24,6 +25,8 @@ pub(crate) const KERNEL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 pub(crate) struct Preview<'a> {
     config: &'a ContainerConfig,
     root: &'a OwnedFd,
+    /// The container's writable layer.
+    upper: &'a Path,
     /// In the order in which they are mounted.
     layers: Vec<Layer>,
 }
@@ -50,6 +53,7 @@ impl<'a> Preview<'a> {
     pub(crate) fn new(
         config: &'a ContainerConfig,
         root: &'a OwnedFd,
+        upper: &'a Path,
         directories: &ContainerDirs,
         is_final: bool,
     ) -> Self {
@@ -98,7 +102,40 @@ impl<'a> Preview<'a> {
         Self {
             config,
             root,
+            upper,
             layers,
+        }
+    }
+
+    /// Returns whether the target of a mount is only the mount point that an earlier start has created. That says
+    /// nothing about what the image expects, so it must not keep a file from replacing a directory, or the reverse.
+    fn has_old_mount_point(&self, layer: &Layer) -> bool {
+        let path = self.upper.join(layer.target.trim_start_matches('/'));
+        let is_empty = path
+            .symlink_metadata()
+            .is_ok_and(|found| match found.is_dir() {
+                true => !has_files(&path),
+                false => found.is_file() && found.len() == 0,
+            });
+        is_empty && layer.source.iter().all(|source| source.exists())
+    }
+
+    /// Removes the old mount points that are of the wrong kind for their mounts, so that the start creates new ones.
+    pub(crate) fn remove_unfit_mount_points(&self) {
+        for layer in &self.layers {
+            let target = Path::new(&layer.target);
+            if let Some(is_directory) = layer.is_directory
+                && let Some((parent, name)) = target.parent().zip(target.file_name())
+                && self.has_old_mount_point(layer)
+                && let Entry::Found(parent, _) = self.look_through(&[], parent)
+            {
+                // The call fails for a mount point of the right kind. The mount reports any other failure.
+                let unfit_kind = match is_directory {
+                    true => AtFlags::empty(),
+                    false => AtFlags::REMOVEDIR,
+                };
+                let _ = unlinkat(parent, name, unfit_kind);
+            }
         }
     }
 
@@ -168,6 +205,7 @@ impl<'a> Preview<'a> {
                 top.is_some_and(|layer| layer.is_read_only) && sources.all(|source| source.exists())
             };
             let problem = match entries.find(|(.., entry)| !matches!(entry, Entry::Missing)) {
+                Some((0, ..)) if self.has_old_mount_point(&self.layers[index]) => continue,
                 Some((0, _, Entry::Found(_, found))) if found.is_dir() && !is_directory => {
                     "it is a file, but the container has a directory there; add the file's name to the target".to_owned()
                 }
@@ -265,6 +303,7 @@ mod tests {
     use crate::config::Mount;
 
     const FILES: &str = r"
+        for layer in image upper; do mkdir -p $layer/old-directory; touch $layer/old-file; done
         mkdir -p image/usr/bin image/etc image/srv host/app; ln -s usr/bin image/bin; cd image
         echo 'app:x:7:7::/:' >etc/passwd; echo >usr/bin/env; echo >usr/bin/sh; echo >usr/bin/own; cd ../host
         printf '#!/bin/sh\r\n' >app/windows; echo '#!/usr/bin/env bash' >app/bash; echo '#! /bin/sh -e' >app/good
@@ -305,7 +344,8 @@ mod tests {
             durable: top.path().into(),
             run: top.path().into(),
         };
-        let result = Preview::new(&config, &root, &directories, !line.ends_with('?'))
+        let upper = top.path().join("upper");
+        let result = Preview::new(&config, &root, &upper, &directories, !line.ends_with('?'))
             .check_all(&Default::default());
         let found = result.map_or_else(|failure| failure.reason, |()| "passes".to_owned());
         assert!(found.contains(expect), "{line}: {found}");
@@ -328,6 +368,8 @@ mod tests {
             "on `/etc`: it is a file, but the container has a directory",
         );
         check("0 sh missing:/etc/passwd", "does not exist on the host");
+        check("0 sh missing:/old-file", "does not exist on the host");
+        check("0 sh app/plain:/srv", "the container has a directory");
         check("0 sh app:/etc/passwd", "the container has a file there");
         check("0 sh app:/etc/passwd/x", "`/etc/passwd` is a file");
     }
@@ -337,6 +379,8 @@ mod tests {
         for line in [
             "app /bin/sh",
             "0 own",
+            "0 sh app:/old-file",
+            "0 sh app/plain:/old-directory",
             "0 ./good app:/srv",
             "0 good app/good:/usr/local/bin/good",
             "0 ./link app:/srv",

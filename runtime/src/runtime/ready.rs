@@ -29,8 +29,14 @@ pub(super) fn check(inner: &Inner, id: &str, has_final_mounts: bool) -> Result<(
     inner.volume_mounts.acquire(&config)?;
     let check_files = |root: &OwnedFd| {
         let config = adapt_mounts(&config, root)?;
-        Preview::new(&config, root, &directories, has_final_mounts)
-            .check_all(&inner.config.abilities)
+        Preview::new(
+            &config,
+            root,
+            &stored.root.upper,
+            &directories,
+            has_final_mounts,
+        )
+        .check_all(&inner.config.abilities)
     };
     let state = inner.find_entry(id)?.state.borrow().clone();
     match state {

@@ -35,6 +35,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::bundle::{Bundle, Failure, Launched};
 use crate::cgroup::Cgroup;
+use crate::config::ContainerConfig;
 use crate::container_dirs::{self, ContainerDirs};
 use crate::device::Devices;
 use crate::error::Error;
@@ -165,8 +166,7 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
         .map(|path| join::keep_only(&path, directories).unwrap_or(path));
     let cgroup = &cgroup_of(bundle)?;
     let api_socket = api_socket::listen(&mut config, directories)?;
-    let config = targets::adapt_mounts(&config, &root)?;
-    Preview::new(&config, &root, directories, true).check_mounts()?;
+    let config = prepare_targets(bundle, &config, &root, mapping)?;
     let bundle = &Bundle {
         config,
         ..bundle.clone()
@@ -216,6 +216,24 @@ fn start(bundle: &Bundle, directories: &ContainerDirs) -> Result<serve::Running,
         running.handle_initial_request(initial_request);
     }
     Ok(running)
+}
+
+/// Returns the configuration with its final mounts, whose targets are known to fit.
+fn prepare_targets(
+    bundle: &Bundle,
+    config: &ContainerConfig,
+    root: &OwnedFd,
+    mapping: Option<&Mapping>,
+) -> Result<ContainerConfig, Failure> {
+    let mut config = targets::adapt_mounts(config, root)?;
+    let directories = bundle.directories();
+    let preview = Preview::new(&config, root, &bundle.root.upper, &directories, true);
+    preview.check_mounts()?;
+    let guard = mapping.map(Mapping::create_as_root).transpose()?;
+    preview.remove_unfit_mount_points();
+    drop(guard);
+    targets::hide_restore_directories(&mut config);
+    Ok(config)
 }
 
 /// Does what libcontainer leaves out. `pid` is the main process, which has not started its program yet.
@@ -271,7 +289,7 @@ pub(crate) struct ShimEnds {
 impl Streams {
     /// Creates pipes, never files, because a program that opens `/dev/stdout` would truncate a file. They belong to
     /// the container's user, who could not open them otherwise.
-    fn new(config: &crate::ContainerConfig, user: (u32, u32)) -> Result<Streams, Failure> {
+    fn new(config: &ContainerConfig, user: (u32, u32)) -> Result<Streams, Failure> {
         let failed = |error: io::Error| {
             Failure::new(format!(
                 "cannot create the pipes for the container's output: {error}"

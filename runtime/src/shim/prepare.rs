@@ -43,7 +43,7 @@ pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<O
                 propagation,
                 recursive,
             } => {
-                check_bind_source(path, *create, &mount.target)?;
+                check_bind_source(bundle, path, *create, &mount.target)?;
                 if !propagation.is_shared() && needs_separate_mount(&bundle.config, *propagation) {
                     mount_private(path, *recursive, &directories.subpath_mount(index))
                         .map_err(Error::file("cannot clone the mount of", path))?;
@@ -163,7 +163,7 @@ fn clone_shared_sources(bundle: &Bundle) -> Result<Vec<(usize, OwnedFd)>, Failur
         if !propagation.is_shared() {
             continue;
         }
-        check_bind_source(path, *create, &mount.target)?;
+        check_bind_source(bundle, path, *create, &mount.target)?;
         let tree =
             clone(path, *recursive).map_err(Error::file("cannot clone the mount of", path))?;
         if !is_shared(path).map_err(Error::file("cannot inspect the mount of", path))? {
@@ -293,7 +293,18 @@ pub(super) fn hide_cgroups() -> io::Result<()> {
     }
 }
 
-fn check_bind_source(path: &Path, create: bool, target: &str) -> Result<(), Failure> {
+fn check_bind_source(
+    bundle: &Bundle,
+    path: &Path,
+    create: bool,
+    target: &str,
+) -> Result<(), Failure> {
+    // A container that has had a file there waits for it, instead of starting on a new directory.
+    let mount_point = bundle.root.upper.join(target.trim_start_matches('/'));
+    let had_file = mount_point
+        .symlink_metadata()
+        .is_ok_and(|found| found.is_file());
+    let create = create && !had_file;
     match fs::metadata(path) {
         Ok(_) => Ok(()),
         // A missing socket must not become a directory, because then the program that listens there could not start.

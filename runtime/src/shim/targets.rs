@@ -7,10 +7,11 @@ use std::path::Path;
 
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat};
 use rustix::io::Errno;
+use units::RESTORE_DIRECTORY;
 
 use crate::bundle::Failure;
 use crate::config::Tmpfs;
-use crate::config::{ContainerConfig, MountSource};
+use crate::config::{ContainerConfig, Mount, MountSource};
 use crate::limits;
 
 /// Returns the configuration with adapted mounts. `root` is the image's top directory.
@@ -35,6 +36,33 @@ pub(crate) fn adapt_mounts(
         }
     }
     Ok(config)
+}
+
+/// Covers the files that a restore has kept at the top of a bind mount, so that the container can neither serve nor
+/// change them. The cover is writable, because many entrypoints change the owner of everything in their data directory.
+pub(super) fn hide_restore_directories(config: &mut ContainerConfig) {
+    let mut covers = Vec::new();
+    for mount in &config.mounts {
+        let MountSource::Bind {
+            path, propagation, ..
+        } = &mount.source
+        else {
+            continue;
+        };
+        let found = path.join(RESTORE_DIRECTORY).symlink_metadata();
+        // A shared mount would pass the cover on to the host.
+        if found.is_ok_and(|found| found.is_dir()) && !propagation.is_shared() {
+            covers.push(Mount {
+                source: MountSource::Tmpfs(Tmpfs {
+                    size_bytes: Some(limits::COVER_BYTES),
+                    ..Tmpfs::default()
+                }),
+                target: format!("{}/{RESTORE_DIRECTORY}", mount.target),
+                read_only: mount.read_only,
+            });
+        }
+    }
+    config.mounts.extend(covers);
 }
 
 /// Resolves all symbolic links of the image in a path, whose last parts may be missing.
@@ -112,7 +140,6 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
-    use crate::config::Mount;
 
     fn image() -> (tempfile::TempDir, OwnedFd) {
         let directory = tempfile::tempdir().unwrap();
