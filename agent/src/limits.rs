@@ -266,7 +266,7 @@ pub(crate) const LISTEN_FIRST_MS: u64 = 500;
 pub(crate) const LISTEN_LONGEST_MS: u64 = 15_000;
 /// The time for which a port that was open is not checked again.
 pub const LISTENER_CACHE_MS: u64 = 15_000;
-/// The files of a mounted directory that are searched for sockets before a test of backups starts.
+/// The files of a mounted directory that are searched for sockets before a test of backups starts. A larger one appears empty.
 pub(crate) const SEARCHED_FOR_SOCKETS: usize = 100_000;
 /// How long the log of a failed build stays if its image does not exist.
 pub(crate) const FAILED_BUILD_LOG_AGE: std::time::Duration =

@@ -50,8 +50,8 @@ impl Tools {
             config.user = None;
         }
         if Origin::from_labels(&config.labels).is_ok_and(|origin| origin.service.stack.is_copy()) {
-            let masks = tokio::task::block_in_place(|| super::sockets::masks(&config.mounts));
-            config.mounts.extend(masks);
+            let limit = crate::limits::SEARCHED_FOR_SOCKETS;
+            tokio::task::block_in_place(|| super::sockets::hide(&mut config.mounts, limit));
         }
         let outcome = match config.api_sockets.is_empty() {
             true => Outcome::Done,

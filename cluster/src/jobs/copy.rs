@@ -179,13 +179,20 @@ impl State {
         for network in self.networks.values_mut() {
             network.spec.compose.internal = true;
         }
+        let specs = self.services().map(|(_, service)| &service.spec);
+        let with_backups = specs.filter(|spec| spec.backup().is_some());
+        let saved = Vec::from_iter(with_backups.flat_map(|spec| spec.written_locations()));
         for stack in self.stacks.values_mut() {
+            let (compose_files, volumes) = (stack.config_files.clone(), stack.volumes.clone());
             for network in stack.networks.values_mut() {
                 network.compose.internal = true;
             }
             for service in stack.services.values_mut() {
                 let spec = Arc::make_mut(&mut service.spec);
                 remove_ways_out(spec);
+                let mut mounts = std::mem::take(&mut spec.compose.volumes);
+                mounts.retain(|mount| is_in_drill(spec, mount, &saved, &compose_files, &volumes));
+                spec.compose.volumes = mounts;
                 if spec.networks.is_empty() {
                     spec.compose
                         .network_mode
@@ -204,6 +211,35 @@ impl State {
             .filter(|service| service.spec.needs_project_files());
         let mut homes = with_files.filter_map(|service| service.home);
         homes.next().or(stack.origin)
+    }
+}
+
+/// Returns whether a drill keeps a mount. It gets only those paths of the host that a restore brings back. All others
+/// belong to the spare machine, and may contain its sockets, or else to a file server that production uses.
+fn is_in_drill(
+    spec: &ServiceSpec,
+    mount: &Mount,
+    saved: &[Location],
+    compose_files: &[String],
+    volumes: &BTreeMap<String, VolumeSpec>,
+) -> bool {
+    match (mount.kind, &mount.source) {
+        (MountKind::Bind, Some(path)) => {
+            let location = Location::Host(path.clone());
+            // Of the files that describe a host, `remove_ways_out` has left only harmless ones.
+            spec.path_kind(mount) == PathKind::Host
+                || saved.iter().any(|outer| outer.way_to(&location).is_some())
+                || super::project::is_in_project(path, compose_files)
+                || spec
+                    .bundles
+                    .iter()
+                    .any(|bundle| bundle.target == mount.target)
+        }
+        (MountKind::Volume, Some(key)) => {
+            let device = volumes.get(key).and_then(|volume| volume.device().ok()?);
+            device.is_none_or(|device| device.kind == "tmpfs")
+        }
+        _ => true,
     }
 }
 
@@ -358,5 +394,56 @@ fn move_mounts(
             tmpfs: None,
             image: None,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::apply::fixtures::*;
+
+    #[test]
+    fn a_drill_mounts_only_the_host_paths_that_a_restore_brings_back() {
+        let kept = [
+            "/srv/shop/web.conf:/project:ro",
+            "/mnt/db/public:/saved:ro",
+            "/etc/localtime:/time:ro",
+            "plain:/plain",
+        ];
+        let removed = ["/:/root:ro", "/var:/var", "/mnt:/above:ro", "bound:/bound"];
+        let mounts = [kept, removed].concat();
+        let bound = json!({"driver_opts": {"type": "none", "o": "bind", "device": "/var"}});
+        let backup = json!({"to": "vault", "schedule": "@daily"});
+        let mut state = State::new();
+        let as_mount = |text: &&str| {
+            let parts = Vec::from_iter(text.split(':'));
+            let kind = if text.starts_with('/') {
+                "bind"
+            } else {
+                "volume"
+            };
+            json!({"type": kind, "source": parts[0], "target": parts[1], "read_only": parts.len() > 2})
+        };
+        let mounts = Vec::from_iter(mounts.iter().map(as_mount));
+        let mut project = json!({
+            "name": "shop",
+            "volumes": {"plain": {}, "bound": bound},
+            "services": {
+                "web": {"image": "x", "network_mode": "none", "volumes": mounts},
+                "db": {"image": "x", "network_mode": "none", "volumes": [as_mount(&"/mnt/db:/db")]},
+            },
+        });
+        up(&mut state, request(project.clone())).unwrap();
+        project["services"]["db"]["x-backup"] = backup;
+        let stack = state.stacks.get_mut(&key("db").stack).unwrap();
+        stack.config_files = vec!["/srv/shop/compose.yaml".to_owned()];
+        stack.services.get_mut("db").unwrap().spec = request(project).spec.services["db"].clone();
+
+        state.begin_drill(Timestamp(8));
+        let targets = |service| {
+            let mounts = &state.service(&key(service)).unwrap().spec.compose.volumes;
+            Vec::from_iter(mounts.iter().map(|mount| mount.target.clone()))
+        };
+        assert_eq!(targets("web"), ["/project", "/saved", "/time", "/plain"]);
+        assert_eq!(targets("db"), ["/db"]);
     }
 }
