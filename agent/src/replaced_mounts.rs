@@ -47,7 +47,8 @@ pub(crate) struct MountPoints {
 pub(crate) struct Replaced {
     target: PathBuf,
     source: Source,
-    mounted: Metadata,
+    /// `None` if the container has nothing there.
+    mounted: Option<Metadata>,
 }
 
 impl MountPoints {
@@ -70,7 +71,11 @@ impl MountPoints {
         // Without exactly one mount there, the path may show something else than the container's mount: it has a
         // symbolic link, or the process has changed its root directory or mounted something itself.
         let at_target = self.in_container.iter().filter(|point| *point == target);
-        let Some(source) = source_of(mount).filter(|_| at_target.count() == 1) else {
+        let is_comparable = match at_target.count() {
+            0 => self.is_detached(target),
+            count => count == 1,
+        };
+        let (Some(source), true) = (source_of(mount), is_comparable) else {
             return Vec::new();
         };
         if let Some(whole) = self.compare(target.to_owned(), source.clone()) {
@@ -85,6 +90,14 @@ impl MountPoints {
             true => self.covered_directories(target, &source),
             false => Vec::new(),
         }
+    }
+
+    /// Returns whether a target without a mount has lost it. The kernel detaches a mount when the host deletes its mount
+    /// point, which it can do inside another mount, as with `./uploads` below `.:/app`.
+    fn is_detached(&self, target: &Path) -> bool {
+        let below_root = || target.ancestors().filter(|path| path.parent().is_some());
+        below_root().any(|path| self.is_mount_point(path))
+            && !below_root().any(|path| self.outside(path).is_symlink())
     }
 
     /// Returns the directories in a mount whose files a later mount has hidden on the host.
@@ -107,9 +120,18 @@ impl MountPoints {
     }
 
     fn compare(&self, target: PathBuf, source: Source) -> Option<Replaced> {
-        let mounted = fs::symlink_metadata(self.outside(&target)).ok()?;
+        let mounted = match fs::symlink_metadata(self.outside(&target)) {
+            Ok(mounted) => Some(mounted),
+            // The container may also have ended.
+            Err(error) if error.kind() == ErrorKind::NotFound && !self.is_mount_point(&target) => {
+                self.outside(Path::new("/")).metadata().ok()?;
+                None
+            }
+            Err(_) => return None,
+        };
+        let identity = |file: &Metadata| (file.dev(), file.ino());
         let differs = match source.metadata() {
-            Ok(found) => (found.dev(), found.ino()) != (mounted.dev(), mounted.ino()),
+            Ok(found) => Some(identity(&found)) != mounted.as_ref().map(identity),
             Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
         };
         differs.then_some(Replaced {
@@ -122,13 +144,16 @@ impl MountPoints {
     /// Returns whether the host's files may lack something that the container has written. Editors and deployments
     /// replace files and directories with each change, so a replacement alone does not count.
     pub(crate) fn may_lack_writes(&self, replaced: &Replaced, started_at_ms: u64) -> bool {
+        let Some(mounted) = &replaced.mounted else {
+            return false;
+        };
         let on_host = replaced.source.metadata();
         // A deleted directory has no files and can get none.
-        if on_host.is_err() && replaced.mounted.is_dir() && replaced.mounted.nlink() == 0 {
+        if on_host.is_err() && mounted.is_dir() && mounted.nlink() == 0 {
             return false;
         }
         // Another disk may also lack what earlier containers have written.
-        let since_ms = match on_host.is_ok_and(|found| found.dev() == replaced.mounted.dev()) {
+        let since_ms = match on_host.is_ok_and(|found| found.dev() == mounted.dev()) {
             true => started_at_ms.saturating_sub(START_MARGIN_MS),
             false => 0,
         };
@@ -144,7 +169,7 @@ impl MountPoints {
                     >= since_ms.cast_signed()
                 && copy().is_none_or(is_older)
         };
-        let mut unvisited = vec![(replaced.target.clone(), replaced.mounted.clone())];
+        let mut unvisited = vec![(replaced.target.clone(), mounted.clone())];
         unvisited.extend(self.deleted_open_files());
         while let Some((path, found)) = unvisited.pop() {
             if is_lacking(&path, &found) {
@@ -219,6 +244,10 @@ mod tests {
             ("/dev", "/", false),
             ("/proc/self/fd", "/", false),
             ("/proc/missing", "/", false),
+            ("/proc/detached", "/proc/detached", true),
+            ("/proc/sys", "/proc/sys", false),
+            ("/proc/sys", "/", true),
+            ("/detached", "/", false),
         ] {
             let mount = Mount::of_file(source.into(), target.into());
             let is_replaced = !points.replaced(&mount).is_empty();
