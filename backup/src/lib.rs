@@ -249,9 +249,10 @@ impl Restic {
         Ok(())
     }
 
-    /// Restores one entry of a snapshot's top directory into a directory. This keeps the owner of the entry itself.
-    pub async fn restore(&self, id: &str, name: &str, directory: &Path) -> Result {
-        let (entry, target) = (format!("/{name}"), directory.to_string_lossy());
+    /// Restores one entry of a snapshot's top directory into the source [`RESTORE_TARGET`] of a writable view. This
+    /// keeps the owner of the entry itself.
+    pub async fn restore(&self, id: &str, name: &str, view: &View) -> Result {
+        let entry = format!("/{name}");
         let args = [
             "restore",
             id,
@@ -260,13 +261,10 @@ impl Restic {
             "--include",
             &entry,
             "--target",
-            &target,
+            RESTORE_TARGET,
         ];
-        self.run(&args).await?;
-        match directory.join(name).symlink_metadata() {
-            Ok(_) => Ok(()),
-            Err(_) => Err(Error::new(format!("the backup lacks `{name}`"))),
-        }
+        self.start(&args, Some(view)).await?.finish().await?;
+        Ok(())
     }
 
     async fn run(&self, args: &[&str]) -> Result<Vec<Value>> {
@@ -286,6 +284,8 @@ impl Restic {
     }
 }
 
+/// The name of the directory in a view that a restore writes to.
+pub const RESTORE_TARGET: &str = "target";
 /// The name of the file in the backup of a dump.
 pub const DUMP: &str = "dump";
 /// The name of the list of tracked files in the backup of a working directory. No mount gets such a name.

@@ -110,6 +110,7 @@ mod tests {
                 inner: "".into(),
             }],
             emptied: Vec::new(),
+            is_writable: false,
         };
         let path = |name| top.path().join(name);
         fs::create_dir(path("a")).unwrap();

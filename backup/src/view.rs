@@ -1,4 +1,4 @@
-//! The files that one call of `restic` saves, each under a fixed name in one directory.
+//! The files that one call of `restic` saves or restores, each under a fixed name in one directory.
 
 use std::fs::{self, File};
 use std::io;
@@ -28,6 +28,8 @@ pub struct View {
     pub sources: Vec<Source>,
     /// Directories that are saved empty. Each path begins with the name of its source.
     pub emptied: Vec<PathBuf>,
+    /// Whether `restic` may change the sources, as it must for a restore.
+    pub is_writable: bool,
 }
 
 impl Source {
@@ -55,7 +57,7 @@ impl Source {
 }
 
 impl View {
-    /// Returns the flags that leave out the contents of the emptied directories.
+    /// Returns the flags that leave out the files that restores have kept, and the contents of the emptied directories.
     pub(crate) fn exclusions(&self) -> impl Iterator<Item = String> {
         // restic matches the absolute path from its working directory.
         let top = self
@@ -65,14 +67,15 @@ impl View {
         let top = top
             .unwrap_or_default()
             .join(self.directory.file_name().unwrap_or_default());
-        self.emptied.iter().map(move |path| {
+        let emptied = self.emptied.iter().map(move |path| {
             let mut pattern = String::new();
             for letter in top.join(path).to_string_lossy().chars() {
                 pattern.extend("\\*?[".contains(letter).then_some('\\'));
                 pattern.push(letter);
             }
             format!("--exclude={pattern}/*")
-        })
+        });
+        emptied.chain([format!("--exclude={}", units::RESTORE_DIRECTORY)])
     }
 
     /// Moves this thread into a mount namespace in which the directory shows the sources.
@@ -97,12 +100,13 @@ impl View {
                 false => drop(File::create_new(&target)?),
             }
             mount::mount_bind_recursive(&path, &target)?;
-            // A running container could swap a directory for a link to the host's files while they are read.
-            let safe = MountFlags::NOSYMFOLLOW
+            // A running container could swap a directory for a link to the host's files while they are in use.
+            let mut safe = MountFlags::NOSYMFOLLOW
                 | MountFlags::NOSUID
                 | MountFlags::NODEV
                 | MountFlags::NOEXEC;
-            mount::mount_remount(&target, MountFlags::BIND | MountFlags::RDONLY | safe, c"")?;
+            safe.set(MountFlags::RDONLY, !self.is_writable);
+            mount::mount_remount(&target, MountFlags::BIND | safe, c"")?;
         }
         Ok(())
     }

@@ -35,7 +35,7 @@ pub use fill::copy_up;
 pub use identity::directory_id;
 pub use mirror::{Mirror, Permit};
 pub use receive::Incoming;
-pub use replace::{Kept, Receipt, Replacement, Reversal, create_empty, has_files};
+pub use replace::{Kept, Receipt, Replacement, Reversal, create_empty, has_files, is_disk_in_use};
 pub use send::{Sender, export};
 pub use trash::{Entry, Note, Owner, TRASH};
 

@@ -129,7 +129,7 @@ impl DataDisk for HostDisk {
             };
             for entry in entries
                 .flatten()
-                .filter(|entry| entry.file_name() != "lost+found")
+                .filter(|entry| survey::is_data(&entry.file_name()))
             {
                 count += 1;
                 if count > EMPTY_DIRECTORIES || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {

@@ -1,6 +1,7 @@
 //! Finds out what a directory contains, and when that was written. Everything here blocks.
 
 use std::collections::VecDeque;
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -58,11 +59,16 @@ pub(super) fn changed_at_ms(file: &fs::Metadata) -> u64 {
     ms(file.ctime(), file.ctime_nsec())
 }
 
+/// Returns whether an entry of a directory belongs to its data, and not to its file system or to a restore.
+pub(super) fn is_data(name: &OsStr) -> bool {
+    name != "lost+found" && name != units::RESTORE_DIRECTORY
+}
+
 /// Returns [`Contents::names`].
 pub(super) fn names(directory: &Path) -> Vec<u64> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let names = entries.take(SURVEYED_FILES).map(|entry| entry.file_name());
-    let names = names.filter(|name| name != "lost+found");
+    let names = names.filter(|name| is_data(name));
     let mut hashes = Vec::from_iter(names.map(|name| stable_hash(name.as_bytes().iter().copied())));
     hashes.sort_unstable();
     hashes.truncate(COMPARED_NAMES);

@@ -85,6 +85,7 @@ impl Work {
                 directory,
                 sources,
                 emptied,
+                is_writable: false,
             },
             labels,
         })
@@ -289,7 +290,7 @@ struct Mounted {
 }
 
 /// Returns the mounts that a container can write to, with their host paths. Volumes with a device get no backups.
-fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&Mount, Source)> {
+pub(super) fn written_mounts(config: &ContainerConfig) -> impl Iterator<Item = (&Mount, Source)> {
     let mounts = config.mounts.iter().filter(|mount| !mount.read_only);
     mounts.filter_map(|mount| match &mount.source {
         MountSource::Volume {

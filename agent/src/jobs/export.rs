@@ -25,6 +25,7 @@ impl NodeService {
                 inner: Default::default(),
             }],
             emptied: Vec::new(),
+            is_writable: false,
         };
         self.copy_view(&view)
             .await

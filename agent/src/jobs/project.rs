@@ -4,12 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use backup::{Parent, Restic, Source, View};
-use cluster::jobs::{Fetch, Mark, ProjectFiles, Snapshot};
+use cluster::jobs::{Fetch, Location, Mark, ProjectFiles, Snapshot};
 
 use tokio::task::block_in_place;
 
+use super::data::written_mounts;
 use super::restore::replacement_names;
 use super::{Done, Work};
+use crate::core::{DataDisk, missing_disk};
+use crate::execute::HostDisk;
 use crate::limits::{PROJECT_PATH_BYTES, PROJECT_PATH_FILES};
 
 impl Work {
@@ -37,6 +40,7 @@ impl Work {
             directory: self.node.data_dir.join("jobs"),
             sources: Vec::new(),
             emptied: Vec::new(),
+            is_writable: false,
         };
         for path in &paths {
             let name = name_of(path);
@@ -84,24 +88,49 @@ impl Work {
         let Some((snapshot, paths)) = &order.project else {
             return Ok(String::new());
         };
-        let missing = Vec::from_iter(
-            paths
-                .iter()
-                .map(String::as_str)
-                .filter(|path| fs::symlink_metadata(path).is_err()),
-        );
-        if missing.is_empty() {
-            return Ok(String::new());
+        let mut restored = Vec::new();
+        for path in paths {
+            if self.restore_if_missing(restic, snapshot, path).await? {
+                restored.push(path.as_str());
+            }
+        }
+        Ok(match restored.is_empty() {
+            true => String::new(),
+            false => format!(" and the missing `{}`", restored.join("`, `")),
+        })
+    }
+
+    /// Returns whether it has restored the path. A start creates directories in place of missing paths, so a
+    /// directory without files counts as missing, unless the backup has none there either.
+    async fn restore_if_missing(&self, restic: &Restic, snapshot: &str, path: &str) -> Done<bool> {
+        let disk = HostDisk(self.node.volumes.clone());
+        let location = Location::Host(path.to_owned());
+        let exists = fs::symlink_metadata(path).is_ok();
+        // The files of a disk that is not mounted are not lost, and it would hide the restored ones when it returns.
+        let stays = || !disk.is_empty(&location) || missing_disk(&disk, &location).is_some();
+        if exists && block_in_place(stays) {
+            return Ok(false);
         }
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
-        for path in &missing {
-            let name = name_of(path);
-            let directory = block_in_place(|| new.add_path(path.as_ref(), &name, &suffix))?;
-            restic.restore(snapshot, &name, &directory).await?;
+        let name = name_of(path);
+        let directory = block_in_place(|| new.add_path(path.as_ref(), &name, &suffix))?;
+        self.restore_entry(restic, snapshot, &name, &directory)
+            .await?;
+        let saved = Location::Host(directory.join(name).to_string_lossy().into_owned());
+        if exists && block_in_place(|| disk.is_empty(&saved) || stays()) {
+            return Ok(false);
         }
+        // Running containers must keep the directories that they write to.
+        let mut written = Vec::new();
+        for container in self.node.runtime.list().await? {
+            let sources = written_mounts(&container.config).map(|(_, source)| source.root);
+            written
+                .extend(sources.filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned())));
+        }
+        new.spare_all(written);
         block_in_place(|| new.sync().and_then(|()| new.switch()))?;
-        Ok(format!(" and the missing `{}`", missing.join("`, `")))
+        Ok(true)
     }
 }
 
@@ -127,7 +156,9 @@ fn is_small(path: &Path, written: &[String]) -> bool {
             if bytes > PROJECT_PATH_BYTES || files > PROJECT_PATH_FILES {
                 return false;
             }
-            if found.is_dir() && !written.iter().any(|data| entry.path() == *data) {
+            let is_left_out = entry.file_name() == units::RESTORE_DIRECTORY
+                || written.iter().any(|data| entry.path() == *data);
+            if found.is_dir() && !is_left_out {
                 directories.push(entry.path());
             }
         }

@@ -6,10 +6,12 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use api::convert::{from_json, to_json};
-use backup::Restic;
+use backup::{Restic, Source, View};
 use cluster::Place;
 use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY};
-use images::volume::{Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, merge_tracked};
+use images::volume::{
+    Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, is_disk_in_use, merge_tracked,
+};
 use tokio::task::block_in_place;
 
 use super::{Done, Work, data, failed};
@@ -77,13 +79,7 @@ fn spare_project(order: &mut Fetch) -> Done {
 
 /// Refuses to replace a directory with a mount point in it, which would move along with the replaced files.
 fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
-    let places = Vec::from_iter(
-        replacement
-            .places()
-            .filter_map(|place| place.canonicalize().ok()),
-    );
-    let mut mount_points = host_ops::mounts::list()?.map(|mount| mount.mount_point);
-    match mount_points.find(|point| places.iter().any(|place| point.starts_with(place))) {
+    match replacement.mount_in_the_way()? {
         None => Ok(()),
         Some(point) => Err(failed(format!(
             "cannot replace the data, because it contains a mounted file system; copy files out with `orc backup extract`, or restore them onto the outer disk after `umount {}`",
@@ -92,7 +88,53 @@ fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
     }
 }
 
+/// Refuses to load a dump on a whole disk that has files. They would stay in the directory, which must be empty.
+fn check_dumps_get_empty_directories(order: &Fetch) -> Done<()> {
+    for (saved, location) in &order.destinations {
+        if let (Some(_), Location::Host(path)) = (saved.empty, location)
+            && is_disk_in_use(path.as_ref())
+        {
+            return Err(failed(format!(
+                "the dump needs an empty directory, but `{path}` is a mount point, so its files cannot be moved aside; run `orc stop {}`, move them to another disk, and restore again",
+                order.service
+            )));
+        }
+    }
+    Ok(())
+}
+
 impl Work {
+    /// Restores one entry of a snapshot into the temporary directory of a replacement.
+    pub(super) async fn restore_entry(
+        &self,
+        restic: &Restic,
+        snapshot: &str,
+        name: &str,
+        directory: &Path,
+    ) -> Done<()> {
+        // Running containers may be able to put links into the restore directory, but not above it.
+        let parent = directory.parent();
+        let restore_directory = parent.filter(|parent| parent.ends_with(units::RESTORE_DIRECTORY));
+        let root = restore_directory
+            .and_then(Path::parent)
+            .unwrap_or(directory);
+        let view = View {
+            directory: self.node.data_dir.join("jobs"),
+            sources: vec![Source {
+                name: backup::RESTORE_TARGET.to_owned(),
+                root: root.to_owned(),
+                inner: directory.iter().skip(root.iter().count()).collect(),
+            }],
+            emptied: Vec::new(),
+            is_writable: true,
+        };
+        restic.restore(snapshot, name, &view).await?;
+        match directory.join(name).symlink_metadata() {
+            Ok(_) => Ok(()),
+            Err(_) => Err(failed(format!("the backup lacks `{name}`"))),
+        }
+    }
+
     /// Returns a note about what it has added or left out.
     pub(super) async fn fetch(&self, mut order: Fetch) -> Done {
         if self.moved(&format!("switch-{}", order.service)).is_some() {
@@ -100,6 +142,7 @@ impl Work {
         }
         let mut note = spare_project(&mut order)?;
         block_in_place(|| self.check_disks_are_mounted(&order))?;
+        block_in_place(|| check_dumps_get_empty_directories(&order))?;
         let restic = self.restic(order.repository.clone(), "fetching");
         note.insert_str(0, &self.restore_project(&order, &restic).await?);
         let (id, suffix) = replacement_names("before");
@@ -168,13 +211,15 @@ impl Work {
         let name = backup::name_of_mount(&saved.target);
         match saved.empty {
             Some(owner) => create_empty(&directory.join(&name), Some(owner))?,
-            None => restic.restore(&order.snapshot, &name, directory).await?,
+            None => {
+                self.restore_entry(restic, &order.snapshot, &name, directory)
+                    .await?
+            }
         }
         for inner @ (files, _) in nested.iter().copied() {
             if let Some(path) = path_in_dump(outer, inner) {
                 let inner_name = backup::name_of_mount(&files.target);
-                restic
-                    .restore(&order.snapshot, &inner_name, directory)
+                self.restore_entry(restic, &order.snapshot, &inner_name, directory)
                     .await?;
                 let fetched = directory.join(inner_name);
                 if let (Some(id), Location::Host(_)) = (order.data_ids.get(&files.target), place) {
@@ -252,8 +297,8 @@ impl Work {
         let directory = new.add_volume(&name.0, TRACKED, backup::TRACKED_FILES, suffix)?;
         let list = directory.join(backup::TRACKED_FILES);
         // Backups of 0.3 and of other stacks have no such list.
-        let restored = restic
-            .restore(&order.snapshot, backup::TRACKED_FILES, &directory)
+        let restored = self
+            .restore_entry(restic, &order.snapshot, backup::TRACKED_FILES, &directory)
             .await;
         if restored.is_err() {
             fs::write(&list, "{}")?;

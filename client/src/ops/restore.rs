@@ -86,7 +86,7 @@ pub async fn plan(
     output.note(&match places.is_empty() {
         true => format!("backup {id} from {time} is loaded into `{service}`, while the services that depend on it are stopped"),
         false => format!(
-            "backup {id} from {time} replaces the files in `{}`, while the services that use them are stopped; a volume's current files go to the trash, and a bind mount's to `{}` beside it",
+            "backup {id} from {time} replaces the files in `{}`, while the services that use them are stopped; a volume's current files go to the trash, and a bind mount's to `{}`",
             places.join("`, `"),
             units::RESTORE_DIRECTORY
         ),

@@ -260,6 +260,7 @@ impl<'a> Spool<'a> {
                     directory: self.0.join("view"),
                     sources: vec![source],
                     emptied: Vec::new(),
+                    is_writable: false,
                 },
                 labels,
                 Parent::None,

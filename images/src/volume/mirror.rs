@@ -248,6 +248,10 @@ impl Update<'_> {
         let directory = self.track(entry, found);
         self.parents.push((found.path().to_owned(), directory));
         self.create(entry)?;
+        if self.began.is_some() {
+            // A backup leaves it out, and the number of placeholders must match the files that it has saved.
+            found.names.retain(|name| name != units::RESTORE_DIRECTORY);
+        }
         let copy = self.tree.existing(entry, true)?;
         let mut removed = names_in(&copy)?;
         removed.retain(|name| found.names.binary_search(name).is_err());

@@ -3,6 +3,7 @@
 //! The new files wait beside their places. A plan on the disk lists them, so that the next engine can finish after a crash:
 //! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
 
+mod disk;
 mod restore_directory;
 mod reversal;
 mod spared;
@@ -17,6 +18,8 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use self::disk::is_disk;
+pub use self::disk::is_disk_in_use;
 pub use self::reversal::{Reversal, create_empty};
 pub use self::spared::has_files;
 use super::{DATA, FILLING, Volumes, delete};
@@ -132,24 +135,31 @@ impl Replacement {
         })
     }
 
-    /// Does the same for a path of the host. The new and the old files are in [`units::RESTORE_DIRECTORY`] beside it.
+    /// Does the same for a path of the host. The new and the old files are in [`units::RESTORE_DIRECTORY`] beside it,
+    /// or inside it if it is a disk.
     ///
     /// # Errors
-    /// The path is the top of a file system, or an I/O error.
+    /// The path is `/`, or an I/O error.
     pub fn add_path(&mut self, path: &Path, entry: &str, suffix: &str) -> Result<PathBuf> {
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let device = |path: &Path| fs::metadata(path).ok().map(|own| own.dev());
-        let is_below =
-            |(parent, _): &(&Path, _)| device(&path).is_none() || device(&path) == device(parent);
-        let Some((parent, name)) = path.parent().zip(path.file_name()).filter(is_below) else {
-            let reason = "it is the top of a file system; mount a directory below it";
-            return Err(Error::file("cannot replace", &path)(io::Error::other(
-                reason,
-            )));
+        self.add_host_path(&path, is_disk(&path), entry, suffix)
+    }
+
+    fn add_host_path(
+        &mut self,
+        path: &Path,
+        is_disk: bool,
+        entry: &str,
+        suffix: &str,
+    ) -> Result<PathBuf> {
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+            let reason = io::Error::other("it is the root directory; mount a directory below it");
+            return Err(Error::file("cannot replace", path)(reason));
         };
         fs::create_dir_all(parent).map_err(Error::file("cannot create", parent))?;
         let kept = format!("{}{suffix}", name.to_string_lossy());
-        let directory = parent.join(units::RESTORE_DIRECTORY);
+        let on_same_disk = if is_disk { path } else { parent };
+        let directory = on_same_disk.join(units::RESTORE_DIRECTORY);
         let old = directory.join(unused_name(&directory, &kept));
         let new = self.staging(&directory).join(entry);
         self.add(Item {
@@ -192,10 +202,14 @@ impl Replacement {
 
     fn add(&mut self, item: Item) -> Result<PathBuf> {
         let directory = item.directory().to_owned();
-        self.items.push(item);
+        self.items.push(item.clone());
         let create = || {
             self.write_plan()?;
-            restore_directory::create_staging(&directory)
+            restore_directory::create_staging(&directory)?;
+            match item.is_disk() {
+                true => item.prepare_disk(),
+                false => Ok(()),
+            }
         };
         create().map_err(Error::file("cannot create", &directory))?;
         Ok(directory)
@@ -203,7 +217,24 @@ impl Replacement {
 
     /// Returns the paths that will be replaced.
     pub fn places(&self) -> impl Iterator<Item = PathBuf> {
-        self.items.iter().map(|item| item.root.join(&item.inner))
+        self.items.iter().map(Item::path)
+    }
+
+    /// Returns a mount point that would have to move with the replaced files.
+    ///
+    /// # Errors
+    /// The mounts cannot be listed.
+    pub fn mount_in_the_way(&self) -> io::Result<Option<PathBuf>> {
+        let items = self.items.iter();
+        let places = Vec::from_iter(
+            items.filter_map(|item| Some((item.path().canonicalize().ok()?, item.is_disk()))),
+        );
+        let would_move = |point: &PathBuf| {
+            let mut places = places.iter();
+            places.any(|(place, is_disk)| point.starts_with(place) && !(*is_disk && point == place))
+        };
+        let mut points = host_ops::mounts::list()?.map(|mount| mount.mount_point);
+        Ok(points.find(would_move))
     }
 
     /// Writes the new files to their disks. This can take long, so call it while the services still run.
@@ -220,12 +251,11 @@ impl Replacement {
     #[must_use]
     pub fn receipt(&self) -> Receipt {
         let entry = |item: &Item| {
-            (
-                item.root.join(&item.inner),
-                inode(item.source()),
-                item.old.clone(),
-                item.kept.clone(),
-            )
+            let (witness, inode) = match item.is_disk() {
+                true => item.witness_on_disk(),
+                false => (item.path(), inode(item.source())),
+            };
+            (witness, inode, item.old.clone(), item.kept.clone())
         };
         Receipt(self.items.iter().map(entry).collect())
     }
@@ -254,11 +284,15 @@ impl Replacement {
                 tracing::error!("cannot bring back `{}`: {error}", item.old.display());
             }
         }
-        moved.and(self.items.iter().try_for_each(|item| sync(&item.root)))
+        let synced = self.items.iter().try_for_each(|item| match item.is_disk() {
+            true => sync(&item.path()),
+            false => sync(&item.root),
+        });
+        moved.and(synced)
     }
 }
 
-/// Each place, the inode of its new files, and the path and name of its old ones afterwards.
+/// For each place, a path and the inode that the switch puts there, and the path and name of the old files afterwards.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Receipt(Vec<(PathBuf, Option<u64>, PathBuf, Kept)>);
 
@@ -311,6 +345,18 @@ fn sync(directory: &Path) -> Result<()> {
 }
 
 impl Item {
+    /// Returns the path of the place.
+    fn path(&self) -> PathBuf {
+        self.root.join(&self.inner)
+    }
+
+    fn has_current_files(&self) -> bool {
+        match self.is_disk() {
+            true => !disk::names(&self.path()).is_ok_and(|names| names.is_empty()),
+            false => has_files(&self.path()),
+        }
+    }
+
     fn directory(&self) -> &Path {
         self.new.parent().unwrap_or(&self.new)
     }
@@ -346,11 +392,17 @@ impl Item {
         }
         self.take_over_spared().map_err(Error::file(
             "cannot keep the data of another service in",
-            &self.root.join(&self.inner),
+            &self.path(),
         ))
     }
 
     fn exchange(&self, volumes: &Volumes) -> Result<()> {
+        let path = self.path();
+        if self.is_disk() {
+            return self
+                .exchange_entries()
+                .map_err(Error::file("cannot replace", &path));
+        }
         if let Some(name) = &self.volume {
             volumes.create(name, &Default::default())?;
             // The next container would repeat an interrupted copy from its image, and delete the new files first.
@@ -359,7 +411,6 @@ impl Item {
                 volumes.set_id(name, self.new_id.as_deref())?;
             }
         }
-        let path = self.root.join(&self.inner);
         let failed = |error: Errno| Error::file("cannot replace", &path)(error);
         let (parent, name) = self.place().map_err(Error::file("cannot open", &path))?;
         // An empty directory is not worth keeping.
@@ -378,6 +429,9 @@ impl Item {
     }
 
     fn undo(&self, volumes: &Volumes) -> io::Result<()> {
+        if self.is_disk() {
+            return self.return_entries();
+        }
         let (parent, name) = self.place()?;
         if self.source().symlink_metadata().is_err() {
             self.give_back_spared()?;

@@ -9,6 +9,7 @@ mod databases;
 mod faults;
 mod finding;
 mod migrations;
+mod mounts;
 mod recipes;
 mod restores;
 mod risks;

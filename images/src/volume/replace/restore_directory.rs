@@ -1,4 +1,4 @@
-//! The directory beside a path of the host that holds its new files during a restore, and its old ones afterwards.
+//! The directory that holds the new files of a host path during a restore, and its old ones afterwards.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};

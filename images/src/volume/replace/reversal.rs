@@ -1,13 +1,14 @@
 //! Puts the files back that a replacement has replaced.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use serde::{Deserialize, Serialize};
 
-use super::{Item, Replacement, has_files, inode};
+use super::{Item, Replacement, inode};
 use crate::volume::Volumes;
 use crate::{Error, Result};
 
@@ -30,14 +31,14 @@ impl Replacement {
     #[must_use]
     pub fn reversal(&self) -> Reversal {
         let describe = |item: &Item| {
-            let place = item.root.join(&item.inner);
+            let place = item.path();
             Replaced {
                 item: item.clone(),
-                new_inode: inode(&item.new),
+                new_inode: inode(if item.is_disk() { &place } else { &item.new }),
                 owner: fs::metadata(&place)
                     .ok()
                     .map(|found| (found.uid(), found.gid(), found.mode())),
-                had_files: has_files(&place),
+                had_files: item.has_current_files(),
             }
         };
         Reversal(self.items.iter().map(describe).collect())
@@ -58,7 +59,7 @@ impl Volumes {
             owner,
         } in reversal.0
         {
-            let place = item.root.join(&item.inner);
+            let place = item.path();
             // Programs replace a single file to change it.
             if place.is_dir() && inode(&place) != new_inode || had_files && !item.has_old_files() {
                 let reason = io::Error::other("another process has moved or removed it");
@@ -94,10 +95,15 @@ impl Volumes {
 /// # Errors
 /// An I/O error.
 pub fn create_empty(path: &Path, owner: Option<(u32, u32, u32)>) -> io::Result<()> {
-    fs::create_dir(path)?;
+    // A running container can reach the restore directory of a disk, and could replace the new directory with a link.
+    let parent = File::open(path.with_file_name(""))?;
+    let name = path.file_name().unwrap_or_default();
+    mkdirat(&parent, name, Mode::from_raw_mode(0o777))?;
     let Some((user, group, mode)) = owner else {
         return Ok(());
     };
-    chown(path, Some(user), Some(group))?;
-    fs::set_permissions(path, fs::Permissions::from_mode(mode))
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let created = File::from(openat(&parent, name, flags, Mode::empty())?);
+    fchown(&created, Some(user), Some(group))?;
+    created.set_permissions(fs::Permissions::from_mode(mode))
 }

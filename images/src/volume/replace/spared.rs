@@ -21,13 +21,17 @@ const DIRECTORY: OFlags = OFlags::PATH
 impl Replacement {
     /// Spares these paths below the place that was added last, unless they have no files. Returns those that do.
     pub fn spare(&mut self, mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
-        let Some(item) = self.items.last_mut() else {
-            return Vec::new();
-        };
-        let place = item.root.join(&item.inner);
+        let place = self.places().last().unwrap_or_default();
         paths.retain(|path| has_files(&place.join(path)));
-        item.spared.clone_from(&paths);
+        self.spare_all(paths.clone());
         paths
+    }
+
+    /// Does the same, also for empty directories.
+    pub fn spare_all(&mut self, paths: Vec<PathBuf>) {
+        if let Some(item) = self.items.last_mut() {
+            item.spared = paths;
+        }
     }
 }
 

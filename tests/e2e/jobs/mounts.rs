@@ -1,0 +1,129 @@
+//! Restores of bind mounts that are single files, whole disks, or inside other mounts.
+
+use super::{add_directory, in_box, problem_kinds, start_box};
+use crate::support::{Machine, eventually};
+
+#[test]
+#[ignore = "slow"]
+fn files_and_directories_return_after_a_start_on_the_other_kind() {
+    let machine = Machine::new("restore-kinds");
+    add_directory(&machine, "vault");
+    machine
+        .shell(
+            "mkdir -m 777 uploads conf empty site site/cache
+            echo saved | tee app.db uploads/photo web.conf edited conf/a site/page",
+        )
+        .ok();
+    let written = ", './app.db:/app.db', './uploads:/uploads', './site/cache:/cache'";
+    let read = ["web.conf", "edited", "conf", "empty", "site"];
+    let read = read.map(|name| format!(", './{name}:/{name}:ro'")).concat();
+    start_box(&machine, &format!("{written}{read}"), "");
+    machine.run("backup run box").ok();
+    machine.run("down").ok();
+    machine
+        .shell("rm -r app.db uploads web.conf conf site; echo mine | tee uploads edited")
+        .ok();
+    machine.run("up -d").ok();
+    let empty = machine.shell("stat -c %i empty");
+
+    machine
+        .run("backup restore box")
+        .exits(0)
+        .says("/web.conf`")
+        .never_says("/empty`");
+    let files = "cat /app.db /uploads/photo /web.conf /conf/a /site/page /edited";
+    assert_eq!(in_box(&machine, files), "saved\n".repeat(5) + "mine");
+    assert_eq!(machine.shell("stat -c %i empty").ok(), empty.ok());
+
+    // A user can also change the kind by hand, while the container runs.
+    machine.shell("rm -r conf; echo file >conf").ok();
+    machine.run("restart").ok();
+    assert_eq!(in_box(&machine, "cat /conf"), "file");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_whole_disk_is_restored_and_its_previous_files_stay_out_of_sight() {
+    let machine = Machine::new("restore-disk");
+    add_directory(&machine, "vault");
+    machine
+        .shell("mkdir disk; mount -t tmpfs -o mode=755 none disk; mkdir disk/lost+found")
+        .ok();
+    start_box(&machine, ", './disk:/disk'", "");
+    in_box(&machine, "touch /data/poison; echo bad >/disk/rows");
+    machine.run("backup run box").ok();
+    in_box(&machine, "rm /data/poison; echo old >/disk/rows");
+    machine
+        .run("backup restore box")
+        .exits(1)
+        .says("the previous data is back in place");
+    eventually("the service runs again", || {
+        machine.container("box")["State"] == "running"
+    });
+    assert_eq!(in_box(&machine, "cat /disk/rows"), "old");
+
+    in_box(&machine, "ln -s rows /disk/link; chmod 750 /disk");
+    machine.run("backup run box").ok();
+    in_box(
+        &machine,
+        "echo new | tee /disk/rows /disk/young; chmod 700 /disk",
+    );
+    machine.run("backup restore box").ok();
+    let contents = "cd /disk; cat link; stat -c %a .; find . | sort | xargs";
+    assert_eq!(
+        in_box(&machine, contents),
+        "old\n750\n. ./.orc-restore ./link ./lost+found ./rows"
+    );
+    let kept = machine.shell("cd disk/.orc-restore; cat disk-before-*/young disk-rejected-*/rows");
+    assert_eq!(kept.ok(), "new\nbad");
+    machine.run("backup run box").ok();
+    let saved = machine.run("backup files box");
+    saved.says("/disk/rows").never_says("orc-restore");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dump_is_loaded_on_a_whole_disk_once_that_is_empty() {
+    let machine = Machine::new("restore-disk-dump");
+    add_directory(&machine, "vault");
+    machine.shell("mkdir db; mount -t tmpfs none db").ok();
+    let load = "[sh, -c, '! ls -A /db | grep . && cat >/db/rows']";
+    let dump = format!(", consistency: {{covers: /db, dump: [cat, /db/rows], load: {load}}}");
+    start_box(&machine, ", './db:/db'", &dump);
+    in_box(&machine, "echo old >/db/rows");
+    machine.run("backup run box").ok();
+    machine
+        .run("backup restore box")
+        .exits(1)
+        .says("run `orc stop box`, move them");
+    machine.run("stop box").ok();
+    machine.shell("mv db/rows .").ok();
+    machine.run("backup restore box").ok();
+    assert_eq!(machine.shell("cat db/rows").ok(), "old");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_deleted_directory_inside_another_mount_is_reported_and_its_replaced_files_are_not_saved() {
+    let machine = Machine::new("restore-inside");
+    add_directory(&machine, "vault");
+    machine
+        .shell("mkdir -p app/uploads app/.orc-restore/earlier; echo >app/.orc-restore/earlier/file; chmod -R 777 app")
+        .ok();
+    start_box(&machine, ", './app:/app', './app/uploads:/app/uploads'", "");
+    // The backup must also pause the service and use its local copy.
+    let writer = "while :; do date >/app/uploads/clock; sleep 0.1; done";
+    machine.orc(&["exec", "-d", "box", "sh", "-c", writer]).ok();
+    machine
+        .run("backup run box")
+        .exits(0)
+        .says("paused for")
+        .never_says("no local copy");
+    let saved = machine.run("backup files box");
+    saved.says("/app/uploads").never_says("orc-restore");
+
+    machine.run("restart").ok();
+    assert_eq!(problem_kinds(&machine), "");
+    machine.shell("rm -r app/uploads").ok();
+    assert_eq!(problem_kinds(&machine), "mount_replaced");
+}
