@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::notifications::{Record, RecordKey};
 use crate::{
     Addresses, ApplyStack, DesiredState, Gate, MembershipAction, Network, NetworkName, NetworkSpec,
     NodeDescription, NodeId, RemovedResources, RolloutStep, ServiceKey, ServiceSpec, SourceAction,
@@ -250,6 +251,8 @@ pub enum ChangeKind {
         /// The new desired state.
         desired: DesiredState,
     },
+    /// Stores records of notifications; `None` removes one.
+    RecordNotifications(Vec<(RecordKey, Option<Record>)>),
     /// Deletes an object from the state after everything that belonged to it was removed. Its addresses become free.
     Forget(Forgotten),
     /// Raises the version of the cluster. The logs of earlier releases have it under this name.

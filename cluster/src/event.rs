@@ -38,6 +38,8 @@ pub enum Event {
     Jobs,
     /// A user, a dashboard login or the audit log changed.
     Access,
+    /// A notification was queued or delivered.
+    Notifications,
     /// The cluster, its tokens or its set of nodes changed.
     Membership,
 }

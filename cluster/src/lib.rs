@@ -83,6 +83,7 @@ pub mod limits;
 pub mod load;
 mod membership;
 mod network;
+pub mod notifications;
 mod packed;
 pub mod problems;
 mod receiver;

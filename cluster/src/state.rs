@@ -85,6 +85,8 @@ pub struct State {
     pub(crate) dashboard: Option<crate::access::DashboardSettings>,
     /// The audit log, by ascending numbers.
     pub(crate) audit_log: Table<u64, crate::access::AuditEntry>,
+    /// What was reported to the receivers of notifications, and what waits for them.
+    pub notifications: Table<crate::notifications::RecordKey, crate::notifications::Record>,
     /// Objects that the scheduler must check; all of them after reading a state from disk.
     pub touched: Touched,
     /// Set only while the log of a release before 0.5 is replayed.
@@ -161,6 +163,7 @@ impl PartialEq for State {
             && self.logins == other.logins
             && self.dashboard == other.dashboard
             && self.audit_log == other.audit_log
+            && self.notifications == other.notifications
     }
 }
 

@@ -282,6 +282,7 @@ fn messages(
             | Event::Files
             | Event::Jobs
             | Event::Access
+            | Event::Notifications
             | Event::SpecGone
             | Event::Source(_) => {}
         }

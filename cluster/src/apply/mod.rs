@@ -152,6 +152,10 @@ impl Step<'_> {
                 statuses,
                 ended,
             } => self.report(node, statuses, &ended),
+            ChangeKind::RecordNotifications(changes) => {
+                self.record_notifications(changes);
+                Ok(())
+            }
             decision => self.apply_decision(decision),
         }
     }

@@ -15,6 +15,8 @@ pub struct Observations {
     pub group: GroupView,
     /// The closed firewalls and wrong clocks that the nodes have found.
     pub node_checks: Vec<Problem>,
+    /// Whether this leader has asked the nodes for them.
+    pub has_checked_nodes: bool,
     /// The nodes whose data directory has no space left.
     pub full_disks: BTreeSet<NodeId>,
     pub proxies: BTreeMap<NodeId, ProxyStatus>,

@@ -23,6 +23,7 @@ impl Reader<'_> {
             Key::Cluster | Key::TokenLabels(_) | Key::Detection => Event::Membership,
             Key::Job(_) | Key::RestoredSite => Event::Jobs,
             Key::User(_) | Key::Login(_) | Key::Dashboard | Key::AuditEntry(_) => Event::Access,
+            Key::Notification(_) => Event::Notifications,
             Key::File(_)
             | Key::Trust(_)
             | Key::Homes(_)

@@ -153,6 +153,7 @@ enum Key {
     Rights(StackName),
     VolumeMarks(VolumeName),
     Request(u64),
+    Notification(crate::notifications::RecordKey),
 }
 
 #[derive(Serialize, Deserialize)]

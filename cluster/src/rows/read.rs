@@ -168,6 +168,7 @@ impl Reader<'_> {
             Key::Rights(name) => state.rights.read(name, value)?,
             Key::Login(hash) => state.logins.read(hash, value)?,
             Key::AuditEntry(number) => state.audit_log.read(number, value)?,
+            Key::Notification(key) => state.notifications.read(key, value)?,
             Key::Facts(id) => state.facts.read(id, value)?,
             Key::Source(name) => self.read_source(name, value)?,
             Key::Followed(source, stack) => self.read_followed(&source, stack, value)?,

@@ -105,6 +105,7 @@ impl<'a> Writer<'a> {
         self.write_table(&mut new.rights, Key::Rights);
         self.write_table(&mut new.logins, Key::Login);
         self.write_table(&mut new.audit_log, Key::AuditEntry);
+        self.write_table(&mut new.notifications, Key::Notification);
         self.write_table(&mut new.facts, Key::Facts);
         self.write_table(&mut new.files, Key::File);
         self.write_table(&mut new.homes, Key::Homes);

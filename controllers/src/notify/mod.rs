@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 pub(crate) use self::core::receivers;
-use self::core::{Delivery, DeliveryError, Message, NotifyController};
+use self::core::{Delivery, DeliveryError, Message, NotifyController, Work};
 use crate::Context;
 use crate::drive::{Executor, Trigger, drive, trigger};
 use crate::problems::{ProblemList, Problems};
@@ -68,17 +68,11 @@ impl Notifications {
         };
         let delivery = self.context.state.read(prepare).await?;
         let delivery = delivery.ok_or_else(|| Status::not_found("there is no such receiver"))?;
-        Ok(self
-            .perform(delivery)
-            .await?
-            .err()
-            .map(|error| error.reason)
-            .unwrap_or_default())
+        let error = self.deliver(delivery).await.err();
+        Ok(error.map(|error| error.reason).unwrap_or_default())
     }
-}
 
-impl Executor<NotifyController> for Notifications {
-    async fn perform(&self, delivery: Delivery) -> Result<Result<(), DeliveryError>, Status> {
+    async fn deliver(&self, delivery: Delivery) -> Result<(), DeliveryError> {
         let result = delivery::post(&self.context.state, &delivery).await;
         let name = delivery.receiver.name;
         let outcome = match &result {
@@ -91,7 +85,16 @@ impl Executor<NotifyController> for Notifications {
         self.deliveries.send_modify(|results| {
             results.insert(name, outcome);
         });
-        Ok(result)
+        result
+    }
+}
+
+impl Executor<NotifyController> for Notifications {
+    async fn perform(&self, work: Work) -> Result<Result<(), DeliveryError>, Status> {
+        match work {
+            Work::Deliver(delivery) => Ok(self.deliver(delivery).await),
+            Work::Record(change) => self.context.state.submit(*change).await.map(Ok),
+        }
     }
 
     fn triggers(&self) -> Vec<Trigger> {

@@ -1,9 +1,9 @@
 //! Keeps the list of problems up to date, and decides when to check the nodes and proxies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::problems::{Observations, Problem, Survey};
+use cluster::problems::{Kind, Observations, Problem, Subject, Survey};
 use cluster::view::Waits;
 use cluster::{ChangeKind, Presence, State, Timestamp};
 
@@ -15,9 +15,23 @@ use crate::{Agenda, Controller, Input, notify};
 pub(crate) struct ProblemList {
     pub(crate) problems: Vec<Problem>,
     valid_until: Option<Timestamp>,
+    has_checked_nodes: bool,
+    has_checked_proxies: bool,
+    /// The sources whose last fetch has succeeded.
+    fetched_sources: BTreeSet<String>,
 }
 
 impl ProblemList {
+    /// Returns whether the list would have a problem if it lasted. A new leader must first make its own observations.
+    pub(crate) fn would_show(&self, problem: &Problem) -> bool {
+        match (problem.kind, &problem.subject) {
+            (Kind::NodeUnreachable | Kind::ClockWrong, _) => self.has_checked_nodes,
+            (_, Subject::Route { .. } | Subject::Certificate { .. }) => self.has_checked_proxies,
+            (_, Subject::Source { name, .. }) => self.fetched_sources.contains(name),
+            _ => true,
+        }
+    }
+
     /// Returns the list that follows this one. A problem that continues keeps its start time.
     pub(crate) fn next(
         &self,
@@ -50,9 +64,16 @@ impl ProblemList {
                 problem.since = *since;
             }
         }
+        let has_answered = |node: &cluster::NodeId| observed.proxies.contains_key(node);
+        let proxies = state.ready_proxies();
+        let checks = observed.sources.iter();
+        let fetched = checks.filter(|(_, check)| check.at_ms > 0 && check.error.is_empty());
         Self {
             problems,
             valid_until,
+            has_checked_nodes: observed.has_checked_nodes || state.nodes.len() == 1,
+            has_checked_proxies: !observed.proxies.is_empty() && proxies.keys().all(has_answered),
+            fetched_sources: fetched.map(|(name, _)| name.clone()).collect(),
         }
     }
 }

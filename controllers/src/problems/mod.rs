@@ -171,6 +171,7 @@ impl Problems {
         Observations {
             group: group.unwrap_or_default(),
             node_checks: checked.nodes.clone(),
+            has_checked_nodes: checked.nodes_checked_at.is_some(),
             full_disks,
             proxies: checked.proxies.clone(),
             sources,

@@ -118,6 +118,30 @@ fn each_commit_causes_one_message() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_waiting_message_survives_the_engine() {
+    let machine = Machine::new("notify-killed");
+    let server = GitServer::local(&machine);
+    machine
+        .run("notify add --no-test http://127.0.0.1:7000/")
+        .ok();
+    machine.file("source/orc.yaml", "stacks: {a: }");
+    machine.file(
+        "source/a/compose.yaml",
+        "services: {web: {image: orc/demo, command: demo sleep}}",
+    );
+    server.commit("Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    eventually("the delivery fails", || {
+        machine.run("notify ls").stdout.contains("failed")
+    });
+    machine.kill_engine();
+    let receiver = Receiver::new(machine.listen("127.0.0.1:7000"), 0);
+    machine.run("ls").ok();
+    receiver.gets(&["commit_applied infra"]);
+}
+
+#[test]
 fn a_new_receiver_gets_a_test_message_in_its_format() {
     let machine = Machine::new("notify-test");
     let url = "http://127.0.0.1:7000/CANARY";

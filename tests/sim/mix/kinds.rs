@@ -64,6 +64,7 @@ impl Kind {
             | ChangeKind::SetOutdated { .. }
             | ChangeKind::RestartElsewhere { .. }
             | ChangeKind::SetDesired { .. }
+            | ChangeKind::RecordNotifications(_)
             | ChangeKind::Forget(_)
             | ChangeKind::RaiseVersion(_) => return None,
         })

@@ -2,62 +2,32 @@
 
 use std::collections::BTreeMap;
 
+use cluster::notifications::{CommitOutcome as Outcome, Record, RecordKey, ReportedSource};
 use cluster::{Commit, PreviewView, Source, SourceView, StackName, SyncState, short_commit};
 
-use super::Message;
 use super::message::PreviewFields;
+use super::{Message, Records};
 use crate::Input;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
-    Applied,
-    Rejected,
-    RolledBack,
-    Failed,
-}
 
 /// What the receivers know about each source.
 #[derive(Default)]
-pub(super) struct Commits(BTreeMap<String, Reported>);
-
-#[derive(Default)]
-struct Reported {
-    /// The commit that was rejected as a whole, until a valid one follows.
-    rejected_commit: Option<String>,
-    /// The last outcome of each stack, with the digest of the files that led to it.
-    stacks: BTreeMap<StackName, (Outcome, String)>,
-    /// The last view of a preview, for the message about its removal.
-    preview: Option<PreviewView>,
-}
+pub(super) struct Commits(BTreeMap<String, ReportedSource>);
 
 impl Commits {
-    /// Assumes that an earlier engine has reported all outcomes, except for a commit that is still being deployed.
-    pub(super) fn inherit(input: &Input<'_>) -> Self {
-        let mut commits = Self::default();
-        for (source, view) in sources(input) {
-            let reported = commits.0.entry(view.name.clone()).or_default();
-            reported.update(source, &view);
-            // An image update deploys a commit again.
-            let is_redeployed = |name: &StackName| input.state.running_update(name).is_some();
-            let is_unreported =
-                view.mistake.is_none() && deploying_stacks(&view).any(|name| !is_redeployed(name));
-            let newest = view.commit.as_ref().map(|commit| &commit.id);
-            for (name, stack) in &source.stacks {
-                let applied = stack.applied.as_ref();
-                let is_unchanged = applied.is_some_and(|applied| {
-                    Some(&applied.commit) != newest && applied.inputs == stack.definition.inputs
-                });
-                if let Some(applied) = applied
-                    && is_redeployed(name)
-                {
-                    let result = (Outcome::Applied, applied.inputs.clone());
-                    reported.stacks.entry(name.clone()).or_insert(result);
-                } else if is_unreported && !is_unchanged {
-                    reported.stacks.remove(name);
-                }
-            }
+    /// Takes over the results that an earlier leader has reported for a source. Other records have no effect.
+    pub(super) fn load(&mut self, key: &RecordKey, record: &Record) {
+        if let (RecordKey::Source(name), Record::Source(reported)) = (key, record) {
+            self.0.insert(name.clone(), reported.clone());
         }
-        commits
+    }
+
+    pub(super) fn save(&self, records: &mut Records) {
+        for (name, reported) in &self.0 {
+            records.insert(
+                RecordKey::Source(name.clone()),
+                Record::Source(reported.clone()),
+            );
+        }
     }
 
     pub(super) fn update(&mut self, input: &Input<'_>) -> Vec<Message> {
@@ -66,12 +36,8 @@ impl Commits {
         let mut messages = Vec::from_iter(previews.map(|(name, view)| removal(&name, &view)));
         for (source, view) in sources(input) {
             if view.mistake.is_some() || deploying_stacks(&view).next().is_none() {
-                messages.extend(
-                    self.0
-                        .entry(view.name.clone())
-                        .or_default()
-                        .update(source, &view),
-                );
+                let reported = self.0.entry(view.name.clone()).or_default();
+                messages.extend(report(reported, source, &view));
             }
         }
         messages
@@ -90,57 +56,58 @@ fn deploying_stacks(view: &SourceView) -> impl Iterator<Item = &StackName> {
     deploying.map(|(name, _)| name)
 }
 
-impl Reported {
-    fn update(&mut self, source: &Source, view: &SourceView) -> Vec<Message> {
-        self.preview.clone_from(&view.preview);
-        let Some(commit) = &view.commit else {
-            return Vec::new();
+/// Returns the messages about the results that are not in `reported`, and adds them to it.
+fn report(reported: &mut ReportedSource, source: &Source, view: &SourceView) -> Vec<Message> {
+    reported.preview.clone_from(&view.preview);
+    let Some(commit) = &view.commit else {
+        return Vec::new();
+    };
+    let previously_rejected = reported.rejected_commit.take();
+    if let Some(error) = &view.mistake {
+        reported.rejected_commit = Some(commit.id.clone());
+        return match previously_rejected == reported.rejected_commit {
+            true => Vec::new(),
+            false => vec![message(Outcome::Rejected, view, commit, error)],
         };
-        let previously_rejected = self.rejected_commit.take();
-        if let Some(error) = &view.mistake {
-            self.rejected_commit = Some(commit.id.clone());
-            return match previously_rejected == self.rejected_commit {
-                true => Vec::new(),
-                false => vec![message(Outcome::Rejected, view, commit, error)],
-            };
-        }
-        let mut details = BTreeMap::<_, Vec<_>>::new();
-        if previously_rejected.is_some() {
-            // The repair is worth a message even if it changes no stack.
-            details.insert(Outcome::Applied, Vec::new());
-        }
-        self.stacks.retain(|name, _| view.stacks.contains_key(name));
-        for (name, stack) in &view.stacks {
-            let outcome = match stack.state {
-                SyncState::Rejected => Outcome::Rejected,
-                SyncState::RolledBack => Outcome::RolledBack,
-                SyncState::Failed => Outcome::Failed,
-                SyncState::Healthy | SyncState::Unhealthy => Outcome::Applied,
-                _ => continue,
-            };
-            let result = (outcome, source.stacks[name].definition.inputs.clone());
-            if self.stacks.get(name) == Some(&result) {
-                continue;
-            }
-            self.stacks.insert(name.clone(), result);
-            details
-                .entry(outcome)
-                .or_default()
-                .push(match (outcome, &stack.logs_command) {
-                    (Outcome::Applied, _) if view.preview.is_some() => {
-                        let urls = view.preview.iter().flat_map(|preview| &preview.urls);
-                        Vec::from_iter([&name.0].into_iter().chain(urls).cloned()).join(" ")
-                    }
-                    (Outcome::Applied, _) => name.to_string(),
-                    (_, Some(command)) => format!("{name}: {}; see `{command}`", stack.detail),
-                    (_, None) => format!("{name}: {}", stack.detail),
-                });
-        }
-        details
-            .into_iter()
-            .map(|(outcome, stacks)| message(outcome, view, commit, &stacks.join("; ")))
-            .collect()
     }
+    let mut details = BTreeMap::<_, Vec<_>>::new();
+    if previously_rejected.is_some() {
+        // The repair is worth a message even if it changes no stack.
+        details.insert(Outcome::Applied, Vec::new());
+    }
+    reported
+        .stacks
+        .retain(|name, _| view.stacks.contains_key(name));
+    for (name, stack) in &view.stacks {
+        let outcome = match stack.state {
+            SyncState::Rejected => Outcome::Rejected,
+            SyncState::RolledBack => Outcome::RolledBack,
+            SyncState::Failed => Outcome::Failed,
+            SyncState::Healthy | SyncState::Unhealthy => Outcome::Applied,
+            _ => continue,
+        };
+        let result = (outcome, source.stacks[name].definition.inputs.clone());
+        if reported.stacks.get(name) == Some(&result) {
+            continue;
+        }
+        reported.stacks.insert(name.clone(), result);
+        details
+            .entry(outcome)
+            .or_default()
+            .push(match (outcome, &stack.logs_command) {
+                (Outcome::Applied, _) if view.preview.is_some() => {
+                    let urls = view.preview.iter().flat_map(|preview| &preview.urls);
+                    Vec::from_iter([&name.0].into_iter().chain(urls).cloned()).join(" ")
+                }
+                (Outcome::Applied, _) => name.to_string(),
+                (_, Some(command)) => format!("{name}: {}; see `{command}`", stack.detail),
+                (_, None) => format!("{name}: {}", stack.detail),
+            });
+    }
+    details
+        .into_iter()
+        .map(|(outcome, stacks)| message(outcome, view, commit, &stacks.join("; ")))
+        .collect()
 }
 
 fn message(outcome: Outcome, view: &SourceView, commit: &Commit, details: &str) -> Message {

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::notifications::{Record, RecordKey};
 use cluster::problems::{Alert, Kind, Problem, Severity, Subject};
-use cluster::{Availability, NodeState, ServiceKey, State};
+use cluster::{Availability, NodeState, ServiceKey, State, Timestamp};
 
+use super::Records;
 use super::message::{Message, ProblemFields};
 use crate::Input;
 use crate::limits::{MAINTENANCE_MS, RECOVERY_CHECK_MS};
@@ -25,7 +27,7 @@ struct Incident {
     due: Option<u64>,
     /// The names and the severity in the last message.
     reported: Option<(String, Severity)>,
-    /// Whether it is only an assumption that an earlier leader has sent that message.
+    /// Whether only an earlier leader has seen the problem.
     is_inherited: bool,
 }
 
@@ -44,21 +46,49 @@ enum Resolution {
 }
 
 impl Incidents {
-    /// Takes over the problems that an earlier leader may have reported, so that their recovery is announced. Those that
-    /// last are reported again, because no engine may have run, or its messages may have been lost in the queue.
-    pub(super) fn inherit(problems: &[&Problem], input: &Input<'_>) -> Self {
-        let mut incidents = Self::default();
-        incidents.update(problems, input);
-        for ((alert, _), incident) in &mut incidents.0 {
-            if incident.due.is_some()
-                && input.now.ms_since(incident.first_problem.since)
-                    >= delay_ms(alert, &incident.first_problem)
-            {
-                incident.reported = Some((incident.names.clone(), incident.first_problem.severity));
-                incident.is_inherited = true;
-            }
+    /// Takes over a problem that an earlier leader has reported. Other records have no effect.
+    pub(super) fn load(&mut self, key: &RecordKey, record: &Record, now: Timestamp) {
+        if let RecordKey::Problem { subject: name, .. } = key
+            && let Record::Problem {
+                kind,
+                subject,
+                severity,
+                names,
+            } = record
+            && let Some(alert) = kind.alert()
+        {
+            let first_problem = Problem {
+                severity: *severity,
+                ..Problem::new(*kind, subject.clone(), now, String::new())
+            };
+            let incident = Incident {
+                first_problem,
+                names: names.clone(),
+                due: None,
+                reported: Some((names.clone(), *severity)),
+                is_inherited: true,
+            };
+            self.0.insert((alert, name.clone()), incident);
         }
-        incidents
+    }
+
+    pub(super) fn save(&self, records: &mut Records) {
+        for ((alert, name), incident) in &self.0 {
+            let Some((names, severity)) = incident.reported.clone() else {
+                continue;
+            };
+            let key = RecordKey::Problem {
+                event: alert.begin.to_owned(),
+                subject: name.clone(),
+            };
+            let record = Record::Problem {
+                kind: incident.first_problem.kind,
+                subject: incident.first_problem.subject.clone(),
+                severity,
+                names,
+            };
+            records.insert(key, record);
+        }
     }
 
     /// Returns when a message may become due although nothing changes.
@@ -70,7 +100,13 @@ impl Incidents {
             .min()
     }
 
-    pub(super) fn update(&mut self, problems: &[&Problem], input: &Input<'_>) -> Vec<Message> {
+    /// `would_show` says whether a problem would be among `problems` if it lasted.
+    pub(super) fn update(
+        &mut self,
+        problems: &[&Problem],
+        would_show: impl Fn(&Problem) -> bool,
+        input: &Input<'_>,
+    ) -> Vec<Message> {
         // The result of each push is reported for a preview. Its later troubles must not alarm anyone.
         let mut problems = problems.to_vec();
         problems.retain(|problem| !problem.subject.is_of_preview(input.state));
@@ -80,11 +116,18 @@ impl Incidents {
         let mut messages = Vec::new();
         for (key, mut incident) in std::mem::take(&mut self.0) {
             if groups.contains_key(&key) {
+                incident.is_inherited = false;
                 self.0.insert(key, incident);
                 continue;
             }
             let (event, text) = match resolution(&incident.first_problem, &services, input.state) {
                 Resolution::Pending => {
+                    self.0.insert(key, incident);
+                    continue;
+                }
+                Resolution::Recovered
+                    if incident.is_inherited && !would_show(&incident.first_problem) =>
+                {
                     self.0.insert(key, incident);
                     continue;
                 }
@@ -104,6 +147,17 @@ impl Incidents {
                 messages.push(Message::new(event, names, &text.replace("{}", names)));
             }
         }
+        messages.extend(self.report_lasting(groups, &services, input));
+        messages
+    }
+
+    fn report_lasting(
+        &mut self,
+        groups: BTreeMap<Key, Vec<&Problem>>,
+        services: &TroubledServices<'_>,
+        input: &Input<'_>,
+    ) -> Vec<Message> {
+        let mut messages = Vec::new();
         for (key, group) in groups {
             let alert = key.0;
             let problem = group[0];
@@ -121,7 +175,7 @@ impl Incidents {
                 incident.names.clone_from(&names);
                 incident.due = None;
             }
-            if has_reported_cause(problem, &services, input.state) {
+            if has_reported_cause(problem, services, input.state) {
                 incident.due = None;
                 continue;
             }
@@ -133,9 +187,7 @@ impl Incidents {
             let is_news = incident.reported.as_ref().is_none_or(|(known, severity)| {
                 *known != names || *severity == Severity::Warning && problem.is_error()
             });
-            let is_unsent = is_news || incident.is_inherited;
-            if due <= input.uptime_ms && is_unsent && !may_be_over(problem, input) {
-                incident.is_inherited = false;
+            if due <= input.uptime_ms && is_news && !may_be_over(problem, input) {
                 messages.push(report(alert, &names, &group));
                 incident.reported = Some((names, problem.severity));
                 incident.first_problem.severity = problem.severity;

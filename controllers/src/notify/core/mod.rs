@@ -1,25 +1,30 @@
 //! Decides which messages to send, and queues them for each receiver, so that a slow one delays no other.
+//!
+//! The leader works on its own copy of [`cluster::notifications`], and stores the differences after each decision.
+//! Deliveries do not wait for that, because a log that cannot be written needs a message too.
 
 mod commits;
 mod incidents;
 mod message;
+mod queue;
 #[cfg(test)]
 mod tests;
 mod updates;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster::notifications::{Record, RecordKey};
 use cluster::problems::{Kind, LostMessages, Survey};
 use cluster::view::GroupView;
-use cluster::{FileKind, NodeId, State};
+use cluster::{ChangeKind, FileKind, NodeId, State, Timestamp};
 use serde_json::Value;
 
 use self::commits::Commits;
 use self::incidents::Incidents;
 pub(super) use self::message::Message;
+use self::queue::{Queue, Waiting};
 use self::updates::Updates;
-use crate::limits::{REDELIVERY_DELAYS_MS, REDELIVERY_MS, WAITING_MESSAGES};
 use crate::problems::ProblemList;
 use crate::{Agenda, Controller, Input};
 
@@ -49,56 +54,28 @@ pub(super) struct DeliveryError {
     pub(super) can_retry: bool,
 }
 
-#[derive(Default)]
-struct Queue {
-    /// Each message with the uptime at which it expires.
-    bodies: VecDeque<(Value, u64)>,
-    /// The failed attempts to deliver the first message.
-    failures: usize,
-    /// The uptime of its next attempt, once a decision has set that.
-    due: Option<u64>,
-    /// The messages that the receiver has refused since the last decision.
-    refused: usize,
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Deliver { receiver: Receiver, id: String },
+    Record,
 }
 
-impl Queue {
-    /// Drops the messages that have expired or do not fit. Returns how many were lost since the last call.
-    fn drop_hopeless(&mut self, uptime_ms: u64, is_sending: bool) -> usize {
-        if !is_sending {
-            self.drop_outdated_quorum_messages();
-        }
-        let count = self.bodies.len();
-        if count > WAITING_MESSAGES {
-            // The first message may be on its way.
-            self.bodies.drain(1..=count - WAITING_MESSAGES);
-        }
-        if !is_sending {
-            self.bodies.retain(|(_, expiry)| uptime_ms < *expiry);
-        }
-        count - self.bodies.len() + std::mem::take(&mut self.refused)
-    }
+pub(super) enum Work {
+    Deliver(Delivery),
+    Record(Box<ChangeKind>),
+}
 
-    /// Drops a delayed `quorum_lost` together with its `quorum_restored`. A manager that reached neither the other managers
-    /// nor the receiver was most likely cut off alone, and its late message would advise a recovery of a healthy cluster.
-    fn drop_outdated_quorum_messages(&mut self) {
-        let Some(alert) = Kind::QuorumLost.alert().filter(|_| self.failures > 0) else {
-            return;
-        };
-        let position = |event: &str| {
-            self.bodies
-                .iter()
-                .position(|(body, _)| body["event"] == event)
-        };
-        if let (Some(begin), Some(end)) = (position(alert.begin), position(alert.end))
-            && begin < end
-        {
-            self.bodies.remove(end);
-            self.bodies.remove(begin);
-            // The network has just returned, so the remaining messages get new attempts at once.
-            self.failures = 0;
-            self.due = None;
-        }
-    }
+type Records = BTreeMap<RecordKey, Record>;
+
+/// What the leader has put into the queues so far.
+#[derive(Default)]
+struct Reported {
+    leader_since: Timestamp,
+    incidents: Incidents,
+    commits: Commits,
+    updates: Updates,
+    /// The number of the last message.
+    last_number: u64,
 }
 
 /// This controller runs on every manager, because a cluster without a quorum has no leader.
@@ -112,17 +89,15 @@ pub(super) struct NotifyController {
     pub(super) losses: BTreeMap<String, LostMessages>,
     /// The receivers that the last decision found removed.
     pub(super) removed: Vec<String>,
-    /// The problems that the receivers have heard of from the leader; `None` on a follower.
-    incidents: Option<Incidents>,
-    /// `None` until the first decision with a receiver.
-    results: Option<(Commits, Updates)>,
+    /// `None` on a follower, and without receivers.
+    reported: Option<Reported>,
     quorum: Incidents,
     queues: BTreeMap<Receiver, Queue>,
 }
 
 impl Controller for NotifyController {
-    type Key = Receiver;
-    type Work = Delivery;
+    type Key = Key;
+    type Work = Work;
     type Answer = Result<(), DeliveryError>;
 
     const PAUSE_MS: u64 = 100;
@@ -140,67 +115,161 @@ impl Controller for NotifyController {
             .retain(|receiver, _| receivers.contains(receiver));
         self.losses
             .retain(|name, loss| input.now < loss.expires_at() && !self.removed.contains(name));
-        if receivers.is_empty() {
-            (self.incidents, self.results) = (None, None);
-            return;
+        let leader_since = match &self.group {
+            Some((node, group)) => (group.leader == Some(*node)).then_some(group.leader_since),
+            None => Some(Timestamp::default()),
+        };
+        let known_since = self.reported.as_ref().map(|reported| reported.leader_since);
+        if receivers.is_empty() || known_since != leader_since {
+            self.reported = None;
+            for queue in self.queues.values_mut() {
+                queue.messages.retain(|message| message.number.is_none());
+            }
         }
-        let mut messages = self.quorum_messages(input, agenda);
-        messages.extend(self.problem_messages(input, agenda));
-        messages.extend(self.result_messages(input));
-        let numbered = messages.iter().enumerate();
-        let bodies = Vec::from_iter(
-            numbered.map(|(index, message)| message.to_json(input.state, input.now, index)),
-        );
-        for receiver in receivers {
-            let queue = self.queues.entry(receiver.clone()).or_default();
-            let expiry = input.uptime_ms + REDELIVERY_MS;
-            queue
-                .bodies
-                .extend(bodies.iter().map(|body| (body.clone(), expiry)));
-            let count = queue.drop_hopeless(input.uptime_ms, agenda.running().contains(&receiver));
-            if count > 0 {
-                let loss = self.losses.entry(receiver.name.clone()).or_default();
-                loss.count += count;
-                loss.last_at = input.now;
+        if !receivers.is_empty() {
+            for receiver in receivers {
+                self.queues.entry(receiver).or_default();
             }
-            let Some((body, _)) = queue.bodies.front() else {
-                *queue = Queue::default();
-                continue;
-            };
-            let delay_ms = match queue.failures {
-                0 => 0,
-                failures => REDELIVERY_DELAYS_MS[failures - 1],
-            };
-            let due = *queue.due.get_or_insert(input.uptime_ms + delay_ms);
-            match due <= input.uptime_ms {
-                true => agenda.run(
-                    receiver.clone(),
-                    Delivery {
-                        receiver,
-                        body: body.clone(),
-                    },
-                ),
-                false => agenda.wake_by_uptime(Some(due)),
+            if let (None, Some(since)) = (&self.reported, leader_since) {
+                self.take_over(since, input);
             }
+            self.add_messages(input, agenda);
+            self.deliver(input, agenda);
+        }
+        if leader_since.is_some() {
+            self.store_differences(input.state, agenda);
         }
     }
 
-    fn record(&mut self, receiver: Receiver, result: Self::Answer) {
-        let Some(queue) = self.queues.get_mut(&receiver) else {
-            return;
-        };
-        queue.due = None;
-        if result.as_ref().is_err_and(|error| error.can_retry) {
-            queue.failures = (queue.failures + 1).min(REDELIVERY_DELAYS_MS.len());
-        } else {
-            queue.failures = 0;
-            queue.refused += usize::from(result.is_err());
-            queue.bodies.pop_front();
+    fn record(&mut self, key: Key, result: Self::Answer) {
+        if let Key::Deliver { receiver, .. } = key
+            && let Some(queue) = self.queues.get_mut(&receiver)
+        {
+            queue.finish_attempt(&result);
         }
     }
 }
 
 impl NotifyController {
+    /// Continues where the last leader has stopped.
+    fn take_over(&mut self, leader_since: Timestamp, input: &Input<'_>) {
+        let mut reported = Reported {
+            leader_since,
+            ..Reported::default()
+        };
+        for (key, record) in &input.state.notifications {
+            reported.incidents.load(key, record, input.now);
+            reported.commits.load(key, record);
+            reported.updates.load(key, record);
+            if let (RecordKey::Message { receiver, number }, Record::Message(body)) = (key, record)
+                && let Some((_, queue)) = self
+                    .queues
+                    .iter_mut()
+                    .find(|(known, _)| known.name == *receiver)
+            {
+                queue.push(body.clone(), Some(*number), input.uptime_ms);
+                reported.last_number = reported.last_number.max(*number);
+            }
+        }
+        if !input.state.notifications.contains_key(&RecordKey::Start) {
+            // The first receiver hears of the open problems, but not of past results.
+            reported.commits.update(input);
+            reported.updates.advance(input.state);
+        }
+        self.reported = Some(reported);
+    }
+
+    fn add_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        let about_quorum = self.quorum_messages(input, agenda).into_iter();
+        let mut numbered = Vec::from_iter(about_quorum.map(|message| (message, None)));
+        if let Some(reported) = &mut self.reported {
+            let mut messages = Vec::new();
+            if let Some(list) = &self.list {
+                let mut problems = Vec::from_iter(&list.problems);
+                problems.retain(|problem| problem.kind != Kind::QuorumLost);
+                let incidents = &mut reported.incidents;
+                messages = incidents.update(&problems, |problem| list.would_show(problem), input);
+                agenda.wake_by_uptime(incidents.next_due(input.uptime_ms));
+            }
+            messages.extend(reported.commits.update(input));
+            messages.extend(reported.updates.advance(input.state));
+            for message in messages {
+                reported.last_number += 1;
+                numbered.push((message, Some(reported.last_number)));
+            }
+        }
+        for (index, (message, number)) in numbered.into_iter().enumerate() {
+            let body = message.to_json(input.state, input.now, index);
+            for queue in self.queues.values_mut() {
+                queue.push(body.clone(), number, input.uptime_ms);
+            }
+        }
+    }
+
+    fn deliver(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) {
+        for (receiver, queue) in &mut self.queues {
+            let key_of = |message: &Waiting| Key::Deliver {
+                receiver: receiver.clone(),
+                id: message.body["id"].to_string(),
+            };
+            let first = queue.messages.front();
+            let is_sending = first.is_some_and(|first| agenda.running().contains(&key_of(first)));
+            let count = queue.drop_hopeless(input.uptime_ms, is_sending);
+            if count > 0 {
+                let loss = self.losses.entry(receiver.name.clone()).or_default();
+                loss.count += count;
+                loss.last_at = input.now;
+            }
+            match queue.next_attempt(input.uptime_ms) {
+                Some((message, due)) if due <= input.uptime_ms => {
+                    let delivery = Delivery {
+                        receiver: receiver.clone(),
+                        body: message.body.clone(),
+                    };
+                    agenda.run(key_of(message), Work::Deliver(delivery));
+                }
+                later => agenda.wake_by_uptime(later.map(|(_, due)| due)),
+            }
+        }
+    }
+
+    fn store_differences(&self, state: &State, agenda: &mut Agenda<Self>) {
+        let records = self.records();
+        let stored = &state.notifications;
+        let removed = stored.keys().filter(|key| !records.contains_key(key));
+        let mut changes = Vec::from_iter(removed.map(|key| (key.clone(), None)));
+        for (key, record) in records {
+            if stored.get(&key) != Some(&record) {
+                changes.push((key, Some(record)));
+            }
+        }
+        agenda.keep(|key| *key == Key::Record);
+        if !changes.is_empty() {
+            let change = ChangeKind::RecordNotifications(changes);
+            agenda.run(Key::Record, Work::Record(Box::new(change)));
+        }
+    }
+
+    fn records(&self) -> Records {
+        let Some(reported) = &self.reported else {
+            return Records::new();
+        };
+        let mut records = Records::from([(RecordKey::Start, Record::Start)]);
+        reported.incidents.save(&mut records);
+        reported.commits.save(&mut records);
+        reported.updates.save(&mut records);
+        for (receiver, queue) in &self.queues {
+            for message in &queue.messages {
+                if let Some(number) = message.number {
+                    let receiver = receiver.name.clone();
+                    let key = RecordKey::Message { receiver, number };
+                    records.insert(key, Record::Message(message.body.clone()));
+                }
+            }
+        }
+        records
+    }
+
     fn quorum_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
         let Some((this_node, group)) = &self.group else {
             return Vec::new();
@@ -223,41 +292,10 @@ impl NotifyController {
         if sender != Some(this_node) && !problems.is_empty() {
             return Vec::new();
         }
-        let messages = self.quorum.update(&Vec::from_iter(&problems), input);
+        let messages = self
+            .quorum
+            .update(&Vec::from_iter(&problems), |_| true, input);
         agenda.wake_by_uptime(self.quorum.next_due(input.uptime_ms));
-        messages
-    }
-
-    /// Followers keep track of the results too, so a new leader neither repeats one nor misses one that follows at once.
-    fn result_messages(&mut self, input: &Input<'_>) -> Vec<Message> {
-        let is_first = self.results.is_none();
-        let (commits, updates) = self
-            .results
-            .get_or_insert_with(|| (Commits::inherit(input), Updates::default()));
-        let mut messages = commits.update(input);
-        messages.extend(updates.advance(input.state));
-        let leads = (self.group.as_ref()).is_none_or(|(node, group)| group.leader == Some(*node));
-        match leads && !is_first {
-            true => messages,
-            false => Vec::new(),
-        }
-    }
-
-    fn problem_messages(&mut self, input: &Input<'_>, agenda: &mut Agenda<Self>) -> Vec<Message> {
-        let Some(list) = &self.list else {
-            self.incidents = None;
-            return Vec::new();
-        };
-        let problems = Vec::from_iter(
-            list.problems
-                .iter()
-                .filter(|problem| problem.kind != Kind::QuorumLost),
-        );
-        let incidents = self
-            .incidents
-            .get_or_insert_with(|| Incidents::inherit(&problems, input));
-        let messages = incidents.update(&problems, input);
-        agenda.wake_by_uptime(incidents.next_due(input.uptime_ms));
         messages
     }
 }

@@ -2,6 +2,7 @@
 
 mod commits;
 mod delivery;
+mod restarts;
 
 use cluster::problems::Observations;
 use cluster::routes::ProxyStatus;
@@ -26,6 +27,8 @@ struct Bench {
     delivered: Vec<Value>,
     /// The number of deliveries that the receiver will refuse.
     refusals: usize,
+    /// Whether the log accepts no change of the controller.
+    is_log_full: bool,
     /// The agent's next report.
     statuses: BTreeMap<TaskId, TaskStatus>,
 }
@@ -39,6 +42,7 @@ impl Bench {
             now: Timestamp(1 << 40),
             delivered: Vec::new(),
             refusals: 0,
+            is_log_full: false,
             statuses: BTreeMap::new(),
         };
         let description = NodeDescription {
@@ -106,7 +110,33 @@ impl Bench {
             .collect()
     }
 
+    /// Runs one round of deliveries. As in the driver, their answers cause another decision, which stores them.
     fn notify(&mut self) {
+        let mut has_answers = false;
+        for (key, work) in self.decide() {
+            let Work::Deliver(delivery) = work else {
+                continue;
+            };
+            has_answers = true;
+            if self.refusals > 0 {
+                self.refusals -= 1;
+                let error = DeliveryError {
+                    reason: String::new(),
+                    can_retry: true,
+                };
+                self.controller.record(key, Err(error));
+            } else {
+                self.delivered.push(delivery.body);
+                self.controller.record(key, Ok(()));
+            }
+        }
+        if has_answers {
+            self.decide();
+        }
+    }
+
+    /// Stores the controller's records, and returns its deliveries.
+    fn decide(&mut self) -> BTreeMap<Key, Work> {
         let input = Input {
             state: &self.state,
             waits: &Waits::default(),
@@ -115,21 +145,12 @@ impl Bench {
         };
         let mut agenda = Agenda::new(Default::default());
         self.controller.decide(&input, &mut agenda);
-        for (receiver, delivery) in agenda.start {
-            if self.refusals > 0 {
-                self.refusals -= 1;
-                self.controller.record(
-                    receiver,
-                    Err(DeliveryError {
-                        reason: String::new(),
-                        can_retry: true,
-                    }),
-                );
-            } else {
-                self.delivered.push(delivery.body);
-                self.controller.record(receiver, Ok(()));
-            }
+        if let Some(Work::Record(change)) = agenda.start.remove(&Key::Record)
+            && !self.is_log_full
+        {
+            self.change(*change);
         }
+        agenda.start
     }
 
     /// Makes this manager one of five voters, and the first `silent` of them unreachable.
@@ -140,6 +161,7 @@ impl Bench {
             is_voter: true,
         };
         let group = GroupView {
+            leader: (silent == 0).then_some(NodeId(this_node)),
             members: (1..=5).map(|id| (NodeId(id), voter(id))).collect(),
             silent: (1..=silent).map(|id| (NodeId(id), self.now)).collect(),
             ..GroupView::default()
@@ -284,9 +306,9 @@ fn a_message_names_the_cause_and_quotes_no_output() {
     assert_eq!(bench.delivered[0]["kind"], "service_unhealthy");
     assert!(!bench.delivered[0].to_string().contains("CANARY"));
 
-    // A new leader repeats only the cause, and reports what the repair uncovers.
+    // A new leader reports only what the repair uncovers.
     bench.controller = NotifyController::default();
-    assert_eq!(bench.pass(60), ["service_failing shop/db"]);
+    assert_eq!(bench.pass(60), NOTHING);
     bench.container("db").health = Health::Healthy;
     assert_eq!(
         bench.pass(60),
@@ -532,24 +554,4 @@ fn a_rollback_that_fails_without_changing_data_is_a_warning_for_a_day() {
     bench.now = bench.now.plus_ms(24 * 3_600_000);
     assert_eq!(bench.pass(1), NOTHING);
     assert_eq!(bench.listed(), NOTHING);
-}
-
-#[test]
-fn a_new_engine_reports_open_problems_once_more() {
-    let mut bench = Bench::new();
-    for _ in 0..4 {
-        bench.crash("db");
-        bench.pass(10);
-    }
-    bench.controller = NotifyController::default();
-    bench.fill_disk();
-    let mut events = Vec::new();
-    for _ in 0..4 {
-        bench.crash("db");
-        events.extend(bench.pass(10));
-    }
-    assert_eq!(events, ["disk_low n1", "service_failing shop/db"]);
-
-    bench.controller = NotifyController::default();
-    assert_eq!(bench.pass(1), ["disk_low n1"]);
 }

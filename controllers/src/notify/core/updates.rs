@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::State;
 use cluster::jobs::{Job, JobKey, Run, Verdict};
+use cluster::notifications::{Record, RecordKey};
 use cluster::updates::Hold;
 
-use super::Message;
+use super::{Message, Records};
 
 /// What the receivers know.
 #[derive(Default)]
@@ -18,6 +19,25 @@ pub(super) struct Updates {
 }
 
 impl Updates {
+    /// Takes over a run that an earlier leader has reported. Other records have no effect.
+    pub(super) fn load(&mut self, key: &RecordKey, record: &Record) {
+        if let (RecordKey::Update(job), Record::Update { run, failure }) = (key, record) {
+            self.runs.insert(job.clone(), run.clone());
+            self.failing
+                .extend(failure.clone().map(|reason| (job.clone(), reason)));
+        }
+    }
+
+    pub(super) fn save(&self, records: &mut Records) {
+        for (job, run) in &self.runs {
+            let record = Record::Update {
+                run: run.clone(),
+                failure: self.failing.get(job).cloned(),
+            };
+            records.insert(RecordKey::Update(job.clone()), record);
+        }
+    }
+
     /// Returns the messages about the runs that have ended since the last call.
     pub(super) fn advance(&mut self, state: &State) -> Vec<Message> {
         let known = std::mem::take(self);

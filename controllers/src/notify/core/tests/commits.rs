@@ -6,11 +6,11 @@ use super::*;
 
 impl Bench {
     /// Applies a change without the scheduler's decisions.
-    fn change(&mut self, kind: ChangeKind) {
+    pub(super) fn change(&mut self, kind: ChangeKind) {
         self.state.apply(Change { at: self.now, kind }).unwrap();
     }
 
-    fn act(&mut self, action: SourceAction) {
+    pub(super) fn act(&mut self, action: SourceAction) {
         self.change(ChangeKind::SetSource {
             name: "infra".to_owned(),
             action: Box::new(action),
@@ -18,7 +18,7 @@ impl Bench {
     }
 
     /// Reads a commit that changes the stacks `a` and `b`.
-    fn push(&mut self, id: &str) {
+    pub(super) fn push(&mut self, id: &str) {
         if self.state.sources.is_empty() {
             self.act(SourceAction::Follow(SourceSettings::default()));
         }
@@ -38,7 +38,7 @@ impl Bench {
         self.act(self.state.sources["infra"].read(commit, Ok((stacks.into(), true))));
     }
 
-    fn deploy(&mut self, stack: &str, id: &str) {
+    pub(super) fn deploy(&mut self, stack: &str, id: &str) {
         let web = json!({"image": id, "scale": 0, "network_mode": "none"});
         let project = json!({"name": stack, "services": {"web": web}});
         let project = serde_json::from_value(project).unwrap();
@@ -62,15 +62,15 @@ impl Bench {
 }
 
 #[test]
-fn a_new_leader_reports_only_the_commit_that_ends_after_its_election() {
+fn a_new_leader_reports_the_commits_that_the_last_one_has_not() {
     let mut bench = Bench::new();
     bench.elect(2);
     bench.push("one");
     bench.deploy("a", "one");
     bench.deploy("b", "one");
-    bench.notify();
-    bench.elect(1);
     assert_eq!(bench.pass(2), NOTHING);
+    bench.elect(1);
+    assert_eq!(bench.delivered.len(), 1);
 
     bench.elect(2);
     bench.push("two");
@@ -79,7 +79,7 @@ fn a_new_leader_reports_only_the_commit_that_ends_after_its_election() {
     // The commit ends before the new leader has its first list of problems.
     bench.deploy("b", "two");
     assert_eq!(bench.pass(2), ["commit_applied infra"]);
-    assert_eq!(bench.delivered.len(), 1);
+    assert_eq!(bench.delivered.len(), 2);
 }
 
 #[test]
