@@ -145,6 +145,7 @@ impl World {
         {
             self.step_manager(host, Input::Tick);
         }
+        self.count_outages(host);
         let timers = self.check_timers(host);
         self.require(timers);
         let ms = TICK_MS + self.rng.range(0, 3);
@@ -199,6 +200,7 @@ impl World {
         };
         (manager.core, manager.wake) = (None, None);
         manager.stops += 1;
+        self.checks.outages.forget_leader(host);
         let kept = self.rng.index(manager.writing.len() + 1);
         self.occurred
             .extend((kept < manager.writing.len()).then_some("a write is lost"));

@@ -63,6 +63,8 @@ pub(crate) enum Sabotage {
     HiddenProblems,
     /// Problems never leave the list.
     StickyProblems,
+    /// Every node is listed as flapping.
+    AllNodesFlap,
     /// A new leader does not continue the runs of jobs.
     AbandonedRuns,
     /// Nodes do not remember that they have loaded a dump.
@@ -195,6 +197,7 @@ fn every_sabotage_is_caught() {
         (Sabotage::ForgottenTimers, "a timer is missing"),
         (Sabotage::HiddenProblems, "unavailable without a problem"),
         (Sabotage::StickyProblems, "a healed cluster has a problem"),
+        (Sabotage::AllNodesFlap, "is flapping"),
         (Sabotage::NoSpareImages, "has no spare copy"),
         (Sabotage::KeptVolumes, "after `down -v`"),
     ] {

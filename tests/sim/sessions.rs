@@ -197,7 +197,8 @@ impl World {
         if self.faults && !report.statuses.is_empty() {
             uplink.history.push((session, report.clone()));
         }
-        self.transmit(session, 0, move |world, _, leader| {
+        self.transmit(session, 0, move |world, host, leader| {
+            world.checks.outages.hear(leader, host, world.now);
             world.step_manager(leader, Input::Report { session, report })
         });
     }

@@ -2,6 +2,7 @@
 
 mod exits;
 mod group;
+mod outages;
 mod physical;
 mod problems;
 mod reasons;
@@ -43,6 +44,7 @@ pub(crate) struct Checks {
     pub(crate) markers: crate::data::Markers,
     pub(crate) visits: crate::catalog::Visits,
     problems: problems::ProblemChecks,
+    pub(crate) outages: outages::Outages,
     pub(crate) reasons: reasons::Reasons,
     /// Set in runs whose requests pass followers.
     pub(crate) single: Option<SingleManager>,

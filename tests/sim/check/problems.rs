@@ -11,6 +11,8 @@ use crate::world::{World, host_of};
 
 /// The number of checks in a row, about one a second, in which the leader may not have heard of an outage yet.
 const PATIENCE: u32 = 10;
+/// The outages after which a node is flapping, according to the manual.
+const FLAPPING_OUTAGES: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct ProblemChecks {
@@ -38,6 +40,14 @@ impl World {
             survey.check_state(core.state(), core.waits(), &observed)
         });
         problems.extend(checks.stale.iter().cloned());
+        if self.has(Sabotage::AllNodesFlap) {
+            for node in core.state().nodes.values() {
+                let name = node.name().to_owned();
+                let message = format!("{name} is flapping");
+                let subject = Subject::Node { name };
+                problems.push(Problem::new(Kind::NodeFlapping, subject, self.now, message));
+            }
+        }
         problems
     }
 
@@ -81,16 +91,19 @@ impl World {
         Ok(())
     }
 
-    /// Only the nodes that stay broken may be listed, the votes of managers that were demoted, and the outages of the last
-    /// hour. `check_stacks` verifies that exactly those nodes are down.
+    /// Only the nodes that stay broken may be listed, the votes of managers that were demoted, and the nodes that have
+    /// really had several outages. `check_stacks` verifies that exactly the broken nodes are down.
     pub(crate) fn check_no_problems(&mut self) -> Result<(), String> {
         self.check_stacks()?;
-        let allowed = [Kind::NodeDown, Kind::VotersLost, Kind::NodeFlapping];
-        let problems = self.problems();
-        match problems
-            .iter()
-            .find(|problem| !allowed.contains(&problem.kind))
-        {
+        let nodes = self.leader_state()?.nodes.values();
+        let flapping = nodes
+            .filter(|node| self.checks.outages.count_of(host_of(node.id.0)) >= FLAPPING_OUTAGES);
+        let flapping = Vec::from_iter(flapping.map(|node| node.name().to_owned()));
+        let is_allowed = |problem: &Problem| match problem.kind {
+            Kind::NodeFlapping => flapping.contains(&problem.subject.to_string()),
+            kind => matches!(kind, Kind::NodeDown | Kind::VotersLost),
+        };
+        match self.problems().iter().find(|problem| !is_allowed(problem)) {
             Some(problem) => Err(format!("a healed cluster has a problem: {problem}")),
             None => Ok(()),
         }
