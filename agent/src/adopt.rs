@@ -8,12 +8,13 @@ use crate::core::translate::{SHORTENED, network_id};
 use crate::core::{Input, Inventory, Update};
 use crate::store::Store;
 
-/// Lists containers, namespaces, bridges and stored records, without changing anything.
+/// Lists containers, namespaces, bridges and stored records, without changing anything. Also returns the position of
+/// the stored assignments.
 pub(crate) async fn find(
     runtime: &dyn Backend,
     net: &Net,
     store: &Store,
-) -> Result<Vec<Input>, Error> {
+) -> Result<(Vec<Input>, Option<cluster::Position>), Error> {
     let containers = runtime.list().await?;
     let network = net.inventory().await?;
     let stored = store.load()?;
@@ -33,7 +34,6 @@ pub(crate) async fn find(
     let assignments = stored
         .assignments
         .map(|stored| Input::Assigned(Box::new(Update::Remembered(stored))));
-    Ok(std::iter::once(Input::Found(Box::new(inventory)))
-        .chain(assignments)
-        .collect())
+    let inputs = std::iter::once(Input::Found(Box::new(inventory))).chain(assignments);
+    Ok((inputs.collect(), stored.position))
 }

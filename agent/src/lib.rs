@@ -69,6 +69,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster::NodeId;
+use host_ops::task::spawn;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
@@ -211,10 +212,11 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     });
     let tools = executor.tools();
     let (port_problems, known_port_problems) = watch::channel(Vec::new());
+    let (found, seen) = adopt::find(&*runtime, &net, &store).await?;
     let main_loop = run::Loop {
         node: config.node,
-        found: adopt::find(&*runtime, &net, &store).await?,
-        store,
+        found,
+        store: store.clone(),
         peers: peers.clone(),
         executor,
         outbox: outbox.clone(),
@@ -225,7 +227,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let builder = build::Builder::new(containers, &net, (&tracker, &peers), &config);
     let node = NodeService::new(&tools, builder, native.forwarders, &config.data_dir);
     let keeper = keeper::Keeper::new(node.clone(), tools, &config);
-    let mut tasks = vec![host_ops::task::spawn(keeper.clone().run(stopped.clone()))];
+    let mut tasks = vec![spawn(keeper.clone().run(stopped.clone()))];
     let (known_sender, known) = watch::channel(false);
     let session = session::Session {
         manager,
@@ -237,12 +239,12 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         events,
         heartbeats,
         keeper,
+        store,
+        seen,
         known: known_sender,
         stopped,
     };
-    tasks.push(host_ops::task::spawn(main_loop.run()));
-    tasks.push(host_ops::task::spawn(session.run()));
-    tasks.push(host_ops::task::spawn(routing));
+    tasks.extend([spawn(main_loop.run()), spawn(session.run()), spawn(routing)]);
     Ok(Agent {
         node,
         known,

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::assignments::Incoming;
+use api::assignments::{Incoming, session_request};
 use api::convert::{self, Wire};
 use cluster::feed::Received;
-use cluster::{NodeDescription, NodeId, Notice};
+use cluster::{NodeDescription, NodeId, Notice, Position};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -35,6 +35,9 @@ pub(crate) struct Session {
     /// `None` on a single machine.
     pub(crate) heartbeats: Option<Arc<Heartbeats>>,
     pub(crate) keeper: crate::keeper::Keeper,
+    pub(crate) store: crate::store::Store,
+    /// The state of the last assignments. Managers that have lost it neither serve nor remove this node.
+    pub(crate) seen: Option<Position>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) events: mpsc::Sender<Event>,
     /// Becomes true when the manager has durably stored the status that this agent found.
@@ -114,7 +117,7 @@ impl Session {
         let _ = reports.send(first.to_message()).await;
         let mut client = api::dispatch_client(self.manager.clone());
         let mut work = client
-            .session(ReceiverStream::new(outgoing))
+            .session(session_request(ReceiverStream::new(outgoing), self.seen))
             .await?
             .into_inner();
         self.heartbeats
@@ -127,6 +130,10 @@ impl Session {
                     let Some(message) = message? else { return Ok(()) };
                     *connected = true;
                     let (update, notice) = incoming.read(&message)?;
+                    if update.is_some() && self.seen != incoming.position() {
+                        self.seen = incoming.position();
+                        self.store.save_position(self.seen);
+                    }
                     if answer.is_some_and(|answer| message.acknowledged >= answer) {
                         self.known.send_replace(true);
                     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster::view::{Assignments, AssignmentsDelta};
-use cluster::{NetworkName, NodeId, ServiceKey, TaskId, Version, VolumeName};
+use cluster::{NetworkName, NodeId, Position, ServiceKey, TaskId, Version, VolumeName};
 use host_ops::space::Headroom;
 use redb::{
     BackendError, Database, ReadableDatabase, ReadableTable, StorageBackend, Table,
@@ -27,8 +27,10 @@ use crate::limits::STORE_DELAY_MS;
 
 /// Maps a task's id to its [`Record`] as JSON.
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
-/// Maps `task/ID`, `network/NAME`, `volume/NAME`, `service/STACK/NAME` and `version` to JSON.
+/// Maps `task/ID`, `network/NAME`, `volume/NAME`, `service/STACK/NAME`, `version` and [`POSITION`] to JSON.
 const ASSIGNED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("assigned");
+/// The key for the state that the assignments come from. It outlasts them, because it is written first.
+const POSITION: &str = "position";
 /// Maps `format` to the version of the other tables.
 const ABOUT: TableDefinition<'_, &str, u64> = TableDefinition::new("about");
 /// The version of everything in the file. Increase it whenever this program could misread an older
@@ -66,6 +68,7 @@ pub(crate) struct StoredState {
     pub(crate) records: BTreeMap<TaskId, Record>,
     /// `None` if none were ever stored.
     pub(crate) assignments: Option<Assignments>,
+    pub(crate) position: Option<Position>,
 }
 
 /// The agent's store. Cheap to clone.
@@ -226,6 +229,15 @@ impl Store {
         let _ = self.writes.send(Write::Flush);
     }
 
+    /// Saves the position of the next assignments together with them.
+    pub(crate) fn save_position(&self, position: Option<Position>) {
+        let json = position.map(|position| api::convert::to_json(&position));
+        let _ = self.writes.send(Write::Assigned {
+            clear: false,
+            entries: vec![(POSITION.to_owned(), json)],
+        });
+    }
+
     /// Saves assignments, with a short delay.
     pub(crate) fn save_assignments(&self, update: &Update) {
         let write = match update {
@@ -293,6 +305,8 @@ fn load(database: &Database) -> Result<StoredState, Error> {
         entries.insert(key.value().to_owned(), json.value().to_vec());
     }
     stored.assignments = assignments(&entries);
+    let position = entries.get(POSITION);
+    stored.position = position.and_then(|json| serde_json::from_slice(json).ok());
     Ok(stored)
 }
 
@@ -437,7 +451,7 @@ fn write_entries(
     entries: &[(String, Option<Vec<u8>>)],
 ) -> Result<(), Error> {
     if clear {
-        table.retain(|_, _| false).map_err(Error::of)?;
+        table.retain(|key, _| key == POSITION).map_err(Error::of)?;
     }
     for (key, value) in entries {
         match value {

@@ -4,8 +4,8 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use cluster::Notice;
 use cluster::feed::{AssignmentsMessage, Reader, Received};
+use cluster::{Notice, Position};
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tonic::Status;
@@ -13,6 +13,25 @@ use tonic::Status;
 use crate::convert::{optional, to_json};
 use crate::dispatch::Assignment;
 use crate::limits::ASSIGNMENT_BYTES;
+
+/// The header in which an agent names the state of its last assignments. The managers read it even if they do not know
+/// the node.
+const SEEN_HEADER: &str = "orc-seen";
+
+/// Returns the request that opens a session.
+pub fn session_request<T>(reports: T, seen: Option<Position>) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(reports);
+    if let Some(Ok(header)) = seen.map(|seen| to_json(&seen).try_into()) {
+        request.metadata_mut().insert(SEEN_HEADER, header);
+    }
+    request
+}
+
+/// Returns the position in the headers of a [`session_request`].
+#[must_use]
+pub fn seen_in(headers: &http::HeaderMap) -> Option<Position> {
+    serde_json::from_slice(headers.get(SEEN_HEADER)?.as_bytes()).ok()
+}
 
 /// A message in the queue of a session. It is boxed, because an empty queue keeps room for up to 96 of them.
 pub type Queued = Result<Box<AssignmentsMessage>, Status>;
@@ -84,6 +103,12 @@ impl Incoming {
     pub fn restart(&mut self) -> u64 {
         self.update.clear();
         self.reader.known_nodes()
+    }
+
+    /// See [`Reader::position`].
+    #[must_use]
+    pub fn position(&self) -> Option<Position> {
+        self.reader.position()
     }
 
     /// Reads a message. Returns the update that it completes, and its notice.

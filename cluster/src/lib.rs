@@ -57,6 +57,7 @@
 //! - **Spec:** What a user declared, fully resolved: `StackSpec`, `ServiceSpec` or `NetworkSpec`.
 //! - **Status:** What an agent observes and reports about a task.
 //! - **Successor:** The new task that takes over the slot of an outdated task.
+//! - **Term:** The changes of one leader. With a version, it identifies a state even after a manager's disk was reset.
 //! - **Version:** The number of an object's last change. A change that is based on an older version is *stale*.
 //! - **Weight:** A task's share of new connections, relative to the service's other replicas.
 
@@ -141,6 +142,7 @@ pub use membership::store::{
     ImageOrders, MemoryLimit, Need, NetworkFault, OomKill, Presence, SOURCE_TAG, Store,
     has_source_tag,
 };
+pub use membership::terms::{Position, Term};
 pub use membership::{
     Authority, Availability, Candidate, Cluster, Member, MembershipAction, Role, Token,
 };

@@ -46,6 +46,8 @@ pub(crate) const RELEASED_NODE_TIMEOUT_MS: u64 = 2_000;
 pub(crate) const NODE_TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u64> = 2_000..=180_000;
 /// Milliseconds for which a heartbeat allows exclusive tasks to run.
 pub const LEASE_MS: u64 = 30_000;
+/// The terms of leaders that the state remembers. A node that was away for more of them cannot reveal a reset.
+pub(crate) const REMEMBERED_TERMS: usize = 100;
 /// A node is flapping if it has returned from this many outages within [`FLAPPING_MS`].
 pub(crate) const FLAPPING_OUTAGES: usize = 3;
 pub(crate) const FLAPPING_MS: u64 = 3_600_000;

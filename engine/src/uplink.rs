@@ -86,8 +86,19 @@ impl Uplink {
             is_known,
         )
         .await;
-        let channel = route.borrow_and_update().clone()?;
-        relay::send(channel, request, async move { drop(route.changed().await) }).await
+        let known_route = route.borrow_and_update().clone();
+        if is_session && is_removal(&known_route) {
+            // The agent would remove its containers. Only its own request lets the managers check that they have not
+            // merely lost the node's arrival.
+            let outdated = async move { drop(route.wait_for(|route| !is_removal(route)).await) };
+            return relay::send(self.connect_to_any(), request, outdated).await;
+        }
+        relay::send(
+            known_route?,
+            request,
+            async move { drop(route.changed().await) },
+        )
+        .await
     }
 
     async fn keep_connected(self) {
@@ -250,6 +261,10 @@ impl Epoch for Uplink {
 
 fn silent() -> Status {
     Status::unavailable("no manager responds, or the managers have no leader")
+}
+
+fn is_removal(route: &Result<Channel, Status>) -> bool {
+    route.as_ref().is_err_and(api::refusal::is_removal)
 }
 
 fn is_refusal(status: &Status) -> bool {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::assignments::{Outgoing, Queued};
+use api::assignments::{Outgoing, Queued, seen_in};
 use api::convert::Wire;
 use api::dispatch::dispatch_server::Dispatch;
 use api::dispatch::{
@@ -15,7 +15,7 @@ use api::dispatch::{
 use api::limits::CHUNK_BYTES;
 use api::refusal;
 use api::tls::Peer;
-use cluster::NodeId;
+use cluster::{NodeId, Position};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -101,7 +101,16 @@ impl Dispatch for DispatchService {
         &self,
         request: Request<Streaming<api::dispatch::Report>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let caller = self.caller(&request).await?;
+        let seen = seen_in(request.metadata().as_ref());
+        let caller = match self.caller(&request).await {
+            // A removed node deletes its containers, but this one may have joined again in the lost changes.
+            Err(_) if read(&self.events, move |state| state.has_lost(seen)).await? => {
+                return Err(Status::unavailable(
+                    "the managers have an older state than this node",
+                ));
+            }
+            caller => caller?,
+        };
         let session = SessionId(self.sessions.fetch_add(1, Ordering::Relaxed));
         let address = request.remote_addr().map(|address| address.ip());
         let origin = caller.zip(address);
@@ -117,7 +126,8 @@ impl Dispatch for DispatchService {
         let reports = request.into_inner();
         let (agent, assignments) = mpsc::channel(MAX_ASSIGNMENT_BACKLOG + 1);
         // The agent may wait for this response before it sends its first report.
-        let forwarding = forward_reports(session, caller, reports, agent, self.events.clone());
+        let forwarding =
+            forward_reports(session, caller, seen, reports, agent, self.events.clone());
         host_ops::task::spawn(async move {
             forwarding.await;
             drop(place);
@@ -244,6 +254,7 @@ impl Dispatch for DispatchService {
 async fn forward_reports(
     session: SessionId,
     caller: Option<NodeId>,
+    seen: Option<Position>,
     mut reports: Streaming<api::dispatch::Report>,
     agent: mpsc::Sender<Queued>,
     events: mpsc::Sender<Event>,
@@ -269,7 +280,7 @@ async fn forward_reports(
             let _ = agent.send(Err(status)).await;
             break;
         }
-        if !forward_report(session, report, &mut node, &agent, &events).await {
+        if !forward_report(session, seen, report, &mut node, &agent, &events).await {
             break;
         }
     }
@@ -314,6 +325,7 @@ fn deny(reason: String) -> Status {
 /// Forwards one report. Returns whether the session continues.
 async fn forward_report(
     session: SessionId,
+    seen: Option<Position>,
     report: Report,
     node: &mut Option<NodeId>,
     agent: &mpsc::Sender<Queued>,
@@ -332,6 +344,7 @@ async fn forward_report(
             session,
             node: sender,
             known_nodes: report.known_nodes,
+            seen,
             agent: agent.clone(),
         };
         if events.send(opened).await.is_err() {

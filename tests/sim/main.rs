@@ -23,6 +23,7 @@ mod previews;
 #[path = "../upgrade/relabel.rs"]
 mod relabel;
 mod replication;
+mod resets;
 mod rng;
 mod rules;
 mod runs;

@@ -45,6 +45,8 @@ pub(crate) enum Sabotage {
     HiddenReasons,
     /// The leader sets no timers for the scheduler.
     ForgottenTimers,
+    /// Agents do not say which state they have seen.
+    HiddenPositions,
     /// Machines do not remove volumes.
     KeptVolumes,
     /// Only one node fetches images.

@@ -5,6 +5,7 @@ use cluster::{Grant, Heartbeat, NodeDescription, Notice, Timestamp};
 use manager::core::{AssignmentsMessage, Input, Report, SessionId};
 use runtime::limits::{LEASE_GRACE_MS, LEASE_KILL_MS};
 
+use crate::sabotage::Sabotage;
 use crate::world::{World, host_of, node_of};
 
 /// The longest time that a message is in transit.
@@ -22,6 +23,8 @@ pub(crate) struct Uplink {
     /// The number of sessions so far.
     sessions: u64,
     reader: Reader,
+    /// The state of the last assignments, which the agent keeps on its disk.
+    seen: Option<cluster::Position>,
     /// All reports with statuses, each with its session.
     pub(crate) history: Vec<(SessionId, Report)>,
 }
@@ -77,6 +80,10 @@ impl World {
                 world.connect(host, HEARTBEAT_MS.min(2 * delay_ms))
             });
         };
+        let seen = match self.has(Sabotage::HiddenPositions) {
+            true => None,
+            false => self.agents[host].uplink.seen,
+        };
         let (node, uplink) = (node_of(host), &mut self.agents[host].uplink);
         uplink.sessions += 1;
         // The id has the shape of a member number, so that it names its host.
@@ -96,6 +103,7 @@ impl World {
                 session,
                 node,
                 known_nodes,
+                seen,
             },
         );
         self.send_report(
@@ -242,10 +250,9 @@ impl World {
                 _ => {}
             }
             if !message.parts.is_empty() {
-                let update = world.agents[host]
-                    .uplink
-                    .reader
-                    .read(&message.parts.concat());
+                let uplink = &mut world.agents[host].uplink;
+                let update = uplink.reader.read(&message.parts.concat());
+                uplink.seen = uplink.reader.position();
                 world.assign(host, update.expect("a session loses no message"));
             }
         });

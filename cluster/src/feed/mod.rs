@@ -67,6 +67,8 @@ enum Part {
 #[derive(Default, Serialize, Deserialize)]
 struct OwnChanges {
     version: Version,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    position: Option<crate::Position>,
     specs: BTreeMap<SpecId, Option<Arc<ServiceSpec>>>,
     tasks: BTreeMap<TaskId, Option<Task<SpecId>>>,
     networks: BTreeMap<NetworkName, Option<Network>>,

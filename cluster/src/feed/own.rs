@@ -43,6 +43,7 @@ impl Own {
     ) -> OwnChanges {
         let mut changes = OwnChanges {
             version: state.index,
+            position: state.position(),
             ..OwnChanges::default()
         };
         self.update_tasks(state, node, &mut changes);

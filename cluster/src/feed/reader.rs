@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{Entry, ListId, ListName, ListedService, OwnChanges, Part, fingerprint, replace};
 use crate::view::{Assignments, AssignmentsDelta, NodeAddresses, ServiceEndpoints};
-use crate::{NodeId, ServiceKey, ServiceSpec, SpecId, TaskId, Version};
+use crate::{NodeId, Position, ServiceKey, ServiceSpec, SpecId, TaskId, Version};
 
 /// The lists and specs that an agent has got.
 #[derive(Default)]
@@ -13,6 +13,7 @@ pub struct Reader {
     /// The agent's node; `None` until complete assignments have begun.
     node: Option<NodeId>,
     version: Version,
+    position: Option<Position>,
     specs: BTreeMap<SpecId, Arc<ServiceSpec>>,
     lists: BTreeMap<ListId, List>,
     /// The only part that is still of use in the next session.
@@ -54,6 +55,12 @@ impl Reader {
         self.nodes
             .iter()
             .fold(0, |all, node| all ^ fingerprint(&node))
+    }
+
+    /// Returns the state from which the node's own objects come.
+    #[must_use]
+    pub fn position(&self) -> Option<Position> {
+        self.position
     }
 
     /// Reads an update: the bytes of all its parts.
@@ -123,7 +130,7 @@ impl Reader {
 
     /// Returns `None` if the spec of a task is unknown.
     fn read_own(&mut self, changes: OwnChanges, delta: &mut AssignmentsDelta) -> Option<()> {
-        self.version = changes.version;
+        (self.version, self.position) = (changes.version, changes.position);
         for (id, spec) in changes.specs {
             replace(&mut self.specs, id, spec);
         }

@@ -26,6 +26,9 @@ pub struct Managers {
     /// The most voters that the cluster has had before it lost a manager, unless a user has accepted fewer since.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub former_voters: usize,
+    /// The last terms of this epoch, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub terms: Vec<crate::Term>,
 }
 
 /// A change to the managers.
@@ -52,6 +55,10 @@ pub enum ManagersAction {
     EndFormerTimeout(crate::FormerTimeout),
     /// `orc cluster set --accept-voters`.
     AcceptVoters,
+    /// The first change of each leader.
+    BeginTerm,
+    /// The leader has refused the session of a node that has seen this position.
+    RefuseNode { node: NodeId, seen: crate::Position },
 }
 
 impl Default for Managers {
@@ -64,6 +71,7 @@ impl Default for Managers {
             moved_at: None,
             certificates: Certificates::default(),
             former_voters: 0,
+            terms: Vec::new(),
         }
     }
 }

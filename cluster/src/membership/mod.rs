@@ -10,6 +10,7 @@ pub(crate) mod managers;
 pub(crate) mod node;
 mod rules;
 pub(crate) mod store;
+pub(crate) mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -120,6 +121,9 @@ pub struct Member {
     /// The certificate that the node has reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<crate::CertificateStatus>,
+    /// Whether the node gets no session, because it has seen changes that the managers have lost.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_ahead: bool,
 }
 
 /// Whether a node gets new tasks, and keeps its tasks.

@@ -164,6 +164,15 @@ impl Survey {
         let name = node.name();
         let (kind, since, hint) = match node.state {
             NodeState::Ready => return,
+            NodeState::Down { since } | NodeState::Suspect { since, .. }
+                if node.member.is_ahead =>
+            {
+                let message = format!(
+                    "{name} has seen changes that the managers lack; a manager's disk was probably restored from a snapshot"
+                );
+                let hint = "its containers keep running; run `orc cluster recover` on the manager with the newest state, which replaces all containers that are newer";
+                return self.add(node_problem(Kind::NodeDown, node, since, message).hint(hint));
+            }
             // The state marks an admitted node as down until its first session.
             NodeState::Down { since }
                 if since == node.member.joined_at

@@ -107,9 +107,13 @@ impl MembershipService {
         // The managers may have failed a moment ago, or may be electing a leader.
         let is_lost = group
             .wait_for(|view| view.reachable_leader().is_none() && view.check_quorum().is_err());
-        let _ = tokio::time::timeout(group.election_timeout() + ELECTION_WAIT, is_lost).await;
+        // Only a new epoch makes the nodes accept a state that is older than theirs.
+        let was_reset = state.newest().await?.has_node_ahead();
+        if !was_reset {
+            let _ = tokio::time::timeout(group.election_timeout() + ELECTION_WAIT, is_lost).await;
+        }
         let view = group.view();
-        if let Some(leader) = view.reachable_leader() {
+        if !was_reset && let Some(leader) = view.reachable_leader() {
             let reason = format!("{} leads it", view.names([leader]));
             return Err(Refused::new(reason, "see `orc cluster status`"));
         }

@@ -99,6 +99,10 @@ impl ManagerCore {
     pub(super) fn update_leadership(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let is_leading = self.group.is_ready_to_lead() && !self.awaits_migration();
         if is_leading && !self.is_leading {
+            if self.state.cluster.is_some() {
+                self.queue
+                    .decide(vec![ChangeKind::Managers(ManagersAction::BeginTerm)]);
+            }
             self.decide_everything();
             self.liveness.start_grace_period(&self.state, now);
             self.queue.decide(self.state.begin_silences());

@@ -58,6 +58,8 @@ pub enum Input {
         node: NodeId,
         /// See [`Report::known_nodes`].
         known_nodes: u64,
+        /// The state from which the node has got its last assignments.
+        seen: Option<cluster::Position>,
     },
     /// An agent sent a report.
     Report {

@@ -167,7 +167,8 @@ impl ManagerCore {
                 session,
                 node,
                 known_nodes,
-            } => self.open_session(session, node, known_nodes, &mut out),
+                seen,
+            } => self.open_session(session, node, known_nodes, seen, &mut out),
             Input::Report { session, report } => self.queue_report(session, report, now, &mut out),
             Input::SessionClosed { session } => self.close_session(session, now),
             Input::Persisted(sequence) => {

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::view::StackView;
 use cluster::{
-    ChangeKind, CheckResult, Event, Node, NodeDescription, NodeId, NodeState, TaskId, TaskStatus,
-    Timestamp,
+    ChangeKind, CheckResult, Event, ManagersAction, Node, NodeDescription, NodeId, NodeState,
+    Position, TaskId, TaskStatus, Timestamp,
 };
 
 use super::batch::Origin;
@@ -79,9 +79,22 @@ impl ManagerCore {
         session: SessionId,
         node: NodeId,
         known_nodes: u64,
+        seen: Option<Position>,
         out: &mut Vec<Output>,
     ) {
-        let ended = match self.is_leading && self.state.is_member(node) {
+        let is_served = self.is_leading && self.state.is_member(node);
+        // Its assignments would undo the lost changes. Only the node is kept out, because it could be lying.
+        if is_served
+            && self.state.has_lost(seen)
+            && let Some(seen) = seen
+        {
+            if self.queue.has_room() {
+                let refusal = ChangeKind::Managers(ManagersAction::RefuseNode { node, seen });
+                self.queue.push(refusal, Origin::Manager);
+            }
+            return out.push(Output::EndSession(session));
+        }
+        let ended = match is_served {
             true => self.sessions.open(session, node, known_nodes),
             false => Some(session),
         };

@@ -196,6 +196,13 @@ impl ManagerCore {
                 return self.stop(format!("cannot read the leader's snapshot: {error}"), out);
             }
         };
+        // A snapshot replaces the log, so raft cannot notice that its history is another one.
+        let received = self.received.as_deref();
+        let lacks_changes =
+            received.is_some_and(|(_, state)| state.has_lost(self.state.position()));
+        if lacks_changes && snapshot.index > self.applied() && !self.has_wrong_state() {
+            self.group.refuse_snapshot(message.term);
+        }
         snapshot.rows = rows.0;
         self.group.receive(message);
         let outputs = self.group.drain();

@@ -67,10 +67,14 @@ impl Group {
 
     async fn refuse_unknown(self, request: Request) -> Result<Response, Status> {
         let node = request.extensions().get::<Peer>().map(|peer| peer.node);
-        let is_current = self.catch_up().await.is_none();
-        let is_member =
-            move |state: &cluster::State| node.is_some_and(|node| state.nodes.contains_key(&node));
-        match is_current && !crate::ask::read(&self.0.events, is_member).await? {
+        let seen = api::assignments::seen_in(request.headers());
+        // The node may have joined after a recovery that this manager has missed.
+        let is_current =
+            self.catch_up().await.is_none() && caller_epoch(&request) <= Some(self.epoch());
+        let is_removed = move |state: &cluster::State| {
+            node.is_none_or(|node| !state.nodes.contains_key(&node)) && !state.has_lost(seen)
+        };
+        match is_current && crate::ask::read(&self.0.events, is_removed).await? {
             true => Err(refusal::not_a_member()),
             false => Err(failure_status(&Failure::NotLeader)),
         }
@@ -145,8 +149,7 @@ impl Group {
 
     /// Refuses nodes that have seen a newer epoch, and managers of an older one.
     fn check_caller_epoch(&self, request: &Request) -> Result<(), Status> {
-        let header = request.headers().get(EPOCH_HEADER);
-        match header.and_then(|epoch| epoch.to_str().ok()?.parse::<u64>().ok()) {
+        match caller_epoch(request) {
             Some(epoch) if epoch > self.epoch() => self.check_epoch(epoch),
             Some(epoch) if epoch < self.epoch() && is_from_manager(request) => {
                 Err(refusal::status(
@@ -158,6 +161,16 @@ impl Group {
             _ => Ok(()),
         }
     }
+}
+
+fn caller_epoch(request: &Request) -> Option<u64> {
+    request
+        .headers()
+        .get(EPOCH_HEADER)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
 }
 
 fn with_warning(mut response: Response, warning: Option<String>) -> Response {

@@ -54,6 +54,7 @@ pub(crate) enum Event {
         session: SessionId,
         node: NodeId,
         known_nodes: u64,
+        seen: Option<cluster::Position>,
         agent: mpsc::Sender<api::assignments::Queued>,
     },
     /// An agent sent a report.

@@ -167,6 +167,7 @@ impl Loop {
                 session,
                 node,
                 known_nodes,
+                seen,
                 agent,
             } => {
                 self.agents.insert(session, (node, agent));
@@ -174,6 +175,7 @@ impl Loop {
                     session,
                     node,
                     known_nodes,
+                    seen,
                 }
             }
             Event::Report { session, report } => Input::Report {

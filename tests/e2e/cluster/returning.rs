@@ -79,6 +79,42 @@ fn the_only_voter_stops_if_its_standby_has_a_newer_state() {
 
 #[test]
 #[ignore = "slow"]
+fn workers_keep_their_containers_if_the_only_manager_is_reset() {
+    let mut cluster = Cluster::machines("old-manager", 3);
+    cluster.create(&[]);
+    cluster.join(2, &[]).ok();
+    reboot_with(&mut cluster, 1, TAKE_SNAPSHOT);
+    // The snapshot does not even know this node.
+    cluster.join(3, &[]).ok();
+    let web = "image: orc/demo, command: [demo, sleep], deploy: {mode: global, placement: {constraints: [node.role == worker]}}";
+    cluster
+        .on(1)
+        .compose(&format!("name: shop\nservices:\n  web: {{{web}}}\n"));
+    cluster.on(1).run("up -d --wait").ok();
+    let running = |cluster: &Cluster| [2, 3].map(|node| cluster.on(node).pids_of("demo sleep"));
+    let before = running(&cluster);
+    assert!(before.iter().all(|pids| pids.len() == 1));
+    cluster.on(2).run("engine restart").ok();
+
+    reboot_with(&mut cluster, 1, RESTORE_SNAPSHOT);
+    eventually("the worker counts as down because of the reset", || {
+        assert_eq!(running(&cluster), before);
+        let status = cluster.on(1).run("cluster status").stdout;
+        let problems = cluster.status(1)["Problems"].to_string();
+        status
+            .lines()
+            .any(|line| line.starts_with("n2 ") && line.contains(" down"))
+            && problems.contains("n2 has seen changes that the managers lack")
+    });
+    cluster.on(1).run("cluster recover --force").ok();
+    eventually("the workers follow the old state", || {
+        running(&cluster).iter().all(Vec::is_empty)
+    });
+    cluster.becomes_healthy(1, 1);
+}
+
+#[test]
+#[ignore = "slow"]
 fn two_nodes_swap_their_addresses() {
     let mut cluster = Cluster::new("swapped-addresses", 2);
     for node in [2, 3] {

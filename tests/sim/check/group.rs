@@ -43,6 +43,9 @@ impl GroupChecks {
         if core.has_wrong_state() {
             return Err("an entry does not fit the state".to_owned());
         }
+        if core.state().has_node_ahead() {
+            return Err("a node is kept out although no change was lost".to_owned());
+        }
         match core.fault() {
             Some(ManagerFault::LostEntries) if self.restored_members.contains(&disk.member) => {}
             Some(fault) => return Err(format!("a manager {}", fault.text())),

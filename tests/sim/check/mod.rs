@@ -50,6 +50,8 @@ pub(crate) struct Checks {
     pub(crate) single: Option<SingleManager>,
     /// Whether no container may start or exit, because only managers fail (I5).
     pub(crate) must_stay: bool,
+    /// Whether the state has gone back in time, so that the observations so far say nothing about it.
+    pub(crate) only_manager_was_reset: bool,
     known: BTreeMap<TaskId, Known>,
     /// The last phase, gate and generation of each task.
     progress: BTreeMap<TaskId, (Phase, bool, u64)>,
@@ -77,6 +79,10 @@ impl World {
         let Some((core, disk)) = manager.core.as_ref().zip(manager.disk.as_ref()) else {
             return;
         };
+        if self.checks.only_manager_was_reset {
+            self.checks.version = self.checks.version.max(core.state().index);
+            return;
+        }
         let mut result = self.checks.group.manager(core, disk);
         if let Some(single) = &mut self.checks.single {
             result = result.and_then(|()| single.follow(manager, core, &self.proposals));
@@ -104,6 +110,9 @@ impl World {
     /// Checks everything that has happened on a machine since the last call.
     pub(crate) fn check_machine(&mut self, host: usize) {
         for seen in std::mem::take(&mut self.agents[host].machine.seen) {
+            if self.checks.only_manager_was_reset {
+                continue;
+            }
             let mut result = self.checks.check_observation(&seen);
             if let Seen::Started(task) = seen {
                 result = result.and(self.check_markers(host, task)).and(

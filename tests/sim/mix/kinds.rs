@@ -136,9 +136,11 @@ impl Kind {
             ManagersAction::SetElection(_) => Self::SetElection,
             ManagersAction::SetNodeTimeout(_) => Self::SetNodeTimeout,
             ManagersAction::Certificates(_) => Self::Certificates,
-            // The leader makes the first two itself, and a recovery starts a group of one.
+            // The leader makes the first four itself, and a recovery starts a group of one.
             ManagersAction::Release(_)
             | ManagersAction::EndFormerTimeout(_)
+            | ManagersAction::BeginTerm
+            | ManagersAction::RefuseNode { .. }
             | ManagersAction::Recover(_)
             | ManagersAction::Restore(..) => return None,
         })

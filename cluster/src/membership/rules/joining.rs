@@ -276,6 +276,7 @@ pub(crate) fn new_node(
             joined_at: now,
             can_import: true,
             certificate: None,
+            is_ahead: false,
         },
         version,
     }

@@ -2,8 +2,8 @@
 
 use super::joining::new_node;
 use crate::apply::{Step, conflict, conflict_with_hint};
-use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS};
-use crate::{Candidate, Event, ManagersAction, NodeId, NodeState, Refusal, Role};
+use crate::limits::{ELECTION_RANGE_MS, REMEMBERED_REQUESTS, REMEMBERED_TERMS};
+use crate::{Candidate, Event, ManagersAction, NodeId, NodeState, Refusal, Role, Term};
 
 /// The task ids that a recovery skips. Nodes may run tasks that the recovered state lacks.
 const SKIPPED_TASK_IDS: u64 = 1 << 24;
@@ -27,6 +27,7 @@ impl Step<'_> {
 
     pub(crate) fn change_managers(&mut self, action: ManagersAction) -> Result<(), Refusal> {
         let wanted = self.state.wanted_members();
+        let (first, began_at) = (self.version, self.at);
         let managers = &mut self.cluster()?.managers;
         match action {
             ManagersAction::SetRole(node, role) => return self.set_role(node, role),
@@ -47,6 +48,17 @@ impl Step<'_> {
                 let range = format!("between {least}ms and {}s", most / 1_000);
                 return Err(conflict(format!("the election timeout must be {range}")));
             }
+            ManagersAction::BeginTerm => {
+                if managers.terms.len() >= REMEMBERED_TERMS {
+                    managers.terms.remove(0);
+                }
+                managers.terms.push(Term { first, began_at });
+            }
+            ManagersAction::RefuseNode { node, seen } => {
+                // The request may come from a former leader, whose state is merely outdated.
+                let is_ahead = self.state.has_lost(Some(seen));
+                return self.set_ahead(node, is_ahead);
+            }
             ManagersAction::AcceptVoters => managers.former_voters = 0,
             ManagersAction::SetNodeTimeout(timeout) => self.set_node_timeout(timeout)?,
             ManagersAction::EndFormerTimeout(ended) => {
@@ -66,6 +78,13 @@ impl Step<'_> {
             }
         }
         self.events.insert(Event::Membership);
+        Ok(())
+    }
+
+    pub(super) fn set_ahead(&mut self, id: NodeId, is_ahead: bool) -> Result<(), Refusal> {
+        if std::mem::replace(&mut self.node(id)?.member.is_ahead, is_ahead) != is_ahead {
+            self.touch_member(id);
+        }
         Ok(())
     }
 
@@ -144,6 +163,10 @@ impl Step<'_> {
         let managers = &mut self.cluster()?.managers;
         managers.epoch += 1;
         managers.keep_only(number);
+        managers.terms.clear();
+        for node in Vec::from_iter(self.state.nodes.keys().copied()) {
+            self.set_ahead(node, false)?;
+        }
         self.state.task_count += SKIPPED_TASK_IDS;
         self.distrust_volumes();
         let nodes = self.state.nodes.values();

@@ -137,6 +137,7 @@ impl Step<'_> {
     ) -> Result<(), Refusal> {
         if state == NodeState::Ready {
             self.record_return(id);
+            self.set_ahead(id, false)?;
         }
         let version = self.version;
         let node = self.node(id)?;

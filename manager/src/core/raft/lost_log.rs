@@ -88,6 +88,13 @@ impl Group {
         self.doubts.fault.map(|(fault, _)| fault)
     }
 
+    /// Keeps the state, because the leader of a term has sent a snapshot that lacks some of its changes.
+    pub(crate) fn refuse_snapshot(&mut self, term: u64) {
+        if term >= self.node.raft.term {
+            self.halt(ManagerFault::Diverged, term);
+        }
+    }
+
     /// Returns the members that need a new number, because they could vote twice in a term with the old one.
     pub(crate) fn take_forgetful_members(&mut self) -> BTreeSet<u64> {
         std::mem::take(&mut self.doubts.forgetful)

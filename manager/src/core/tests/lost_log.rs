@@ -4,6 +4,7 @@ use cluster::view::ManagerFault;
 
 use super::group::{Group3, admit};
 use super::*;
+use crate::limits::KEPT_ENTRIES;
 
 impl Group3 {
     /// Creates a cluster of this release whose first manager leads.
@@ -145,6 +146,31 @@ fn a_standby_keeps_and_reports_the_changes_that_its_leader_has_lost() {
         group.run(20);
         assert_eq!(group.faults(), [None, Some(ManagerFault::Diverged)]);
         assert_eq!(group.benches[1].core.state().stacks.len(), 5);
+    }
+}
+
+#[test]
+fn a_snapshot_replaces_only_a_state_that_it_descends_from() {
+    for (is_reset, fault) in [(false, None), (true, Some(ManagerFault::Diverged))] {
+        let mut group = Group3::cluster(2);
+        let old = group.benches[0].disk.clone();
+        group.add_stacks(0, "early", 2);
+        group.cut = Some(1);
+        let current = group.benches[0].disk.clone();
+        group.start(0, if is_reset { old } else { current });
+        group.run(100);
+        // The leader no longer has the entries that would show the difference.
+        for id in 0..KEPT_ENTRIES.0 as u64 + 2 * SAVE_AFTER_ENTRIES {
+            let kind = ChangeKind::Managers(cluster::ManagersAction::SetElection(1_000 + id));
+            let id = RequestId(id);
+            group.input(0, Input::Request { id, kind });
+        }
+        group.cut = None;
+        group.run(20);
+        assert_eq!(group.faults(), [None, fault]);
+        let [leader, standby] = [0, 1].map(|at| group.benches[at].core.state());
+        assert_eq!(standby.stacks.len(), 2);
+        assert_eq!(leader == standby, !is_reset);
     }
 }
 

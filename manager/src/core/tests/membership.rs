@@ -88,6 +88,7 @@ impl Bench {
     fn open_as(&mut self, session: u64, node: u64) -> Vec<String> {
         self.step(Input::SessionOpened {
             known_nodes: 0,
+            seen: None,
             session: SessionId(session),
             node: NodeId(node),
         })

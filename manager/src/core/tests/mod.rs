@@ -108,6 +108,7 @@ impl Bench {
     fn open(&mut self, session: u64) {
         self.step(Input::SessionOpened {
             known_nodes: 0,
+            seen: None,
             session: SessionId(session),
             node: NodeId(1),
         });
@@ -430,6 +431,7 @@ fn durable_reports_are_acknowledged_and_not_sent_back() {
     // A new session ends the old one.
     let outputs = bench.step(Input::SessionOpened {
         known_nodes: 0,
+        seen: None,
         session: SessionId(2),
         node: NodeId(1),
     });

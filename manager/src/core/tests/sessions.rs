@@ -44,6 +44,7 @@ fn network_of(nodes: usize) -> Bench {
     for number in 1..=nodes as u64 {
         bench.step(Input::SessionOpened {
             known_nodes: 0,
+            seen: None,
             session: SessionId(number),
             node: NodeId(number),
         });

@@ -123,8 +123,12 @@ pub(super) async fn recover(
         0 => "its own state".to_owned(),
         ms => format!("the state of {}", Timestamp(ms).time_of_day()),
     };
+    let rejoin = match others.as_str() {
+        "" => String::new(),
+        others => format!(" {others} must join again."),
+    };
     output.note(&format!(
-        "{} becomes the only manager, with {state}. {others} must join again.",
+        "{} becomes the only manager, with {state}.{rejoin}",
         plan.name
     ));
     if !force {
