@@ -85,6 +85,9 @@ pub const RELAY_IDLE_PIPES: usize = 4;
 /// How long the relay may take to start or to answer.
 pub const RELAY_ANSWER: Duration = Duration::from_secs(30);
 
+/// How long a connection to another host waits for its container to finish the handshake.
+pub const RELAY_HANDSHAKE: Duration = Duration::from_secs(10);
+
 /// The pause after a failure to start the relay or to accept a connection.
 pub const RELAY_RETRY: Duration = Duration::from_millis(100);
 

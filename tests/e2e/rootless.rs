@@ -87,6 +87,10 @@ networks: {closed: {internal: true}}",
         });
     });
 
+    machine
+        .run("exec echo demo get http://198.51.100.2/")
+        .exits(1)
+        .says("cannot connect to 198.51.100.2: Connection refused");
     outside.serve("198.51.100.2:80");
     machine
         .run("exec inside demo get http://198.51.100.2/")

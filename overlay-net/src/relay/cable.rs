@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use ipnet::IpNet;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt};
 
 use super::{INNER, OUTER};
 use crate::apply::everywhere;
@@ -137,20 +137,21 @@ impl Route {
     }
 }
 
-/// Opens a socket in the namespace of the calling thread.
+/// Opens a socket in the namespace of the calling thread. A raw one is for TCP.
 pub(super) fn socket(like: IpAddr, kind: SocketType) -> io::Result<OwnedFd> {
     let family = if like.is_ipv4() {
         AddressFamily::INET
     } else {
         AddressFamily::INET6
     };
+    let is_raw = kind == SocketType::RAW;
     let socket = rustix::net::socket_with(
         family,
         kind,
         SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
-        None,
+        is_raw.then_some(ipproto::TCP),
     )?;
-    if like.is_ipv6() {
+    if like.is_ipv6() && !is_raw {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
     Ok(socket)
@@ -203,6 +204,22 @@ fn transparent(socket: OwnedFd, like: IpAddr) -> io::Result<OwnedFd> {
     // SAFETY: the kernel reads the four bytes of `on`. Neither rustix nor nix has the option for IPv6.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const on).cast(), 4) } {
         0 => Ok(socket),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Lets a BPF program decide which packets a socket gets.
+#[allow(unsafe_code)]
+pub(super) fn attach_filter(socket: &OwnedFd, steps: &[libc::sock_filter]) -> io::Result<()> {
+    let program = libc::sock_fprog {
+        len: steps.len() as u16,
+        filter: steps.as_ptr().cast_mut(),
+    };
+    let (value, size) = ((&raw const program).cast(), size_of_val(&program) as u32);
+    let (level, name) = (libc::SOL_SOCKET, libc::SO_ATTACH_FILTER);
+    // SAFETY: the kernel copies `program` and its steps, and writes to neither. Neither rustix nor nix has the option.
+    match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value, size) } {
+        0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }

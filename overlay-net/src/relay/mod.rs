@@ -16,6 +16,7 @@
 
 mod cable;
 mod control;
+mod handshake;
 mod server;
 mod tcp;
 mod udp;
@@ -26,6 +27,8 @@ pub(crate) use cable::host_addresses;
 pub use control::Connection;
 pub(crate) use control::Uplink;
 pub use server::serve;
+#[cfg(test)]
+pub(crate) use server::start;
 
 use crate::link::netns::Namespaces;
 

@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use super::cable::{self, INTERCEPTED, Outer, Way};
+use super::handshake::Gate;
 use super::{tcp, udp};
 use crate::limits::{PROXY_BACKLOG, RELAY_RETRY};
 use crate::link::sysctl;
@@ -33,7 +34,7 @@ struct Published {
     listeners: JoinSet<()>,
 }
 
-struct Relay {
+pub(crate) struct Relay {
     outer: Outer,
     published: BTreeMap<Key, Published>,
     /// The kernel remembers flows for a while, so a port is used again as late as possible.
@@ -93,7 +94,7 @@ async fn accept(listener: &UnixListener) -> (UnixStream, tokio::net::unix::Socke
     }
 }
 
-fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
+pub(crate) fn start(run_dir: &Path) -> Result<(Relay, JoinSet<()>), String> {
     cable::lay(run_dir).map_err(|error| error.with_cause())?;
     let (outer, mut outward) = (Outer::start(run_dir), JoinSet::new());
     for protocol in [Protocol::Tcp, Protocol::Udp] {
@@ -233,6 +234,9 @@ fn listen(
     {
         let (way, outer) = (way.clone(), outer.clone());
         match protocol {
+            Protocol::Tcp if matches!(way, Way::Out) => {
+                listeners.spawn(Gate::new(socket, outer)?.serve())
+            }
             Protocol::Tcp => listeners.spawn(tcp::serve(
                 TcpListener::from_std(socket.into())?,
                 way,

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -21,46 +22,53 @@ thread_local! {
     static IDLE_PIPES: RefCell<Vec<(OwnedFd, OwnedFd)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Accepts connections. Those that are open continue after this is dropped.
+/// Accepts connections to a published port. Those that are open continue after this is dropped.
 pub(super) async fn serve(listener: TcpListener, way: Way, outer: Outer) {
     let connections = Arc::new(Semaphore::new(RELAY_CONNECTIONS));
     while let Ok(permit) = connections.clone().acquire_owned().await {
-        let Ok((client, _)) = listener.accept().await else {
+        let Ok((client, from)) = listener.accept().await else {
             // Descriptors or memory have run out, and nothing reports their return.
             tokio::time::sleep(RELAY_RETRY).await;
             continue;
         };
         let (way, outer) = (way.clone(), outer.clone());
         tokio::spawn(async move {
-            if carry(&client, &way, &outer).await.is_err() {
-                // A reset tells the client that it has not got everything.
-                let _ = client.set_zero_linger();
+            let server = async { connect(&way, &outer, from, client.local_addr()?).await };
+            match server.await {
+                Ok(server) => carry(&client, &server).await,
+                Err(_) => drop(client.set_zero_linger()),
             }
             drop(permit);
         });
     }
 }
 
-async fn carry(client: &TcpStream, way: &Way, outer: &Outer) -> io::Result<()> {
-    let (socket, to) = way.open(
-        outer,
-        SocketType::STREAM,
-        client.peer_addr()?,
-        client.local_addr()?,
-    )?;
-    let server = TcpSocket::from_std_stream(socket.into())
-        .connect(to)
-        .await?;
-    for stream in [client, &server] {
-        stream.set_nodelay(true)?;
-        // An end may vanish without a word, and the probes of the other end stop here.
-        sockopt::set_socket_keepalive(stream, true)?;
-        sockopt::set_tcp_keepidle(stream, RELAY_SILENCE)?;
+/// Opens the other half of a client's connection.
+pub(super) async fn connect(
+    way: &Way,
+    outer: &Outer,
+    client: SocketAddr,
+    to: SocketAddr,
+) -> io::Result<TcpStream> {
+    let (socket, to) = way.open(outer, SocketType::STREAM, client, to)?;
+    TcpSocket::from_std_stream(socket.into()).connect(to).await
+}
+
+pub(super) async fn carry(client: &TcpStream, server: &TcpStream) {
+    let copy = async {
+        for stream in [client, server] {
+            stream.set_nodelay(true)?;
+            // An end may vanish without a word, and the probes of the other end stop here.
+            sockopt::set_socket_keepalive(stream, true)?;
+            sockopt::set_tcp_keepidle(stream, RELAY_SILENCE)?;
+        }
+        tokio::try_join!(pump(client, server), pump(server, client))
+    };
+    if copy.await.is_err() {
+        // A reset tells each end that it has not got everything.
+        let _ = client.set_zero_linger();
+        let _ = server.set_zero_linger();
     }
-    let copied = tokio::try_join!(pump(client, &server), pump(&server, client));
-    copied
-        .map(drop)
-        .inspect_err(|_| drop(server.set_zero_linger()))
 }
 
 /// Moves bytes until the sender has ended, without copying them into this process.

@@ -22,7 +22,7 @@ use super::cable::{Outer, Way};
 use crate::limits::{RELAY_FLOWS, RELAY_SILENCE, UDP_PACKET};
 
 /// The client and the destination.
-type Ends = (SocketAddr, SocketAddr);
+pub(super) type Ends = (SocketAddr, SocketAddr);
 
 struct Flow {
     server: Arc<UdpSocket>,
@@ -120,7 +120,7 @@ async fn answer(
     }
 }
 
-fn receive(socket: &UdpSocket, packet: &mut [u8]) -> io::Result<(usize, Ends)> {
+pub(super) fn receive(socket: &impl AsRawFd, packet: &mut [u8]) -> io::Result<(usize, Ends)> {
     let (mut parts, mut control) = (
         [IoSliceMut::new(packet)],
         nix::cmsg_space!(libc::sockaddr_in6),
@@ -147,7 +147,11 @@ fn receive(socket: &UdpSocket, packet: &mut [u8]) -> io::Result<(usize, Ends)> {
 }
 
 /// Sends from the address that the client used. A socket for all addresses of the host might choose another.
-fn send(socket: &UdpSocket, packet: &[u8], (client, from): Ends) -> nix::Result<usize> {
+pub(super) fn send(
+    socket: &impl AsRawFd,
+    packet: &[u8],
+    (client, from): Ends,
+) -> nix::Result<usize> {
     let (v4, v6);
     let source = match from.ip() {
         IpAddr::V4(ip) => {

@@ -6,5 +6,6 @@ mod machine;
 mod matrix;
 mod overlay;
 mod reach;
+mod relay;
 mod repair;
 mod routers;
