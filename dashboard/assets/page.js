@@ -125,6 +125,6 @@ document.addEventListener("input", ({ target }) => {
   typingPause = setTimeout(connect, TYPING_MS);
 });
 document.addEventListener("visibilitychange", connect);
-// An authentication service sees only new requests, so it cannot end an open stream or shell.
+// The reverse proxy ends the streams of a revoked session, but cannot see a sign-out that only deletes the cookie.
 if (document.querySelector("#user") && !document.querySelector("#sign-out")) setInterval(reloadIfSignedOut, SESSION_CHECK_MS);
 connect();

@@ -14,6 +14,7 @@ use crate::compress::Compressor;
 use crate::connection::{Client, Exchange};
 use crate::limits::DISCARD;
 use crate::pool::{Lease, Pool};
+use crate::session::SessionEnd;
 
 pub(crate) type BodyError = Box<dyn Error + Send + Sync>;
 pub(crate) type Polled<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
@@ -100,6 +101,7 @@ pub(crate) enum Content {
         body: Incoming,
         /// Keeps other requests off the connection.
         lease: Lease,
+        session_end: Option<SessionEnd>,
     },
 }
 
@@ -125,6 +127,13 @@ impl Body for Download {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled<Self::Error> {
         let download = &mut *self;
+        if let Content::Backend { session_end, .. } = &mut download.content
+            && let Some(end) = session_end
+            && Pin::new(end).poll(context).is_ready()
+        {
+            *session_end = None;
+            return Poll::Ready(Some(Err("the session has ended".into())));
+        }
         let frame = match &mut download.content {
             Content::Text(text) if text.is_empty() => None,
             Content::Text(text) => Some(Ok(Frame::data(std::mem::take(text)))),

@@ -108,7 +108,13 @@ pub(crate) async fn forward(
                 }),
             };
             request = match result {
-                Ok(response) => return Ok(response.map(|body| Content::Backend { body, lease })),
+                Ok(response) => {
+                    return Ok(response.map(|body| Content::Backend {
+                        body,
+                        lease,
+                        session_end: None,
+                    }));
+                }
                 Err((error, Some(unsent))) => {
                     if is_new {
                         pool.pause(now, &error);

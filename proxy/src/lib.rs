@@ -45,6 +45,7 @@ mod rewrite;
 mod routing;
 mod rule;
 mod server;
+mod session;
 mod sticky;
 pub mod table;
 #[cfg(test)]

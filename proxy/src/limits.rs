@@ -89,6 +89,8 @@ pub(crate) struct Limits {
     pub(crate) backend_idle: Duration,
     /// The same for a request that cannot be repeated. gunicorn closes its end after 2 s, and a request could cross that.
     pub(crate) backend_fresh: Duration,
+    /// The time between two questions to a login service about an open request.
+    pub(crate) login_recheck: Duration,
     /// The time in which a connection that should close may still send.
     pub(crate) linger: Duration,
     /// The time in which open requests must finish after SIGTERM.
@@ -108,6 +110,7 @@ impl Limits {
         leaving_silence: Duration::from_secs(40),
         backend_idle: Duration::from_secs(4),
         backend_fresh: Duration::from_secs(1),
+        login_recheck: Duration::from_secs(5),
         linger: Duration::from_secs(1),
         stop: Duration::from_secs(35),
     };

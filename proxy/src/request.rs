@@ -1,5 +1,6 @@
 //! Answers a request: finds its route, checks the client, and redirects or forwards it.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use tokio::time::timeout;
@@ -25,8 +26,9 @@ use crate::rewrite::Rewritten;
 use crate::routing::Match;
 use crate::rule::Policy;
 use crate::server::Port;
+use crate::session::{Session, SessionEnd};
 use crate::table::{Action, Auth};
-use crate::worker::{RouteState, Site};
+use crate::worker::Site;
 use crate::{access_log, host, path, redirect, tunnel};
 
 pub(crate) const NO_ROUTE: Refusal =
@@ -69,6 +71,8 @@ struct Routed {
     upgrade: Option<(OnUpgrade, HeaderValue)>,
     /// The value of `Proxy-Authorization`, which only the login service gets.
     credentials: Option<HeaderValue>,
+    /// Set by the authentication, if the route rechecks logins.
+    session_end: Cell<Option<SessionEnd>>,
 }
 
 pub(crate) async fn answer(
@@ -200,6 +204,7 @@ fn route(exchange: &mut Exchange, head: &mut Parts, is_empty: bool) -> Step<Rout
         port,
         upgrade,
         credentials,
+        session_end: Cell::default(),
     }))
 }
 
@@ -312,7 +317,7 @@ fn bypassed_site(
 
 /// Applies the rate limit and the authentication of a route. Its login service is asked about `uri`.
 async fn admit(
-    client: &Client,
+    client: &Rc<Client>,
     routed: &Routed,
     site: &Site,
     head: &mut Parts,
@@ -330,13 +335,7 @@ async fn admit(
     if site.rule.route.auth.is_none() {
         return Ok(Continue(()));
     }
-    let check = Box::pin(authenticate(
-        client,
-        routed,
-        (policy, &site.state),
-        head,
-        uri,
-    ));
+    let check = Box::pin(authenticate(client, routed, (policy, site), head, uri));
     Ok(check.await?.map_continue(|renewed| cookies.extend(renewed)))
 }
 
@@ -384,22 +383,32 @@ async fn pass_on(
     let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let protocols = is_switching.then(|| headers::upgrade(response.headers()));
     headers::clean_response(response.headers_mut());
+    let end = routed.session_end.take();
     if let Some(protocols) = protocols {
         let agreed = routed.upgrade.zip(protocols);
         let ((front, _), protocols) = agreed.ok_or_else(|| unexpected_switch(&response))?;
         let back = hyper::upgrade::on(&mut response);
         headers::set_upgrade(response.headers_mut(), protocols);
-        let tunnel = tunnel::carry(client.clone(), routed.address, state.clone(), front, back);
+        let tunnel = tunnel::carry(
+            client.clone(),
+            routed.address,
+            state.clone(),
+            front,
+            back,
+            end,
+        );
         tokio::task::spawn_local(tunnel);
+    } else if let Content::Backend { session_end, .. } = response.body_mut() {
+        *session_end = end;
     }
     Ok(response)
 }
 
 /// Checks the client. Continues with the cookies that the login service has renewed.
 async fn authenticate(
-    client: &Client,
+    client: &Rc<Client>,
     routed: &Routed,
-    (policy, state): (&Policy, &RouteState),
+    (policy, site): (&Policy, &Site),
     head: &mut Parts,
     full_uri: &Uri,
 ) -> Step<Vec<HeaderValue>> {
@@ -424,6 +433,9 @@ async fn authenticate(
             .headers_mut()
             .insert(header::PROXY_AUTHORIZATION, credentials);
     }
+    let (question, body) = question.into_parts();
+    let repeated = site.rule.route.rechecks_login.then(|| question.clone());
+    let (state, question) = (&site.state, Request::from_parts(question, body));
     let answer = forward(
         (client, routed.address),
         state,
@@ -436,9 +448,23 @@ async fn authenticate(
     headers::clean_response(answer.headers_mut());
     match answer.status().as_u16() {
         ..200 => Err(unexpected_switch(&answer).of_login()),
-        200..300 => Ok(Continue(
-            login.copy_headers(answer.headers(), &mut head.headers),
-        )),
+        200..300 => {
+            if let Some(question) = repeated {
+                let mut user = HeaderMap::new();
+                login.copy_headers(answer.headers(), &mut user);
+                let session = Session {
+                    client: client.clone(),
+                    address: routed.address,
+                    route: state.clone(),
+                    question,
+                    user,
+                };
+                routed.session_end.set(Some(session.watch()));
+            }
+            Ok(Continue(
+                login.copy_headers(answer.headers(), &mut head.headers),
+            ))
+        }
         _ => Ok(Break(answer)),
     }
 }

@@ -107,6 +107,9 @@ pub struct Route {
     /// A key of [`Table::maintenance`].
     #[serde(skip_serializing_if = "is_default")]
     pub maintenance: Option<String>,
+    /// Whether open responses and WebSockets end once the login service no longer admits their requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rechecks_login: bool,
 }
 
 /// The settings of a route that need version 2 of the link.
@@ -272,9 +275,10 @@ impl Table {
                 };
                 Arc::make_mut(route).allow = Some(allow);
             }
-            if route.page.is_some() || route.maintenance.is_some() {
+            if route.page.is_some() || route.maintenance.is_some() || route.rechecks_login {
                 let route = Arc::make_mut(route);
                 (route.page, route.maintenance) = (None, None);
+                route.rechecks_login = false;
             }
         }
         table

@@ -1,4 +1,5 @@
-//! Carries a WebSocket or another upgraded connection. It lasts until one of its ends closes it, or maintenance mode begins.
+//! Carries a WebSocket or another upgraded connection. It lasts until one of its ends closes it, maintenance mode begins,
+//! or its session ends.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::connection::Client;
 use crate::limits::{Limits, TUNNEL_BYTES, expiry};
+use crate::session::SessionEnd;
 use crate::worker::RouteState;
 
 pub(crate) async fn carry(
@@ -20,6 +22,7 @@ pub(crate) async fn carry(
     route: Rc<RouteState>,
     front: OnUpgrade,
     back: OnUpgrade,
+    session_end: Option<SessionEnd>,
 ) {
     let Ok((front, back)) = tokio::try_join!(front, back) else {
         return;
@@ -40,6 +43,7 @@ pub(crate) async fn carry(
         () = expiry(silence, || client.last_progress() + silence) => {}
         // An open WebSocket would let a visitor keep changing data.
         () = route.exclusion(address) => {}
+        Some(()) = async { session_end?.await.ok() } => {}
     }
 }
 

@@ -242,6 +242,8 @@ fn route(served: &Served, users: Option<BTreeMap<String, String>>, orders: &Orde
         options: options(&served.route),
         page: own.error_page,
         maintenance: (orders.maintenance.contains_key(stack)).then(|| stack.to_string()),
+        // Other applications may rely on downloads and WebSockets that outlive a short-lived token.
+        rechecks_login: stack.is_dashboard(),
     }
 }
 

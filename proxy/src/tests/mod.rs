@@ -12,4 +12,5 @@ mod options;
 mod protocols;
 mod responses;
 mod routes;
+mod sessions;
 pub(crate) mod support;

@@ -30,6 +30,17 @@ fn an_authentication_service_names_the_user_of_the_dashboard() {
     machine.run("access grant reader read shop").ok();
     expect(&machine, &signed_in, &[" 200", ">reader<", "!login"]);
 
+    // A client that does not run the page's script loses its stream with its session.
+    let live = signed_in.replace("/audit", "/?live");
+    machine
+        .shell(&format!("(curl -sN {live}; echo ended) >stream 2>&1 &"))
+        .ok();
+    let stream = || machine.shell("cat stream").stdout;
+    eventually("the stream is open", || stream().contains("event: content"));
+    machine.run("exec sso demo write /revoked yes").ok();
+    eventually("the stream ends", || stream().ends_with("ended\n"));
+    machine.run("exec sso /usr/bin/rm /revoked").ok();
+
     // An open page ends with the cookie of the service.
     let hosts = "--host-resolver-rules=MAP ops.shop.test 127.0.0.1";
     let browser = Browser::with_flags(&machine, &[hosts, "--ignore-certificate-errors"]);

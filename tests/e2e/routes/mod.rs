@@ -26,9 +26,11 @@ const ECHO: &str = r#"
       - /usr/bin/python3
       - -c
       - |
-        import asyncio, websockets
+        import asyncio, os, websockets
         from http import HTTPStatus as Status
         async def page(path, headers):
+            if path == "/verify" and os.path.exists("/revoked"):
+                return (Status.UNAUTHORIZED, {}, b"")
             if path == "/verify":
                 return (Status.OK, {"Remote-User": "reader"}, b"") if "Cookie" in headers else (Status.FOUND, {"Location": "/login"}, b"")
             return None if "Upgrade" in headers else (Status.OK, {}, f"{path}\n{headers}".encode())
