@@ -9,7 +9,9 @@ use compose_spec::Probe;
 use serde_json::{Value, json};
 
 use crate::view::{Object, Resources};
-use crate::{Marks, ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec};
+use crate::{
+    FileMount, Marks, ServiceSpec, SourceCredentials, SourceSettings, SourceView, VolumeSpec,
+};
 
 /// Something that a reader may get.
 pub trait Conceal {
@@ -29,6 +31,13 @@ impl ServiceSpec {
         (spec.hash, spec.image_id) = (self.hash_of_file().to_owned(), self.image_id.clone());
         spec.other_images.clone_from(&self.other_images);
         spec.base_images.clone_from(&self.base_images);
+        // A restart must know which files it leaves as they are. A digest would confirm a guessed password.
+        for file in self.files.iter().filter(|file| file.path.is_some()) {
+            spec.files.push(FileMount {
+                digest: String::new(),
+                ..file.clone()
+            });
+        }
         spec.marks = Marks {
             confinement: self.marks.confinement,
             has_jobs: self.marks.has_jobs,

@@ -106,3 +106,31 @@ fn a_removed_source_mentions_its_stacks_only_if_it_has_any() {
     machine.run(&add).ok();
     machine.run("git rm infra").says("its stacks keep running");
 }
+
+#[test]
+fn a_restart_by_an_operator_neither_hides_an_old_secret_nor_confirms_a_guess() {
+    let machine = Machine::new("operator-secret");
+    machine.file("app/key", "right").file(
+        "app/compose.yaml",
+        &format!(
+            "name: shop
+services: {{db: {{{SERVICE}}}, web: {{{SERVICE}, secrets: [key]}}}}
+secrets: {{key: {{file: key}}}}"
+        ),
+    );
+    machine.run("-f app/compose.yaml up -d").ok();
+    machine.run("access grant oncall operate shop").ok();
+    let oncall = |words: &str| machine.run_as("oncall", words);
+    for guess in ["right", "wrong"] {
+        machine.file("app/key", guess);
+        oncall("-f app/compose.yaml restart web")
+            .exits(1)
+            .says("may lack their current files")
+            .says("app/key");
+    }
+    oncall("-f app/compose.yaml restart db").ok();
+    oncall("-p shop restart web").ok();
+    // A checkout of the project usually lacks its secrets.
+    machine.shell("rm app/key").ok();
+    oncall("-f app/compose.yaml restart web").ok();
+}

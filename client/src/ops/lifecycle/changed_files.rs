@@ -2,6 +2,7 @@
 //! certificate and then restart. In orc, a container has a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,24 +27,35 @@ struct Reloaded {
 /// The reasons why containers start with old copies of their files.
 #[derive(Default)]
 #[must_use]
-pub(super) struct OldCopies(Vec<String>);
+pub(super) struct OldCopies {
+    reasons: Vec<String>,
+    /// Whether the user's role may not compare the files with the copies.
+    are_concealed: bool,
+}
 
 impl OldCopies {
     fn add(&mut self, service: &str, path: &str, reason: &str) {
-        self.0.push(format!(
+        self.reasons.push(format!(
             "`{service}` keeps its old copy of `{path}`: {reason}"
         ));
     }
 
     /// Fails if there are any. This comes after the start, because an old file is better than a service that stays down.
     pub(super) fn check(self) -> Outcome {
-        if self.0.is_empty() {
+        if self.reasons.is_empty() {
             return Ok(());
         }
-        let failure = Failure::new("the containers have started, but without their current files");
-        Err(failure
-            .causes(self.0)
-            .hint("run `orc up -d` in the project's directory to apply them"))
+        let (message, hint) = match self.are_concealed {
+            true => (
+                "the containers have started, but may lack their current files",
+                "if a file has changed, run this command with the role `deploy`; otherwise, run it with `-p STACK` outside the project's directory",
+            ),
+            false => (
+                "the containers have started, but without their current files",
+                "run `orc up -d` in the project's directory to apply them",
+            ),
+        };
+        Err(Failure::new(message).causes(self.reasons).hint(hint))
     }
 }
 
@@ -66,6 +78,16 @@ impl Target {
             let starts = service.tasks.keys().any(|id| starting.contains(id));
             // The view also lists a named replica as a service of its own.
             if !starts || !has_containers(service) || self.watch.replica(name).is_some() {
+                continue;
+            }
+            if service.spec.is_concealed() {
+                // A result that depended on the contents would confirm a guessed secret, so every file at hand counts as changed.
+                old.are_concealed = true;
+                for path in service.spec.files.iter().flat_map(|file| &file.path) {
+                    if named.contains(path) && File::open(path).is_ok() {
+                        old.add(name, path, "your role can neither compare nor apply it");
+                    }
+                }
                 continue;
             }
             let found = reloaded(service);

@@ -1,7 +1,7 @@
 //! What a spec still says once its secret values are gone.
 
 use crate::apply::fixtures::*;
-use crate::{HostAccess, ServiceSpec};
+use crate::{FileMount, HostAccess, ServiceSpec};
 
 /// Returns the answers that clients take from a spec, whatever their role.
 fn facts(spec: &ServiceSpec) -> Value {
@@ -19,6 +19,7 @@ fn facts(spec: &ServiceSpec) -> Value {
         "stop": [compose.init, compose.stop_signal, compose.stop_grace_period],
         "shared": [compose.ipc, compose.pid],
         "tmpfs": compose.tmpfs,
+        "files": Vec::from_iter(spec.files.iter().map(|file| &file.path)),
     })
 }
 
@@ -41,6 +42,14 @@ fn a_concealed_spec_keeps_the_facts_that_clients_ask_for_and_no_secret() {
         marked.marks.confinement = Some(HostAccess::Denied);
         marked.marks.run_of_job = Some("report".to_owned());
         marked.marks.has_underscore_names = true;
+        marked.files.push(FileMount {
+            target: "/run/secrets/key".to_owned(),
+            digest: "canary".to_owned(),
+            uid: None,
+            gid: None,
+            mode: 0o400,
+            path: Some("/srv/shop/key".to_owned()),
+        });
         for spec in [plain, marked] {
             let sent = json!(spec.concealed()).to_string();
             assert!(!sent.contains("canary"), "{sent}");
