@@ -27,6 +27,8 @@ struct Answers<T> {
     members: Vec<Member<T>>,
     /// The reason for each host that belongs to no cluster.
     outsiders: Vec<Failure>,
+    /// The clusters from which some of them were removed.
+    former_clusters: Vec<String>,
     /// The reason for each host that does not respond.
     silent: Vec<Failure>,
 }
@@ -44,6 +46,7 @@ pub(super) fn choose<T>(
     let mut answers = Answers {
         members: Vec::new(),
         outsiders: Vec::new(),
+        former_clusters: Vec::new(),
         silent: Vec::new(),
     };
     for host in hosts {
@@ -56,6 +59,7 @@ pub(super) fn choose<T>(
         };
         if let Err(failure) = check_member(&host, &greeting, None) {
             answers.outsiders.push(failure);
+            answers.former_clusters.extend(greeting.cluster);
             continue;
         }
         let member = Member {
@@ -64,7 +68,8 @@ pub(super) fn choose<T>(
             connection,
         };
         // A node of release 0.5 may not name its cluster to a key with a limited role, so nothing can be compared.
-        if member.greeting.is_able && member.cluster().is_none_or(|own| Some(own) == known) {
+        let is_expected = member.cluster().is_none_or(|id| Some(id) == known);
+        if last.is_some() && member.greeting.is_able && is_expected {
             return Ok(member.into_choice(known));
         }
         answers.members.push(member);
@@ -98,6 +103,10 @@ impl<T> Member<T> {
         self.greeting.cluster.as_deref()
     }
 
+    fn is_able_and_unnamed(&self) -> bool {
+        self.greeting.is_able && self.cluster().is_none()
+    }
+
     fn into_choice(self, known: Option<&str>) -> (Choice, T) {
         let cluster = self.cluster().or(known).map(str::to_owned);
         let host = self.host;
@@ -110,9 +119,14 @@ impl<T> Answers<T> {
     fn best_member(&self, known: Option<&str>) -> Option<usize> {
         let cluster = self.cluster(known)?;
         let members = self.members.iter().enumerate();
-        let members = members.filter(|(_, member)| member.cluster() == cluster);
-        let best = members
-            .min_by_key(|(_, member)| (!member.greeting.is_able, member.greeting.nodes.is_none()));
+        let members = members
+            .filter(|(_, member)| member.cluster() == cluster || member.is_able_and_unnamed());
+        let best = members.min_by_key(|(_, member)| {
+            (
+                !member.greeting.is_able,
+                member.greeting.silent_nodes.is_none(),
+            )
+        });
         best.map(|(index, _)| index)
     }
 
@@ -122,25 +136,30 @@ impl<T> Answers<T> {
         if let Some(cluster) = known.and_then(|known| found.get(known)) {
             return Some(Some(cluster));
         }
-        if found.len() > 1 {
+        // Only the managers of one release have a quorum, so those that can accept changes all name their cluster, or none does.
+        let able = self.members.iter().filter(|member| member.greeting.is_able);
+        if found.len() > 1 || BTreeSet::from_iter(able.map(Member::cluster)).len() > 1 {
             return None;
         }
-        let Some(other) = found.first() else {
-            return Some(None);
-        };
-        // Another cluster takes the place of the known one only if all hosts have joined it.
-        if known.is_some() && self.outsiders.len() + self.silent.len() > 0 {
-            return None;
-        }
-        // A cluster that is too small to contain the silent hosts may have been founded by a host that has left them.
-        let mut sizes = self
-            .members
+        let other = found.first().copied();
+        if self
+            .former_clusters
             .iter()
-            .filter_map(|member| member.greeting.nodes);
-        if sizes.any(|nodes| nodes <= self.silent.len()) {
+            .any(|id| Some(id.as_str()) != other)
+        {
             return None;
         }
-        Some(Some(other))
+        // Another cluster takes the place of the known one only if all hosts have joined it.
+        if known.is_some() && other.is_some() && self.outsiders.len() + self.silent.len() > 0 {
+            return None;
+        }
+        // The silent hosts may be the real cluster, unless they are the minority, or this cluster misses as many nodes.
+        let misses_them =
+            |member: &Member<T>| member.greeting.silent_nodes >= Some(self.silent.len());
+        if self.members.len() <= self.silent.len() && !self.members.iter().any(misses_them) {
+            return None;
+        }
+        Some(other)
     }
 
     fn into_refusal(self, address: &Address, known: Option<&str>) -> Failure {
@@ -172,8 +191,8 @@ mod tests {
 
     /// `A` and `B` are able managers of two clusters, and `a` is one without a quorum. `F` has founded a cluster of its
     /// own, `r` was removed from `A`, `w` is a worker there, `s` is a single machine, and `-` is off. `O` does not name
-    /// its cluster.
-    fn greet(state: char) -> Outcome<Greeting> {
+    /// its cluster. The hosts that are off belong to `A`.
+    fn greet(state: char, off: usize) -> Outcome<Greeting> {
         let cluster = match state {
             '-' => return Err(Failure::new("no route")),
             's' | 'O' => None,
@@ -185,7 +204,11 @@ mod tests {
             is_able: !"arw".contains(state),
             is_removed: state == 'r',
             cluster: cluster.map(String::from),
-            nodes: (!"sOw".contains(state)).then_some(if state == 'F' { 1 } else { 3 }),
+            silent_nodes: (!"sOw".contains(state)).then_some(if cluster == Some('A') {
+                off
+            } else {
+                0
+            }),
             ..Greeting::default()
         })
     }
@@ -200,7 +223,10 @@ mod tests {
         let chosen = choose(&"ssh://0,1,2".parse().unwrap(), last.as_ref(), |host| {
             logins += 1;
             let index: usize = host.parse().unwrap();
-            Ok((greet(states.as_bytes()[index].into())?, index))
+            Ok((
+                greet(states.as_bytes()[index].into(), states.matches('-').count())?,
+                index,
+            ))
         });
         (chosen.ok().map(|(_, index)| index), logins)
     }
@@ -235,6 +261,14 @@ mod tests {
             ("a--", Some(0)),
             ("wa-", Some(1)),
             ("sOO", Some(1)),
+            ("aOO", Some(1)),
+            ("As-", Some(0)),
+            ("BB-", Some(0)),
+            ("OAA", None),
+            ("BOO", None),
+            ("B--", None),
+            ("Brr", None),
+            ("O--", None),
             ("BAA", None),
             ("BBa", None),
             ("F--", None),

@@ -51,8 +51,8 @@ pub struct Greeting {
     pub has_docker: bool,
     /// The ID of the node's cluster. Release 0.5 sends neither this field nor the following ones.
     pub cluster: Option<String>,
-    /// The number of nodes in that cluster, if the engine is a manager.
-    pub nodes: Option<usize>,
+    /// The number of that cluster's nodes that do not respond, if the engine is a manager.
+    pub silent_nodes: Option<usize>,
     /// Whether the other managers have removed this one, or have recovered the cluster without it.
     #[serde(default)]
     pub is_removed: bool,

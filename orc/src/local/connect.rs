@@ -11,6 +11,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use client::Site;
+use client::cluster::NodeState;
 use client::cluster::access::Credential;
 use client::engine::backend;
 use client::engine::dirs::{Dirs, SYSTEM_DATA};
@@ -97,7 +98,11 @@ async fn greet(dirs: &Dirs) -> Outcome<Greeting> {
         greeting.is_able = group.check_quorum().is_ok() && group.reachable_leader().is_some();
         greeting.is_removed =
             group.recovered_at.is_some() || group.removed_according_to().is_some();
-        greeting.nodes = Some(cluster.nodes.len());
+        // Without a quorum, the states of the nodes are outdated.
+        let silent = cluster.nodes.iter().filter(|view| {
+            view.node.state != NodeState::Ready || group.silent.contains_key(&view.node.id)
+        });
+        greeting.silent_nodes = Some(silent.count());
         greeting.cluster = Some(cluster.id);
         Ok(greeting)
     };

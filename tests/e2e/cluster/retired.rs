@@ -106,3 +106,24 @@ fn a_manager_that_was_removed_while_it_was_off_does_not_answer_for_the_cluster()
         status.stderr.contains("n1 was removed from its cluster")
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_lone_host_answers_for_silent_ones_only_if_its_cluster_misses_them() {
+    let mut cluster = Cluster::with_managers("retired-alone", 3, 0);
+    let first_command = |cluster: &Cluster, hosts: &str| {
+        cluster.on(3).shell(&format!(
+            "PATH=$PWD/bin:$PATH XDG_CACHE_HOME=$PWD/{hosts} orc -H ssh://{hosts} network ls"
+        ))
+    };
+    Laptop::new(&cluster).0.shell("rm hosts/n2").ok();
+    // The address is outdated: n1 has moved here from the cluster of the other two.
+    first_command(&cluster, "n1,old2,old3")
+        .exits(1)
+        .says("cannot tell which cluster");
+    first_command(&cluster, "n1,n2,n3").ok();
+    cluster.power_off(2);
+    eventually("n1 answers alone", || {
+        first_command(&cluster, "n2,n1").code == 0
+    });
+}
