@@ -66,7 +66,6 @@ async fn check_path(net: &Net, node: &NodeAddresses) -> Option<PathProblem> {
     let target = ProbeTarget {
         node: node.overlay,
         port: node.data.port(),
-        forwards_probes: node.forwards_probes,
     };
     net.check_path(target).await
 }

@@ -26,7 +26,7 @@ impl Work {
         let hash = cluster::stable_hash(self.job.service.to_string().bytes());
         let file = (self.node.data_dir).join(format!("backup-serials/{hash:016x}"));
         let text = fs::read_to_string(&file).unwrap_or_default();
-        let (serial, forgotten) = new.follow(old, order.node?, text.parse().unwrap_or_default());
+        let (serial, forgotten) = new.follow(old, order.node, text.parse().unwrap_or_default());
         let Some(forgotten) = forgotten else {
             // The engine may die just after the backup is complete, which must not look like a reset.
             remember(&file, serial);

@@ -59,10 +59,8 @@ impl Work {
         let restic = self.restic(order.repository.clone(), "saving");
         self.show("opening the repository".to_owned());
         let listed = restic.list_if_exists(&order.marker).await?;
-        if let Some(path) = &order.path
-            && (listed.is_none() || !order.has_backups)
-        {
-            restic.add_to_catalog(&order.marker, path).await?;
+        if listed.is_none() || !order.has_backups {
+            restic.add_to_catalog(&order.marker, &order.path).await?;
         }
         if listed.is_none() {
             restic.create().await?;
@@ -73,10 +71,8 @@ impl Work {
         if order.is_health_unknown && last.is_some_and(|last| last.has(Mark::Failing)) {
             data.labels.mark(Mark::Failing);
         }
-        if let Some(schedule) = &order.schedule {
-            let end = block_in_place(|| backup::kept_until(api::now(), order.keep, schedule));
-            data.labels.set_retention(order.keep, end);
-        }
+        let end = block_in_place(|| backup::kept_until(api::now(), order.keep, &order.schedule));
+        data.labels.set_retention(order.keep, end);
         let reset = block_in_place(|| self.number(order, old, &mut data.labels));
         let series = &data.labels.series;
         let completed = match self

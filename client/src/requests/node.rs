@@ -256,7 +256,7 @@ impl Client {
         reply.or_refused("cannot watch the image pulls")
     }
 
-    /// Returns the image pulls that run now. An engine of an older build does not list any.
+    /// Returns the image pulls that run now.
     pub async fn pulls(&mut self) -> Pulls {
         let Ok(mut stream) = self.watch_pulls().await else {
             return Pulls::default();

@@ -42,7 +42,6 @@ pub struct StackSettings {
     /// Those that the stack still runs, because it was deployed before its confinement.
     pub running_names: BTreeSet<String>,
     /// When the stack itself last pulled each of the replaced names.
-    #[serde(default)]
     pub pulled_at: BTreeMap<String, Timestamp>,
 }
 

@@ -130,17 +130,14 @@ pub struct Save {
     pub project: super::ProjectFiles,
     /// The mounts that a dump stands for.
     pub dump_scope: super::DumpScope,
-    /// The database server in the container, if its node has recognized one.
-    #[serde(default)]
+    /// The database server in the container, if its node has recognized one. Release 0.5 sends a path as `database`.
+    #[serde(rename = "server")]
     pub database: Option<crate::Database>,
     /// Whether the service is stopped or starting, so that it counts as failing if it did in the last backup.
-    #[serde(default)]
     pub is_health_unknown: bool,
     /// The path of the repository, for the catalog of the target.
-    #[serde(default)]
-    pub path: Option<String>,
+    pub path: String,
     /// Whether this site has already saved a backup in the repository.
-    #[serde(default)]
     pub has_backups: bool,
     /// The repository of the service.
     pub repository: Repository,
@@ -153,19 +150,14 @@ pub struct Save {
     /// The backups that stay afterwards.
     pub keep: Keep,
     /// Whether to compare its size with the earlier backups.
-    #[serde(default)]
     pub checks_size: bool,
-    /// The times of the next backups; `None` from a leader before 0.5.
-    #[serde(default)]
-    pub schedule: Option<compose_spec::Schedule>,
+    /// The times of the next backups.
+    pub schedule: compose_spec::Schedule,
     /// Whether any replica could have made the backup, so that the IDs of its volumes say nothing about the data.
-    #[serde(default)]
     pub is_replicated: bool,
-    /// The node that makes the backup; `None` from a leader before 0.5.
-    #[serde(default)]
-    pub node: Option<crate::NodeId>,
+    /// The node that makes the backup.
+    pub node: crate::NodeId,
     /// The way to save the files if the dump command fails.
-    #[serde(default)]
     pub fallback: Option<Consistency>,
 }
 
@@ -194,10 +186,8 @@ pub struct Fetch {
     /// The mounts to restore.
     pub destinations: Vec<Destination>,
     /// The ids that the restored data gets, by the path of its mount.
-    #[serde(default)]
     pub data_ids: BTreeMap<String, String>,
     /// The disk space that the restored data needs.
-    #[serde(default)]
     pub bytes: u64,
     /// The data of other services inside the destinations. It is restored only if it is missing.
     #[serde(default)]
@@ -285,6 +275,32 @@ pub struct SavedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_backup_can_be_ordered_by_the_previous_release() {
+        let repository = Repository::default();
+        let order = serde_json::json!({
+            "task": TaskId::numbered(1, 1),
+            "skipped": [],
+            "database": "/var/lib/mysql",
+            "dump_scope": {"guessed": {"database_paths": ["/var/lib/mysql"]}},
+            "is_health_unknown": false,
+            "path": "shop/db",
+            "has_backups": true,
+            "repository": repository,
+            "marker": repository,
+            "labels": {},
+            "consistency": "live",
+            "keep": {},
+            "checks_size": true,
+            "schedule": {"pattern": "0 3 * * *", "timezone": "UTC"},
+            "is_replicated": false,
+            "node": crate::NodeId(1),
+            "fallback": null,
+        });
+        let save: Save = serde_json::from_slice(order.to_string().as_bytes()).unwrap();
+        assert_eq!((save.path.as_str(), save.database), ("shop/db", None));
+    }
 
     #[test]
     fn a_result_without_warnings_has_the_form_of_earlier_releases() {

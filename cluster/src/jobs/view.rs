@@ -41,13 +41,11 @@ pub struct JobView {
     /// The node with the data of such a job's service, or else the only node.
     pub home: Option<NodeId>,
     /// Whether `orc job run` would begin a run now.
-    #[serde(default)]
     pub can_start: bool,
     /// Why the engine would refuse that command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
     /// The volumes and paths that a backup covers, as listings name them.
-    #[serde(default)]
     pub saves: Vec<String>,
     /// Those of them that were added after its last good backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -56,10 +54,8 @@ pub struct JobView {
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub awaits_backup: bool,
     /// The repository of a backup job.
-    #[serde(default)]
     pub repository: Option<super::RepositoryName>,
     /// Where the last backup is, if the job now writes somewhere else.
-    #[serde(default)]
     pub moved_from: Option<String>,
 }
 

@@ -34,7 +34,6 @@ pub enum Notice {
         /// The new lease, unless the node does not count as ready yet.
         lease: Option<Grant>,
         /// Scales the node's own checks of other nodes.
-        #[serde(default)]
         timeout: crate::NodeTimeout,
     },
     /// Asks whether the port of a silent node answers.

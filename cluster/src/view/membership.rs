@@ -23,10 +23,8 @@ pub struct ClusterView {
     /// The group of managers. The state does not contain it: the manager that answers fills it in.
     pub group: GroupView,
     /// The version of the cluster.
-    #[serde(default)]
     pub version: ClusterVersion,
     /// The settings of its certificates.
-    #[serde(default)]
     pub certificates: CertificatesView,
     /// See [`crate::Cluster::is_encrypted`].
     #[serde(default, skip_serializing_if = "crate::is_default")]
@@ -58,13 +56,10 @@ pub struct NodeView {
     pub tasks: usize,
     /// The number of its tasks that another node can take over. Finished tasks and those of `orc run` stay, and so do tasks
     /// whose data is on this node.
-    #[serde(default)]
     pub movable: usize,
     /// The number of its exclusive tasks.
-    #[serde(default)]
     pub exclusive: usize,
     /// Its tasks that wait, each with the reason: `db-1 waits: ...`.
-    #[serde(default)]
     pub waiting: Vec<String>,
     /// The volumes that have their data there.
     pub volumes: Vec<VolumeName>,

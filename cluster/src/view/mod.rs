@@ -86,7 +86,7 @@ pub struct NodeLink {
 }
 
 /// The difference between two [`Assignments`] of a node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignmentsDelta {
     /// The version that the difference is based on. An agent with another version requests the complete assignments.
     pub from: Version,
@@ -101,13 +101,10 @@ pub struct AssignmentsDelta {
     /// New, changed and removed services.
     pub services: BTreeMap<ServiceKey, Option<ServiceEndpoints>>,
     /// New, changed and removed nodes.
-    #[serde(default)]
     pub nodes: BTreeMap<NodeId, Option<NodeAddresses>>,
     /// The prefixes of images that need a signature, if they have changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted: Option<Vec<String>>,
     /// The orders for the node's proxy, if they have changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routes: Option<Arc<crate::routes::Orders>>,
 }
 
@@ -212,7 +209,6 @@ pub struct StackView {
     /// The volumes.
     pub volumes: BTreeMap<VolumeName, Volume>,
     /// The Compose files of the last `orc up`.
-    #[serde(default)]
     pub config_files: Vec<String>,
     /// See [`crate::Stack::maintenance`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -238,7 +234,6 @@ pub struct ServiceView {
     /// Whether the file no longer contains the service.
     pub orphan: bool,
     /// The progress of its update, if one is running or has failed.
-    #[serde(default)]
     pub update: Option<crate::UpdateState>,
     /// The tasks, by id.
     pub tasks: BTreeMap<TaskId, TaskView>,
@@ -260,10 +255,8 @@ pub struct TaskView<Spec = Arc<crate::ServiceSpec>> {
     /// The container's name.
     pub container_name: String,
     /// The name of the task's node; empty on a single machine.
-    #[serde(default)]
     pub node: String,
     /// Whether that node is down, so that the status says nothing about the present.
-    #[serde(default)]
     pub is_node_down: bool,
     /// Whether the task is up to date with its service. Tasks that are being replaced are not.
     pub current: bool,
@@ -282,7 +275,6 @@ pub struct Wait {
     /// Whether only a new spec can help, for example because a dependency has failed or no node fits.
     pub permanent: bool,
     /// Whether it lasts until a node returns, joins, gets room, or can end a container that is stuck.
-    #[serde(default)]
     pub needs_node: bool,
     /// When the wait began.
     pub since: Timestamp,

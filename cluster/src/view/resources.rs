@@ -17,7 +17,6 @@ pub struct Resources {
     /// The volumes.
     pub volumes: Vec<VolumeView>,
     /// The secrets and configs that were created by hand.
-    #[serde(default)]
     pub files: Vec<FileView>,
     /// The homes of other mounts, by stack.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

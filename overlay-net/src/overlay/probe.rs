@@ -35,8 +35,6 @@ pub struct ProbeTarget {
     pub node: Ipv4Addr,
     /// The UDP port for packets in the clear.
     pub port: u16,
-    /// Whether it answers forwarded probes, which releases before 0.5 do not.
-    pub forwards_probes: bool,
 }
 
 /// The reason why container traffic does not reach another node.
@@ -142,15 +140,13 @@ pub(crate) async fn check(worker: &Worker, target: ProbeTarget) -> Option<PathPr
         check_way(worker, target, Way::Direct),
         check_way(worker, target, Way::Encrypted),
     );
-    match direct.or(encrypted) {
-        None if target.forwards_probes => {
-            check_way(worker, target, Way::Forwarded).await?;
-            // The whole node may have failed since the first probes.
-            let problem = check_way(worker, target, Way::Direct).await;
-            problem.or(Some(PathProblem::NotForwarded))
-        }
-        problem => problem,
+    if let Some(problem) = direct.or(encrypted) {
+        return Some(problem);
     }
+    check_way(worker, target, Way::Forwarded).await?;
+    // The whole node may have failed since the first probes.
+    let problem = check_way(worker, target, Way::Direct).await;
+    problem.or(Some(PathProblem::NotForwarded))
 }
 
 async fn check_way(worker: &Worker, target: ProbeTarget, way: Way) -> Option<PathProblem> {

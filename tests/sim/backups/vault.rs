@@ -97,7 +97,7 @@ impl Vault {
         let repository = &save.repository.location;
         let old = self.repositories.entry(repository.clone()).or_default();
         let serial = self.serials.entry(repository.clone()).or_default();
-        let (next, forgotten) = snapshot.follow(old, save.node.ok_or("no node")?, *serial);
+        let (next, forgotten) = snapshot.follow(old, save.node, *serial);
         *serial = next;
         let warnings = BackupWarnings {
             forgotten_id: forgotten.map(|backup| backup.id.clone()),

@@ -50,7 +50,7 @@ impl<'a> Runner<'a> {
                     .cloned(),
                 is_health_unknown: !container
                     .is_some_and(|task| state.replica(task).is_proven(runner.input.now)),
-                path: Some(state.repository_of(service)),
+                path: state.repository_of(service),
                 has_backups: saved_to.is_some()
                     && saved_to == state.repository_location(service).as_ref(),
                 repository,
@@ -66,9 +66,9 @@ impl<'a> Runner<'a> {
                 },
                 keep: rule.keep,
                 checks_size: !runner.run.options.accepts_size,
-                schedule: Some(rule.schedule),
+                schedule: rule.schedule,
                 is_replicated: state.is_replicated(service),
-                node: Some(node),
+                node,
                 fallback: runner.fallback(),
             };
             Ok(runner.order(node, Step::Save(Box::new(save))))
