@@ -112,7 +112,7 @@ impl Health {
                         .blocker()
                         .is_some_and(|stage| stage.stage != "requested")
             };
-            troubles = explain(stack, name, &Pulls::default(), now);
+            troubles = explain(stack, None, name, &Pulls::default(), now);
             for replica in &mut troubles {
                 replica.add_crash_loop(problems);
             }

@@ -4,7 +4,7 @@ use cluster::health::{Condition, Replica};
 use cluster::{ContainerState, ContainerStatus, Health, Task, Timestamp};
 
 use super::StageState::{self, Failed, Waiting};
-use super::{Stage, stage};
+use super::{Owner, Stage, deploy_command, stage};
 use crate::status::task_text::{restarts_so_far, span};
 
 /// Begins the text about the last exit of a container that runs again.
@@ -14,6 +14,7 @@ pub(super) const EARLIER_EXIT: &str = "before that, ";
 pub(super) fn stages(
     replica: &Replica<'_>,
     container: &ContainerStatus,
+    owner: Option<&Owner>,
     now: Timestamp,
 ) -> Vec<Stage> {
     let task = replica.task;
@@ -74,7 +75,7 @@ pub(super) fn stages(
         }
         ContainerState::Exited if condition.is_failing() => {
             let policy = restart_policy(task);
-            let text = format!("not restarted ({policy}); run `orc up -d` to retry");
+            let text = format!("not restarted ({policy}); run {} to retry", deploy_command(owner));
             Some(stage("next", Failed, text))
         }
         ContainerState::Paused => Some(stage("paused", Waiting, "paused; resume with `orc unpause`")),

@@ -167,28 +167,6 @@ impl Explanation {
         }
     }
 
-    /// Returns whether it suggests a command that a followed stack may refuse.
-    pub fn advises_manual_change(&self) -> bool {
-        let mut texts = self.stages.iter().map(|stage| &stage.text);
-        texts.any(|text| text.contains("`orc up") || text.contains("`orc scale"))
-    }
-
-    /// Replaces such commands for a stack of a source.
-    pub fn advise_sync(&mut self, source: &str, refuses_scaling: bool) {
-        let sync = format!("`orc git sync {source}`");
-        for stage in &mut self.stages {
-            stage.text = match stage.text.rsplit_once("; ") {
-                Some((state, advice)) if refuses_scaling && advice.contains("`orc scale") => {
-                    format!("{state}; push a commit to run it")
-                }
-                _ => (stage.text)
-                    .replace("fix the Compose file, then", "push a fix, then")
-                    .replace("`orc up -d`", &sync)
-                    .replace("`orc up`", &sync),
-            };
-        }
-    }
-
     /// Returns the first stage that is not complete.
     pub fn blocker(&self) -> Option<&Stage> {
         self.stages

@@ -21,8 +21,28 @@ use crate::pick::replica_name;
 use crate::status::pulls::Pulls;
 use crate::status::task_text::{span, waiting_for_owner};
 
+/// The source of a Git-managed stack, for which hints must suggest other commands.
+pub struct Owner {
+    pub source: String,
+    pub refuses_scaling: bool,
+}
+
+/// Returns the command that deploys a stack again.
+fn deploy_command(owner: Option<&Owner>) -> String {
+    match owner {
+        Some(owner) => format!("`orc git sync {}`", owner.source),
+        None => "`orc up -d`".to_owned(),
+    }
+}
+
 /// Explains each replica of a service. The services that it waits for come first.
-pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -> Vec<Explanation> {
+pub fn explain(
+    view: &StackView,
+    owner: Option<&Owner>,
+    service: &str,
+    pulls: &Pulls,
+    now: Timestamp,
+) -> Vec<Explanation> {
     let health = StackHealth::of(view);
     let mut by_service = Vec::new();
     let mut seen = BTreeSet::new();
@@ -37,6 +57,7 @@ pub fn explain(view: &StackView, service: &str, pulls: &Pulls, now: Timestamp) -
         };
         let found = Explainer {
             view,
+            owner,
             health: &health,
             name: &name,
             service,
@@ -78,6 +99,7 @@ fn stage(name: &'static str, state: StageState, text: impl Into<String>) -> Stag
 
 struct Explainer<'a> {
     view: &'a StackView,
+    owner: Option<&'a Owner>,
     health: &'a StackHealth<'a>,
     name: &'a str,
     service: &'a ServiceView,
@@ -185,7 +207,8 @@ impl Explainer<'_> {
                 .tasks
                 .values();
             let failure = tasks.find_map(|view| view.failed_condition(needed.condition))?;
-            let text = format!("`{name}` {failure}; fix it, then run `orc up -d`");
+            let command = deploy_command(self.owner);
+            let text = format!("`{name}` {failure}; fix it, then run {command}");
             Some(stage("dependencies", Failed, text))
         })
     }
@@ -193,6 +216,7 @@ impl Explainer<'_> {
     /// Returns whether users want the service, or one of its replicas, to run.
     fn requested(&self, run: &RunState) -> Stage {
         let service = self.service;
+        let command = deploy_command(self.owner);
         let (state, text) = match (run, service.size()) {
             _ if self.view.removing || service.removing => (Failed, "being removed".to_owned()),
             (RunState::Stopped(_), _) => (
@@ -201,19 +225,9 @@ impl Explainer<'_> {
             ),
             (RunState::Absent, _) => (
                 Failed,
-                "its containers were removed; recreate them with `orc up -d`".to_owned(),
+                format!("its containers were removed; recreate them with {command}"),
             ),
-            (RunState::Started, 0) if self.may_be_skipped() => (
-                Failed,
-                format!(
-                    "skipped by a rollback, or scaled to 0; `orc scale {}=1` runs it",
-                    self.name
-                ),
-            ),
-            (RunState::Started, 0) => (
-                Failed,
-                "scaled to 0; use `orc scale` to start some".to_owned(),
-            ),
+            (RunState::Started, 0) => (Failed, self.without_replicas()),
             (RunState::Started, 1) => (StageState::Ok, "should be running".to_owned()),
             (RunState::Started, replicas) => {
                 (StageState::Ok, format!("{replicas} replicas requested"))
@@ -222,10 +236,20 @@ impl Explainer<'_> {
         stage("requested", state, text)
     }
 
-    fn may_be_skipped(&self) -> bool {
-        let mut others = self.view.services.values();
-        self.service.spec.replicas() > 0
-            && others.any(|other| other.spec.awaits_completion_of(self.name))
+    /// Says why the service has no replicas, and how to get one.
+    fn without_replicas(&self) -> String {
+        let (name, mut others) = (self.name, self.view.services.values());
+        let may_be_skipped = self.service.spec.replicas() > 0
+            && others.any(|other| other.spec.awaits_completion_of(name));
+        let cause = match may_be_skipped {
+            true => "skipped by a rollback, or scaled to 0",
+            false => "scaled to 0",
+        };
+        match self.owner {
+            Some(owner) if owner.refuses_scaling => format!("{cause}; push a commit to run it"),
+            _ if may_be_skipped => format!("{cause}; `orc scale {name}=1` runs it"),
+            _ => format!("{cause}; use `orc scale` to start some"),
+        }
     }
 
     /// Adds the stages of a task, up to the one that it has reached.
@@ -262,11 +286,12 @@ impl Explainer<'_> {
             stages.push(stage(name, Failed, problem.message.clone()));
             stages.push(match problem.retry_at.map(|at| span(at, self.now)) {
                 Some(delay) => stage("next", Waiting, format!("retrying in {delay}")),
-                None => stage(
-                    "next",
-                    Failed,
-                    "will not be retried: fix the Compose file, then run `orc up -d`",
-                ),
+                None => {
+                    let fix = self.owner.map_or("fix the Compose file", |_| "push a fix");
+                    let command = deploy_command(self.owner);
+                    let text = format!("will not be retried: {fix}, then run {command}");
+                    stage("next", Failed, text)
+                }
             });
             return;
         }
@@ -292,7 +317,7 @@ impl Explainer<'_> {
         stages.push(stage("image", StageState::Ok, format!("{image} ({id})")));
         if view.waits.is_none() {
             let replica = self.health.replica(self.service, view);
-            stages.extend(container::stages(&replica, container, self.now));
+            stages.extend(container::stages(&replica, container, self.owner, self.now));
         }
     }
 }

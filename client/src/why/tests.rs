@@ -33,7 +33,7 @@ fn explained(view: &StackView) -> Vec<String> {
         };
         format!("{} {mark}{}: {}", replica.name, stage.stage, stage.text)
     };
-    explain(view, "web", &Pulls::default(), NOW)
+    explain(view, None, "web", &Pulls::default(), NOW)
         .iter()
         .flat_map(|replica| replica.stages.iter().map(|stage| line(replica, stage)))
         .collect()
@@ -140,7 +140,7 @@ fn a_running_container_is_marked_only_after_a_recent_crash() {
         });
         let view = stack(vec![("web", service(1, vec![task]))]);
         assert_eq!(
-            explain(&view, "web", &Pulls::default(), NOW)[0].summary(),
+            explain(&view, None, "web", &Pulls::default(), NOW)[0].summary(),
             summary
         );
     }
@@ -241,9 +241,12 @@ fn a_followed_stack_is_told_to_scale_only_if_it_allows_that() {
         (true, "scaled to 0; push a commit to run it"),
         (false, "scaled to 0; use `orc scale` to start some"),
     ] {
-        let mut web = explain(&view, "web", &Pulls::default(), NOW).remove(0);
-        assert!(web.advises_manual_change());
-        web.advise_sync("infra", refuses_scaling);
+        let source = "infra".to_owned();
+        let owner = Owner {
+            source,
+            refuses_scaling,
+        };
+        let web = explain(&view, Some(&owner), "web", &Pulls::default(), NOW).remove(0);
         assert_eq!(web.stages[0].text, expected);
     }
 }

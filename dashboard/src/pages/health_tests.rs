@@ -243,7 +243,7 @@ fn answers(workload: &str, event: &str) -> String {
     let status = problems
         .first()
         .map_or("ok".to_owned(), |problem| problem.kind.to_string());
-    let why = explain(&view, "app", &Pulls::default(), *now)[0].state();
+    let why = explain(&view, None, "app", &Pulls::default(), *now)[0].state();
     let Health { word, ready, .. } =
         Health::of(&view, "app", &view.services["app"], &problems, *now);
     assert_eq!(

@@ -19,7 +19,7 @@ use client::logs::{Lines, Query};
 use client::now_ms;
 use client::pick::{self, Selection, replica_name};
 use client::status::pulls::Pulls;
-use client::why::{Explanation, Stage, StageState, Unreachable, explain};
+use client::why::{Explanation, Owner, Stage, StageState, Unreachable, explain};
 
 /// Flags of `orc why`.
 #[derive(Debug, clap::Args)]
@@ -49,21 +49,21 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let load = client.load(view.follows_load(), output).await;
-    let (problems, outlook) = tokio::join!(
+    let (problems, outlook, owner) = tokio::join!(
         relevant_problems(client.clone(), &view, &args.services),
-        outlook(client.clone(), output)
+        outlook(client.clone(), output),
+        owner(&client, &stack.name)
     );
     let problems = problems?;
     let ports = Unreachable::find(&client, &view).await;
     ports.warn_if_incomplete(output);
-    let mut found = replicas(
+    let found = replicas(
         args,
         &stack,
-        &view,
+        (&view, owner.as_ref()),
         &problems,
         (&pulls, &load, &outlook, &ports),
     )?;
-    advise_sync(&client, &stack.name, &mut found).await;
     let failed = found
         .iter()
         .filter(|replica| !replica.is_ok())
@@ -132,7 +132,7 @@ fn print_scaling(load: &LoadView, view: &StackView, output: &Output) {
 fn replicas(
     args: &Args,
     stack: &client::project::Stack,
-    view: &StackView,
+    (view, owner): (&StackView, Option<&Owner>),
     problems: &[Problem],
     (pulls, load, outlook, ports): (&Pulls, &LoadView, &Outlook, &Unreachable),
 ) -> Outcome<Vec<Explanation>> {
@@ -145,7 +145,7 @@ fn replicas(
             .filter(|slot| !selection.includes(name, *slot))
             .map(|slot| replica_name(name, slot))
             .collect();
-        for mut replica in explain(view, name, pulls, Timestamp(now_ms())) {
+        for mut replica in explain(view, owner, name, pulls, Timestamp(now_ms())) {
             replica.add_load(view, load);
             replica.add_crash_loop(problems);
             ports.explain(&mut replica);
@@ -162,17 +162,13 @@ fn replicas(
     Ok(found)
 }
 
-/// Corrects the advice for a followed stack, which refuses manual changes.
-async fn advise_sync(client: &Client, stack: &str, replicas: &mut [Explanation]) {
-    if !replicas.iter().any(Explanation::advises_manual_change) {
-        return;
-    }
+async fn owner(client: &Client, stack: &str) -> Option<Owner> {
     let followed = tokio::time::timeout(client::limits::NODE_ANSWER, client.followed(stack));
-    if let Ok(Some((source, followed))) = followed.await {
-        for replica in replicas {
-            replica.advise_sync(&source, followed.refuses_scaling());
-        }
-    }
+    let (source, followed) = followed.await.ok()??;
+    Some(Owner {
+        source,
+        refuses_scaling: followed.refuses_scaling(),
+    })
 }
 
 async fn outlook(mut client: Client, output: &Output) -> Outlook {
