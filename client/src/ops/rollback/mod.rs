@@ -259,7 +259,7 @@ fn target_of<'a>(
             let command = format!("orc -p {stack} rollback --with-data");
             let (first, last) = (first.number, last.number);
             return Err(Failure::new(format!(
-                "several releases of stack `{stack}` have failed in a row, and each may have changed the data"
+                "several deployments of stack `{stack}` have failed in a row, and each may have changed the data"
             ))
             .hint(format!(
                 "run `{command} r{first}` for the data from before the first failure, or `{command} r{last}` for the data from before the last"
@@ -276,8 +276,8 @@ fn target_of<'a>(
     })
 }
 /// Returns the revisions that ran before each of the failed releases that the history ends with, the newest first, if
-/// the stack was rolled back to them. The data still has the changes of those releases. A user's rollback counts as the
-/// failure of the last release.
+/// the stack was rolled back to them. The data still has the changes of those releases. If a user has rolled back a
+/// successful release, only that one counts.
 fn restored_after_failures(history: &History) -> Vec<&Revision> {
     let mut found = Vec::new();
     let mut revisions = &history.revisions[..];
@@ -289,7 +289,60 @@ fn restored_after_failures(history: &History) -> Vec<&Revision> {
         })
     {
         found.push(&earlier[index]);
+        if failed.rollout == Rollout::Succeeded {
+            break;
+        }
         revisions = &earlier[..=index];
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{RevisionNote, RevisionService};
+
+    use super::*;
+
+    /// `2` is a release that has succeeded, `2!` one that has failed, and `<1` a rollback to the first.
+    fn history(words: &str) -> History {
+        let mut history = History::default();
+        for (number, word) in (1..).zip(words.split(' ')) {
+            let spec = word.trim_matches(['<', '!']).parse().unwrap();
+            let mut note = RevisionNote::default();
+            if word.starts_with('<') {
+                note.origin = RevisionOrigin::Rollback;
+            }
+            history.revisions.push(Revision {
+                number,
+                at: Default::default(),
+                note,
+                change: String::new(),
+                rollout: match word.ends_with('!') {
+                    true => Rollout::RolledBack(String::new()),
+                    false => Rollout::Succeeded,
+                },
+                services: [("web".to_owned(), RevisionService { spec, image: None })].into(),
+                networks: Default::default(),
+                volumes: Default::default(),
+            });
+        }
+        history
+    }
+
+    #[test]
+    fn only_several_failures_in_a_row_leave_a_choice_of_data() {
+        for (words, expected) in [
+            ("1 2! <1", &[1][..]),
+            ("1 2 <1", &[1]),
+            ("1 2 <1 3! <1", &[3]),
+            ("1 2! <1 3 <1", &[3]),
+            ("1 2! <1 3! <1", &[3, 1]),
+            ("1 2! <1 2! <1", &[3, 1]),
+        ] {
+            let history = history(words);
+            let found = restored_after_failures(&history).into_iter();
+            let numbers = Vec::from_iter(found.map(|revision| revision.number));
+            assert_eq!(numbers, expected, "{words}");
+        }
+    }
 }
