@@ -352,6 +352,39 @@ fn a_rebuilt_container_starts_once_and_the_links_of_its_image_stay() {
 
 #[test]
 #[ignore = "slow"]
+fn rebuilds_keep_only_the_images_that_a_rollback_needs() {
+    let machine = Machine::new("watch-rollback");
+    let file = "services:
+  app:
+    build: .
+    command: demo sleep
+    stop_grace_period: 0s
+    develop: {watch: [{action: rebuild, path: version}]}";
+    machine
+        .compose(file)
+        .file("Dockerfile", "FROM orc/demo\nCOPY version /\n")
+        .file("version", "0\n");
+    machine.run("up -d --wait").ok();
+    let watch = Watch::start(&machine, "watch");
+    let count_images = || machine.run("image ls --format json").json().len();
+    let first_count = count_images();
+    for version in 1..=7 {
+        machine.file("version", &format!("{version}\n"));
+        watch.says("rebuilt", version);
+        if version == 1 {
+            machine.run("image prune --cache --force").ok();
+            machine.run("rollback").ok();
+            arrives(&machine, "cat version", "0", 1);
+        }
+    }
+    watch.interrupt();
+    // Three revisions keep their images, and the node may not know yet that a fourth has expired.
+    assert!(count_images() <= first_count + 4);
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_deployment_that_builds_replaces_only_containers_with_synced_files() {
     let machine = Machine::new("watch-leftovers");
     machine

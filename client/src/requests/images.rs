@@ -72,6 +72,20 @@ impl Client {
         reply.or_refused(doing)
     }
 
+    /// Removes the names or IDs that `select` chooses, unless a container or a kept revision needs their image.
+    pub async fn remove_old_images(&mut self, select: impl Fn(Image) -> Vec<String>) -> Outcome {
+        let request = self.request(ImageListRequest::default());
+        let reply = self.node.image_list(request).await;
+        let listed = reply.or_refused("cannot list images")?;
+        let images = listed.images.into_iter();
+        let unneeded = images.filter(|image| !listed.kept.contains(&image.id));
+        for reference in Vec::from_iter(unneeded.flat_map(select)) {
+            // An image that a container uses stays until the next call.
+            let _ = self.remove_images(vec![reference], false).await;
+        }
+        Ok(())
+    }
+
     /// Removes cached build steps and unused images.
     pub async fn prune_images(&mut self, request: ImagePruneRequest) -> Outcome<ImagePruneReply> {
         let reply = self.node.image_prune(self.request(request)).await;

@@ -323,20 +323,15 @@ impl Build {
             .flat_map(|spec| &spec.compose.image)
             .chain([&self.image])
             .collect();
-
-        let names = client
-            .images(None)
-            .await?
-            .into_iter()
-            .flat_map(|image| image.references);
-        for name in names.collect::<Vec<_>>() {
-            let is_needed = needed.iter().any(|own| name.split('#').next() == Some(own));
-            if name.starts_with(self.prefix()) && !is_needed {
-                // An image that a container uses stays until the next build.
-                let _ = client.remove_images(vec![name], false).await;
-            }
-        }
-        Ok(())
+        let is_old = |name: &String| {
+            let is_named = needed
+                .iter()
+                .any(|image| name.split('#').next() == Some(image));
+            name.starts_with(self.prefix()) && !is_named
+        };
+        let select =
+            |image: api::node::Image| image.references.into_iter().filter(is_old).collect();
+        client.remove_old_images(select).await
     }
 }
 

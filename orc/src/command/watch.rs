@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// Do not build and start the services before watching
     #[arg(long)]
     no_up: bool,
-    /// Remove the old image after a rebuild
+    /// Remove old images that no rollback needs
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
     prune: bool,
     /// Do not show build output

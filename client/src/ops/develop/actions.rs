@@ -150,19 +150,29 @@ impl Built {
         up.apply(&self.request, &output).await?;
         up.wait(&up.condition(&self.request.put, &self.options), &output)
             .await?;
-        if let Some(former) = self.former.filter(|_| context.options.prune)
-            && up.client.can(cluster::access::Role::Admin, None).await
-            && up
-                .client
-                .images(Some(former.clone()))
-                .await?
-                .iter()
-                .all(|image| image.references.is_empty())
-        {
-            // A container may still use it.
-            let _ = up.client.remove_images(vec![former], false).await;
+        if context.options.prune && up.client.can(cluster::access::Role::Admin, None).await {
+            self.remove_old_images(&mut up.client, &context.stack)
+                .await?;
         }
         Ok(())
+    }
+
+    /// Removes the service's images that have lost their name. Earlier rebuilds have left those that a rollback needed.
+    async fn remove_old_images(&self, client: &mut Client, stack: &str) -> Outcome {
+        let history = client.history(stack).await?.unwrap_or_default();
+        let mut old = Vec::from_iter(self.former.as_deref());
+        for revision in &history.revisions {
+            for name in &self.options.services {
+                let service = revision.services.get(name);
+                let image = service.and_then(|service| service.image.as_ref());
+                old.extend(image.into_iter().flat_map(|image| image.ids()));
+            }
+        }
+        let select = |image: api::node::Image| {
+            let is_old = image.references.is_empty() && old.contains(&image.id.as_str());
+            Vec::from_iter(is_old.then_some(image.id))
+        };
+        client.remove_old_images(select).await
     }
 }
 
