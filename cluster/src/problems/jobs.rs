@@ -174,30 +174,23 @@ impl Survey {
             }
         }
         for (stack, history) in &state.histories {
-            let mut revisions = history.revisions.iter().rev();
-            let rollback = revisions.next().filter(|newest| {
-                newest.note.origin == RevisionOrigin::Rollback && history.removed_at.is_none()
-            });
-            let intended =
-                revisions.find(|revision| revision.note.origin != RevisionOrigin::Rollback);
-            let Some((rollback, intended)) = rollback.zip(intended) else {
+            let mut origins = history
+                .revisions
+                .iter()
+                .map(|revision| &revision.note.origin);
+            if !origins.any(|origin| *origin == RevisionOrigin::Rollback) {
                 continue;
-            };
-            for (name, spec, _) in history.services(intended) {
-                let key = ServiceKey::new(stack, name);
-                let now = state.service(&key).filter(|service| !service.removing);
-                if spec.backup().is_some() && now.is_some_and(|now| now.spec.backup().is_none()) {
-                    let message = format!(
-                        "service {key} has no backups any more, because a rollback restored a revision without `x-backup`"
-                    );
-                    let problem = Problem::new(
-                        Kind::BackupMissing,
-                        Subject::Service { key },
-                        rollback.at,
-                        message,
-                    );
-                    self.add(problem.hint("deploy a file with `x-backup`"));
-                }
+            }
+            for (key, _) in state.services_of_revision(stack) {
+                let Some(rollback) = state.rollback_without_backups(&key) else {
+                    continue;
+                };
+                let message = format!(
+                    "service {key} has no backups any more, because a rollback restored a revision without `x-backup`"
+                );
+                let subject = Subject::Service { key };
+                let problem = Problem::new(Kind::BackupMissing, subject, rollback.at, message);
+                self.add(problem.hint("deploy a file with `x-backup`"));
             }
         }
     }
@@ -239,5 +232,105 @@ impl Survey {
             }
             (Some(_), _) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixtures::*;
+    use crate::jobs::{Action, Target};
+
+    /// Deploys a database under a name. No backup of files can save a writable volume of each replica.
+    fn deploy(state: &mut State, name: &str, has_rule: bool, web: &str) {
+        let mount = json!({"type": "volume", "source": "data", "target": "/data"});
+        let mut db =
+            json!({"image": "db", "scale": 0, "volumes": [mount], "secrets": [{"source": "key"}]});
+        let mut volume = json!({"name": "data"});
+        if has_rule {
+            db["x-backup"] = json!({"to": "vault", "schedule": "@daily", "consistency": "live"});
+        } else if name == "db" {
+            volume["name"] = "data-{{.Task.Slot}}".into();
+        }
+        let project = json!({
+            "name": "shop", "services": {name: db, "web": {"image": web, "scale": 0}},
+            "volumes": {"data": volume}, "secrets": {"key": {"external": true}},
+        });
+        let mut request = request(project);
+        request.remove_orphans = true;
+        up(state, request).unwrap();
+    }
+
+    fn set_secret(state: &mut State, digest: &str) {
+        let key = "secret/key".to_owned();
+        let file = crate::StoredFile {
+            digest: digest.into(),
+            size: 1,
+            created_at: Timestamp(0),
+        };
+        let author = String::new();
+        let action = match state.files.contains_key(&key) {
+            true => ResourceAction::UpdateFile { key, file, author },
+            false => ResourceAction::CreateFile { key, file },
+        };
+        apply(state, ChangeKind::SetResource(action)).unwrap();
+    }
+
+    fn roll_back(state: &mut State, number: u64) {
+        let (stack, note) = (key("").stack, Default::default());
+        let history = &state.histories[&stack];
+        let mut request = history.restore(&stack, history.revision(number).unwrap(), note);
+        request.note.origin = RevisionOrigin::Rollback;
+        up(state, request).unwrap();
+    }
+
+    fn is_reported(state: &State) -> bool {
+        let problems = Survey::run(Timestamp(7), |survey| survey.check_backups(state));
+        problems.iter().any(|it| it.kind == Kind::BackupMissing)
+    }
+
+    /// Returns a stack whose database has got backups in r2, and the name `old_name` back in r3.
+    fn rolled_back(old_name: &str) -> State {
+        let mut state = State::new();
+        let target = Target {
+            location: "/vault".to_owned(),
+            digest: "0".repeat(64),
+        };
+        let add = Action::Target("vault".to_owned(), Some(target));
+        apply(
+            &mut state,
+            ChangeKind::SetResource(ResourceAction::Jobs(add.into())),
+        )
+        .unwrap();
+        set_secret(&mut state, "first");
+        deploy(&mut state, old_name, false, "one");
+        deploy(&mut state, "db", true, "one");
+        roll_back(&mut state, 1);
+        state
+    }
+
+    #[test]
+    fn backups_that_a_rollback_has_ended_are_reported_until_they_return() {
+        for old_name in ["db", "former"] {
+            let mut state = rolled_back(old_name);
+            assert!(is_reported(&state), "{old_name}");
+            set_secret(&mut state, "second");
+            assert!(is_reported(&state), "{old_name} after a rotation");
+            deploy(&mut state, old_name, false, "two");
+            assert!(is_reported(&state), "{old_name} after a change of `web`");
+            roll_back(&mut state, 2);
+            assert!(state.service(&key("db")).unwrap().spec.backup().is_some());
+            assert!(!is_reported(&state), "{old_name}");
+        }
+    }
+
+    #[test]
+    fn backups_that_a_user_has_ended_are_not_reported() {
+        let mut state = rolled_back("db");
+        deploy(&mut state, "db", true, "one");
+        deploy(&mut state, "db", false, "one");
+        assert!(!is_reported(&state));
+        roll_back(&mut state, 2);
+        assert!(!is_reported(&state));
     }
 }

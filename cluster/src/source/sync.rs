@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Followed, Removal, Source, SourceAction, SyncState, short_commit, start_order};
-use crate::{StackName, State, Timestamp};
+use crate::{StackName, State, Timestamp, Version};
 
 /// A step of a sync. It remains due until the state shows that it was done.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +17,15 @@ pub enum SyncStep {
         /// See [`super::Definition::inputs`].
         inputs: String,
     },
+    /// Load the stack from the commit that it runs, and apply it with the present variables.
+    ApplyVariables {
+        stack: StackName,
+        commit: String,
+        /// See [`super::Refresh::version`].
+        version: Version,
+    },
+    /// Request [`SourceAction::UndoChanges`].
+    UndoChanges(StackName),
     /// Request [`SourceAction::Prune`].
     Prune(StackName),
     /// Request [`SourceAction::Retry`], because no node has an image that was built for the stack.
@@ -32,7 +41,8 @@ impl SyncStep {
     #[must_use]
     pub fn action(&self) -> Option<SourceAction> {
         match self {
-            Self::Apply { .. } => None,
+            Self::Apply { .. } | Self::ApplyVariables { .. } => None,
+            Self::UndoChanges(stack) => Some(SourceAction::UndoChanges(stack.clone())),
             Self::Prune(stack) => Some(SourceAction::Prune(stack.clone())),
             Self::Rebuild(stack) => Some(SourceAction::Retry(super::Retry {
                 stack: Some(stack.clone()),
@@ -85,6 +95,16 @@ impl Status {
             look_again: None,
         }
     }
+
+    /// Adds the progress of a rollout that has no effect on the state.
+    pub(super) fn follow_rollout(&mut self, history: &crate::History, now: Timestamp) {
+        let Some(guard) = history.guard() else { return };
+        let stalls_at = guard.stalls_at();
+        if stalls_at.is_none_or(|at| now < at) {
+            self.is_progressing = true;
+            self.look_again = self.look_again.into_iter().chain(stalls_at).min();
+        }
+    }
 }
 
 impl State {
@@ -105,8 +125,8 @@ impl State {
                     self.can_prune(source, name)
                         .then(|| SyncStep::Prune(name.clone())),
                 );
-            } else if !stack.has_applied(inputs) {
-                let status = self.sync_status(source, name, stack, now);
+            } else if !self.is_applied(name, stack) {
+                let status = self.commit_status(source, name, stack, now);
                 times.extend(status.look_again);
                 if status.state == SyncState::Applying {
                     steps.push(SyncStep::Apply {
@@ -120,6 +140,10 @@ impl State {
                     false => times.push(at),
                 }
             }
+            steps.extend(self.next_refresh(source, name, stack, now).ok().flatten());
+            let rejection = stack.refresh.rejection.as_ref();
+            let retry_at = rejection.map(|rejection| rejection.retry_at);
+            times.extend(retry_at.filter(|at| now < *at));
         }
         SyncDecision {
             steps,
@@ -198,8 +222,8 @@ impl State {
         }
     }
 
-    /// Returns the state of a followed stack.
-    pub(crate) fn sync_status(
+    /// Returns how far a followed stack has got with the newest commit.
+    pub(super) fn commit_status(
         &self,
         source: &Source,
         name: &StackName,
@@ -221,7 +245,7 @@ impl State {
 
     /// Returns the wait for a restore in a stack or in its dependencies. An update would replace the containers that
     /// the restore works with, or migrate data that is about to be replaced.
-    fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
+    pub(super) fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
         let stacks = std::iter::once(name).chain(&stack.definition.depends_on);
         let mut jobs = stacks.flat_map(|name| self.jobs_of(name));
         let (job, _) = jobs.find(|(job, _)| {
@@ -266,7 +290,7 @@ impl State {
             }
             None => {}
         }
-        if stack.has_applied(&stack.definition.inputs) {
+        if self.is_applied(name, stack) {
             return self.rollout_status(name, stack, now);
         }
         if source.suspension_of(stack).is_some() {

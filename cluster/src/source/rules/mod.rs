@@ -2,4 +2,5 @@
 
 mod followed;
 mod preview;
+mod refresh;
 mod settings;
