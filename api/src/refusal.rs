@@ -113,12 +113,6 @@ pub fn is_not_a_member(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == not_a_member().message()
 }
 
-/// Returns the refusal in a status.
-#[must_use]
-pub fn from_status(status: &Status) -> Option<Refusal> {
-    Details::of(status).refusal
-}
-
 fn with_details(code: Code, message: &str, details: &Details) -> Status {
     let mut json = crate::convert::to_json(details);
     if json.len() > MAX_ERROR_DETAIL_BYTES {
@@ -169,7 +163,7 @@ mod tests {
         for (refusal, code, message) in refusals {
             let status = to_status(&refusal);
             assert_eq!((status.code(), status.message()), (code, message));
-            assert_eq!(from_status(&status), Some(refusal));
+            assert_eq!(Details::of(&status).refusal, Some(refusal));
         }
     }
 

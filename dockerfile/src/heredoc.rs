@@ -5,8 +5,6 @@
 pub(crate) struct Heredoc {
     /// The word that ends it, without quotes.
     pub name: String,
-    /// The file descriptor before `<<`, as in `3<<EOF`.
-    pub descriptor: String,
     /// Variables in the content are expanded: the name was not quoted.
     pub expand: bool,
     /// `<<-` removes the tabs at the beginning of each line.
@@ -93,7 +91,6 @@ fn start(word: &str, offset: usize) -> Option<Heredoc> {
     (!name.is_empty()).then(|| Heredoc {
         expand: name == rest,
         name,
-        descriptor: descriptor.to_owned(),
         strip_tabs,
         content: String::new(),
         offset,

@@ -15,14 +15,6 @@ pub struct Dockerfile {
     pub(crate) checks: Checks,
 }
 
-impl Dockerfile {
-    /// The stages in the order of the file.
-    #[must_use]
-    pub fn stages(&self) -> &[Stage] {
-        &self.stages
-    }
-}
-
 /// The settings of `# check=`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checks {

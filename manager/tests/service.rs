@@ -234,7 +234,7 @@ async fn refusals_contain_details_for_programs() {
     let status = control.apply_stack(apply(&stale)).await.unwrap_err();
     assert_eq!(status.code(), Code::Aborted);
     assert!(matches!(
-        api::refusal::from_status(&status),
+        api::refusal::Details::of(&status).refusal,
         Some(Refusal::Stale {
             expected: Version(99),
             ..

@@ -201,11 +201,6 @@ impl Net {
         self.parent_changes.clone()
     }
 
-    /// Removes all interfaces of a namespace, like [`Net::attach`] with an empty list.
-    pub async fn detach(&self, netns_id: &str) -> Result<()> {
-        self.attach(netns_id, &[]).await
-    }
-
     /// Sets the virtual addresses, the published ports and the connection to other nodes. Returns the published ports that another program uses. The next
     /// call tries them again.
     pub async fn set_balancer(&self, wanted: &BalancerSpec) -> Result<Vec<Conflict>> {

@@ -222,15 +222,6 @@ impl Runtime {
         self.running(id).is_ok() && self.inner.cgroup(id).is_ok_and(|cgroup| cgroup.is_frozen())
     }
 
-    /// Sends a stop signal, and unpauses the container so that it can react.
-    ///
-    /// # Errors
-    /// [`Error::NotRunning`].
-    pub async fn send_stop_signal(&self, id: &str, signal: i32) -> Result<()> {
-        self.signal(id, signal).await?;
-        self.unpause(id).await
-    }
-
     async fn freeze(&self, id: &str, frozen: bool) -> Result<()> {
         self.running(id)?;
         let cgroup = self.inner.cgroup(id)?;

@@ -63,25 +63,14 @@ impl AssignmentsDelta {
 }
 
 /// The error for a difference that is based on another version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the assignments have version {found}, but the difference is based on {from}")]
 pub struct WrongVersion {
     /// The version that the difference is based on.
     pub from: crate::Version,
     /// The current version.
     pub found: crate::Version,
 }
-
-impl std::fmt::Display for WrongVersion {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "the assignments have version {}, but the difference is based on {}",
-            self.found, self.from
-        )
-    }
-}
-
-impl std::error::Error for WrongVersion {}
 
 fn difference<K: Ord + Clone, V: PartialEq + Clone>(
     old: &BTreeMap<K, V>,

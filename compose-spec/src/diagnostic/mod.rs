@@ -17,7 +17,7 @@ pub enum Severity {
     Warning,
 }
 
-/// The kind of a diagnostic. Codes are stable, for tools and tests.
+/// The kind of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Code {
     /// The request is invalid: no file, invalid project name, and so on.
@@ -44,27 +44,6 @@ pub enum Code {
     Unsupported,
     /// The value is probably a mistake.
     Suspicious,
-}
-
-impl Code {
-    /// Returns the code for JSON output.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Request => "request",
-            Self::File => "file",
-            Self::Yaml => "yaml",
-            Self::Dotenv => "dotenv",
-            Self::Interpolation => "interpolation",
-            Self::Schema => "schema",
-            Self::Value => "value",
-            Self::Reference => "reference",
-            Self::Consistency => "consistency",
-            Self::Limit => "limit",
-            Self::Unsupported => "unsupported",
-            Self::Suspicious => "suspicious",
-        }
-    }
 }
 
 /// An error or a warning.

@@ -84,17 +84,8 @@ impl DependencyGraph {
         }
     }
 
-    /// Returns the direct dependencies of a service, sorted by name.
-    pub fn dependencies(&self, service: &str) -> Vec<&str> {
-        self.neighbours(service, petgraph::Outgoing)
-    }
-
     /// Returns the services that directly depend on a service, sorted by name.
     pub fn dependents(&self, service: &str) -> Vec<&str> {
-        self.neighbours(service, petgraph::Incoming)
-    }
-
-    fn neighbours(&self, service: &str, direction: petgraph::Direction) -> Vec<&str> {
         let Ok(index) = self
             .names
             .binary_search_by(|known| known.as_str().cmp(service))
@@ -103,7 +94,7 @@ impl DependencyGraph {
         };
         let mut found: Vec<&str> = self
             .graph
-            .neighbors_directed(index, direction)
+            .neighbors_directed(index, petgraph::Incoming)
             .map(|i| self.names[i].as_str())
             .collect();
         found.sort_unstable();

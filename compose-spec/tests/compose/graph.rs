@@ -18,7 +18,6 @@ fn graph(fixture: &str) -> DependencyGraph {
 fn services_start_after_and_stop_before_their_dependencies() {
     let graph = graph(SHOP);
     assert_eq!(graph.start_order().unwrap(), ["cache", "db", "api", "web"]);
-    assert_eq!(graph.dependencies("web"), ["api", "cache"]);
     assert_eq!(graph.dependents("db"), ["api"]);
 }
 

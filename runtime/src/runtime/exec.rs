@@ -7,8 +7,7 @@ use std::os::unix::net::UnixListener;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 use tokio::net::UnixStream;
 
-use super::validate;
-use super::{Runtime, blocking, create};
+use super::Runtime;
 use crate::config::{AttachInput, ExecConfig, TtySize};
 use crate::error::{Error, Result};
 use crate::protocol::socket;
@@ -152,31 +151,6 @@ impl Runtime {
         })?;
         drop(entry.replace_early_attach(Some(shims)));
         Ok(attached)
-    }
-
-    /// Replaces the content of an injected file, also while the container runs.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the container has no injected file at `target`.
-    pub async fn update_file(&self, id: &str, target: &str, content: Vec<u8>) -> Result<()> {
-        let directories = self.inner.directories(id);
-        self.inner.find_entry(id)?;
-        let (id, target) = (id.to_owned(), target.to_owned());
-        blocking(move || {
-            validate::check_content(&id, &target, &content)?;
-            let stored =
-                create::stored(&directories)?.ok_or_else(|| Error::NotFound { id: id.clone() })?;
-            let found = stored
-                .config
-                .files
-                .iter()
-                .enumerate()
-                .find(|(_, file)| file.target == target);
-            let reason = format!("it has no injected file at `{target}`");
-            let (index, file) = found.ok_or(Error::Invalid { id, reason })?;
-            create::rewrite(&directories.injected(index, file), &content)
-        })
-        .await
     }
 
     pub(super) async fn request(

@@ -118,7 +118,7 @@ fn is_valid_cgroup_parent(path: &str) -> bool {
             .all(|name| !name.is_empty() && is_valid(name))
 }
 
-pub(super) fn check_content(id: &str, target: &str, content: &[u8]) -> Result<()> {
+fn check_content(id: &str, target: &str, content: &[u8]) -> Result<()> {
     if content.len() <= limits::INJECTED_FILE_BYTES {
         return Ok(());
     }

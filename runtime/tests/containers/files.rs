@@ -102,7 +102,7 @@ async fn mounts_have_their_configured_access_and_owner() {
 }
 
 #[test]
-async fn injected_files_can_be_updated_while_the_container_runs() {
+async fn injected_files_can_begin_with_a_file_of_the_host() {
     let machine = Machine::new();
     let runtime = machine.runtime().await;
     let mut container = config(&runtime, "c", &["stubborn"]).await;
@@ -139,13 +139,6 @@ async fn injected_files_can_be_updated_while_the_container_runs() {
         "the host's lines come first"
     );
     assert_eq!(cat(&["/etc/hosts"]).await, "127.0.0.1 localhost\n");
-    runtime
-        .update_file("c", "/etc/hosts", b"10.0.0.2 web\n".to_vec())
-        .await
-        .unwrap();
-    assert_eq!(cat(&["/etc/hosts"]).await, "10.0.0.2 web\n");
-    let other = runtime.update_file("c", "/etc/passwd", Vec::new()).await;
-    assert!(other.is_err());
     runtime.remove("c").await.unwrap();
     machine.assert_clean();
 }

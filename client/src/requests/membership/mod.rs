@@ -21,7 +21,7 @@ use crate::client::{Client, incompatible_reply, refusal};
 use crate::failure::{Context, Failure, Outcome};
 use crate::limits;
 use api::now_ms;
-pub use nodes::{find_node, node_state, port_problems, problems, short_address};
+pub use nodes::{find_node, node_state, port_problems, short_address};
 
 /// The TCP and the UDP port of every node, unless the user chooses others.
 pub const PORT: u16 = 4790;

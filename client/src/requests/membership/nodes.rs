@@ -51,14 +51,6 @@ pub fn node_state(node: &Node) -> String {
     }
 }
 
-/// Returns the problems of a cluster as of `now`: nodes that do not answer, need an upgrade, or cannot publish ports.
-pub fn problems(cluster: &ClusterView, now: Timestamp) -> Vec<String> {
-    node_problems(cluster, now)
-        .into_iter()
-        .map(|problem| problem.message)
-        .collect()
-}
-
 fn node_problems(cluster: &ClusterView, now: Timestamp) -> Vec<Problem> {
     let nodes = Vec::from_iter(cluster.nodes.iter().map(|view| &view.node));
     let mut problems = Survey::run(now, |survey| survey.check_nodes(&nodes));
@@ -129,6 +121,10 @@ pub(crate) mod tests {
 
     #[test]
     fn problems_name_their_node() {
+        let problems = |cluster: &ClusterView, now| {
+            let found = node_problems(cluster, now).into_iter();
+            Vec::from_iter(found.map(|problem| problem.message))
+        };
         let mut nodes = vec![node(1, "n1"), node(2, "n2"), node(3, "n3")];
         assert_eq!(problems(&cluster(nodes.clone()), Timestamp(0)), [""; 0]);
         nodes[1].node.state = NodeState::Down {
