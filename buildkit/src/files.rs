@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use tar::{EntryType, Header};
+use units::below_root;
 
 use crate::limits::LINKS;
 use crate::proto::File;
@@ -30,19 +31,6 @@ pub(crate) const ARCHIVE_END: [u8; 1024] = [0; 1024];
 
 pub(crate) fn as_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
-}
-
-/// Returns a path below a root, without `.` and `..`.
-pub(crate) fn clean(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => drop(clean.pop()),
-            _ => {}
-        }
-    }
-    clean
 }
 
 impl File {
@@ -124,7 +112,7 @@ pub(crate) fn misplaced(files: &[File]) -> Option<&File> {
     let (mut directories, mut others) = (BTreeSet::from([Path::new("")]), BTreeSet::new());
     files.iter().find(|file| {
         let path = file.path();
-        let is_placed = clean(path).as_os_str() == path.as_os_str()
+        let is_placed = below_root(path).as_os_str() == path.as_os_str()
             && !file.path.contains(&0)
             && path
                 .parent()
@@ -143,7 +131,7 @@ pub(crate) fn misplaced(files: &[File]) -> Option<&File> {
 
 /// Returns the index of the regular file at a path. Links stay within the list.
 pub(crate) fn resolve(files: &[File], path: &str) -> Option<usize> {
-    let mut path = clean(Path::new(path));
+    let mut path = below_root(Path::new(path));
     for _ in 0..LINKS {
         let is_end = |file: &File| !file.kind().is_dir() && path.starts_with(file.path());
         let index = files.iter().position(is_end)?;
@@ -153,7 +141,7 @@ pub(crate) fn resolve(files: &[File], path: &str) -> Option<usize> {
             EntryType::Link => Path::new(""),
             kind => return (kind.is_file() && file.path() == path).then_some(index),
         };
-        path = clean(&from.join(as_path(&file.link)).join(rest));
+        path = below_root(&from.join(as_path(&file.link)).join(rest));
     }
     None
 }

@@ -7,8 +7,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use units::below_root;
 
-use crate::files::{ATTRIBUTE, DIRECTORY, as_path, clean};
+use crate::files::{ATTRIBUTE, DIRECTORY, as_path};
 use crate::limits::{CONTENT_BYTES, FILES, MESSAGE_BYTES};
 use crate::proto::File;
 
@@ -94,7 +95,7 @@ impl Tree {
     ) -> io::Result<()> {
         for entry in tar::Archive::new(archive).entries()? {
             let mut entry = entry?;
-            let (path, kind) = (clean(&entry.path()?), entry.header().entry_type());
+            let (path, kind) = (below_root(&entry.path()?), entry.header().entry_type());
             let Some((parent, name)) = path
                 .parent()
                 .zip(path.file_name())
@@ -112,7 +113,7 @@ impl Tree {
             if kind.is_hard_link() {
                 let target = self
                     .entries
-                    .get(&clean(as_path(&link)))
+                    .get(&below_root(as_path(&link)))
                     .ok_or(io::ErrorKind::InvalidData)?;
                 (file, offset) = (target.file.clone(), target.offset);
             } else if kind.is_symlink() {

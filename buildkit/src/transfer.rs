@@ -9,8 +9,9 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use units::below_root;
 
-use crate::files::{clean, misplaced, resolve};
+use crate::files::{misplaced, resolve};
 use crate::limits::{BATCH_FILES, FILES, LISTING_BYTES, NAMED_PATHS, SILENCE};
 use crate::proto::{File, Packet, PacketKind};
 use crate::session::{Answers, Session, metadata};
@@ -27,7 +28,7 @@ pub(crate) struct Filter {
 impl Filter {
     /// Selects at least the files that `paths` name and that the ignore file leaves.
     pub(crate) fn new(paths: &BTreeSet<String>, ignore: &str) -> Self {
-        let clean = |path: &str| clean(Path::new(path)).to_string_lossy().into_owned();
+        let clean = |path: &str| below_root(Path::new(path)).to_string_lossy().into_owned();
         let paths = Vec::from_iter(paths.iter().map(|path| clean(path)));
         // The client would read these as something else.
         let is_plain = |path: &String| {

@@ -339,35 +339,9 @@ fn replace(value: &str, pattern: &str, new: &str, all: bool) -> String {
     out + rest
 }
 
-/// Whether a text matches a pattern in which `*` and `?` stand for other characters.
+/// Docker's expansion knows no character classes.
 fn matches(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) =
-        (pattern.chars().collect(), text.chars().collect());
-    let (mut at, mut seen, mut star) = (0, 0, None);
-    while seen < text.len() {
-        match pattern.get(at) {
-            Some('*') => {
-                star = Some((at, seen));
-                at += 1;
-            }
-            Some('?') => (at, seen) = (at + 1, seen + 1),
-            Some('\\') if pattern.get(at + 1) == Some(&text[seen]) => {
-                (at, seen) = (at + 2, seen + 1)
-            }
-            Some(character) if *character == text[seen] && *character != '\\' => {
-                (at, seen) = (at + 1, seen + 1)
-            }
-            // The last star takes one more character.
-            _ => match star {
-                Some((start, taken)) => {
-                    star = Some((start, taken + 1));
-                    (at, seen) = (start + 1, taken + 1);
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[at..].iter().all(|character| *character == '*')
+    crate::pattern::matches(pattern, text, false)
 }
 
 #[cfg(test)]

@@ -39,19 +39,16 @@ impl Pattern {
 
 /// Removes empty parts, `.` and `..` from a path. `..` never leaves the root.
 pub(crate) fn clean(path: &str) -> String {
-    let mut parts = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => _ = parts.pop(),
-            _ => parts.push(part),
-        }
-    }
-    parts.join("/")
+    units::below_root(path.as_ref()).display().to_string()
 }
 
 /// Whether one name matches one part of a pattern.
 pub(crate) fn matches_name(pattern: &str, name: &str) -> bool {
+    matches(pattern, name, true)
+}
+
+/// Whether a text matches a pattern with `*` and `?`. Without `has_classes`, `[` is an ordinary character.
+pub(crate) fn matches(pattern: &str, name: &str, has_classes: bool) -> bool {
     let (mut pattern, mut name) = (pattern, name);
     // The pattern after the last star, and the name that the star has not taken yet.
     let mut star: Option<(&str, &str)> = None;
@@ -64,7 +61,7 @@ pub(crate) fn matches_name(pattern: &str, name: &str) -> bool {
         if pattern.is_empty() && name.is_empty() {
             return true;
         }
-        if let Some((rest_of_pattern, rest_of_name)) = match_one(pattern, name) {
+        if let Some((rest_of_pattern, rest_of_name)) = match_one(pattern, name, has_classes) {
             (pattern, name) = (rest_of_pattern, rest_of_name);
             continue;
         }
@@ -81,14 +78,18 @@ pub(crate) fn matches_name(pattern: &str, name: &str) -> bool {
 }
 
 /// Matches one character; returns what is left of both.
-fn match_one<'p, 'n>(pattern: &'p str, name: &'n str) -> Option<(&'p str, &'n str)> {
+fn match_one<'p, 'n>(
+    pattern: &'p str,
+    name: &'n str,
+    has_classes: bool,
+) -> Option<(&'p str, &'n str)> {
     let character = name.chars().next()?;
     let rest_of_name = &name[character.len_utf8()..];
     let first = pattern.chars().next()?;
     let rest = &pattern[first.len_utf8()..];
     match first {
         '?' => Some((rest, rest_of_name)),
-        '[' => {
+        '[' if has_classes => {
             let (matched, rest) = match_class(rest, character)?;
             matched.then_some((rest, rest_of_name))
         }

@@ -6,8 +6,6 @@ use tonic::{Code, Status};
 
 use crate::limits::MAX_CLOCK_DIFFERENCE_MS;
 
-const DAY_S: u64 = 24 * 60 * 60;
-
 /// Returns a warning if two clocks differ. Both are pairs of a node's name and its time in milliseconds.
 ///
 /// # Errors
@@ -40,33 +38,9 @@ pub(crate) fn compare_clocks(
 
 /// Returns a time for users: `2026-12-17 14:02:11 UTC`.
 fn time_text(ms: u64) -> String {
-    let (days, seconds) = (ms / 1_000 / DAY_S, ms / 1_000 % DAY_S);
-    let (year, month, day) = date(days);
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
-}
-
-/// Returns year, month and day from the number of days since 1970.
-fn date(mut days: u64) -> (u64, u64, u64) {
-    // Later years cannot be a real clock, and would take long to count.
-    days = days.min(10_000 * 365);
-    let is_leap =
-        |year: u64| year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400);
-    let mut year = 1970;
-    while days >= 365 + u64::from(is_leap(year)) {
-        days -= 365 + u64::from(is_leap(year));
-        year += 1;
-    }
-    let february = 28 + u64::from(is_leap(year));
-    let mut month = 1;
-    for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    (year, month, days + 1)
+    let time = jiff::Timestamp::from_millisecond(ms.try_into().unwrap_or(i64::MAX));
+    let time = time.unwrap_or(jiff::Timestamp::MAX);
+    time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 #[cfg(test)]
@@ -90,19 +64,5 @@ mod tests {
             "{refused}"
         );
         assert!(compare(u64::MAX).is_err());
-    }
-
-    #[test]
-    fn leap_days_are_counted() {
-        for (days, expect) in [
-            (0, (1970, 1, 1)),
-            (58, (1970, 2, 28)),
-            (59, (1970, 3, 1)),
-            (11_016, (2000, 2, 29)),
-            (11_017, (2000, 3, 1)),
-            (19_722, (2023, 12, 31)),
-        ] {
-            assert_eq!(date(days), expect);
-        }
     }
 }

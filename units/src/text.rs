@@ -41,9 +41,31 @@ pub fn decode_text_lossy(bytes: &[u8]) -> String {
     encoding_rs::UTF_8.decode(bytes).0.into_owned()
 }
 
+/// Quotes a text for a command that a user may paste into a shell, unless it has no special characters.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-:@".contains(character);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_words_with_special_characters_are_quoted() {
+        for (text, expected) in [
+            ("/srv/shop_1.db", "/srv/shop_1.db"),
+            ("", "''"),
+            ("$(id)", "'$(id)'"),
+            ("it's", r"'it'\''s'"),
+        ] {
+            assert_eq!(shell_word(text), expected);
+        }
+    }
 
     #[test]
     fn each_encoding_with_a_byte_order_mark_gives_the_same_text() {

@@ -85,14 +85,7 @@ impl Place {
     /// Returns the command that lets services start without the data in this place.
     #[must_use]
     pub fn forget_command(&self) -> String {
-        let place = self.to_string();
-        match place
-            .chars()
-            .all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter))
-        {
-            true => format!("orc volume forget {place}"),
-            false => format!("orc volume forget '{}'", place.replace('\'', r"'\''")),
-        }
+        format!("orc volume forget {}", units::shell_word(&self.to_string()))
     }
 }
 

@@ -161,14 +161,7 @@ impl Permit {
 
     /// Returns the permit as a word of a command. Its name comes from a commit, so it may need quotes.
     pub(crate) fn for_shell(&self) -> String {
-        let text = self.to_string();
-        match text
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c))
-        {
-            true => text,
-            false => format!("'{}'", text.replace('\'', r"'\''")),
-        }
+        units::shell_word(&self.to_string())
     }
 
     /// Returns whether this permit includes another one.

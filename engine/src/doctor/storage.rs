@@ -10,6 +10,7 @@ use client::engine::dirs::Dirs;
 use client::engine::start;
 use rustix::fs::{Access, StatVfsMountFlags, access, statfs, statvfs};
 use rustix::process::{getegid, geteuid};
+use units::shell_word;
 
 use super::{Check, is_rootless};
 
@@ -199,16 +200,6 @@ $ {command}"
 /// Returns the flag of `docker run` that puts the data directory on a volume.
 pub(super) fn volume_flag(data: &Path) -> String {
     format!("-v {}", shell_word(&format!("orc-data:{}", data.display())))
-}
-
-/// Quotes a path for a shell, unless it has no special characters.
-fn shell_word(text: &str) -> String {
-    let is_plain =
-        |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 pub(super) fn disk_space(data: &Path) -> Check {

@@ -65,7 +65,7 @@ impl Tree {
             let link = inside::open(&self.root, path, OFlags::PATH | OFlags::NOFOLLOW).ok();
             let link = link.filter(|_| self.is_directory(path) != Some(true))?;
             let target = rustix::fs::readlinkat(&link, "", Vec::new()).ok()?;
-            Some(without_parents(
+            Some(units::below_root(
                 &path.parent()?.join(OsStr::from_bytes(target.as_bytes())),
             ))
         };
@@ -137,7 +137,7 @@ impl Tree {
                         // The link points to a missing directory, which is created.
                         Ok(target) if links > 0 => {
                             let target = OsStr::from_bytes(target.as_bytes());
-                            let target = without_parents(&parent.join(target));
+                            let target = units::below_root(&parent.join(target));
                             self.create_with_links(&target, owner, mode, links - 1)?;
                         }
                         _ => create_directory(&directory, Path::new(name), owner, mode)
@@ -266,19 +266,6 @@ impl Selection<'_> {
 
 /// Symbolic links that are followed for one path. The kernel has the same limit.
 const LINKS: usize = 40;
-
-/// Removes `..` and the part before it.
-fn without_parents(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::ParentDir => _ = clean.pop(),
-            Component::Normal(name) => clean.push(name),
-            _ => {}
-        }
-    }
-    clean
-}
 
 /// Size of a header in a tar archive.
 const TAR_BLOCK: u64 = 512;

@@ -26,9 +26,8 @@ pub(crate) struct Args {
 
 /// Writes the archive, without the volumes and other mounts of the container.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    if args.output.is_none() && !global.dry_run && std::io::stdout().is_terminal() {
-        return Err(Failure::new("refusing to write an archive to the terminal")
-            .hint("write it to a file with `--output`"));
+    if !global.dry_run {
+        refuse_terminal(args.output.as_ref())?;
     }
     let stack = project::stack(global, output).await?;
     let mut client = global.connect().await?;
@@ -39,15 +38,33 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         return Ok(());
     }
     let id = task.task.id.to_string();
-    let mut stream = client.at(task).await?.export(&id).await?;
-    let mut file = match &args.output {
+    let stream = client.at(task).await?.export(&id).await?;
+    write_archive(stream, args.output.as_ref(), "cannot export the container").await
+}
+
+/// Fails if an archive without a file would be written to the terminal.
+pub(super) fn refuse_terminal(path: Option<&PathBuf>) -> Outcome {
+    if path.is_none() && std::io::stdout().is_terminal() {
+        return Err(Failure::new("refusing to write an archive to the terminal")
+            .hint("write it to a file with `--output`"));
+    }
+    Ok(())
+}
+
+/// Writes an archive to a file, or to standard output.
+pub(super) async fn write_archive(
+    mut stream: tonic::Streaming<client::api::node::ImageBytes>,
+    path: Option<&PathBuf>,
+    doing: &str,
+) -> Outcome {
+    let mut file = match path {
         Some(path) => {
             let created = tokio::fs::File::create(path).await;
             Some(created.doing(|| format!("cannot write `{}`", path.display()))?)
         }
         None => None,
     };
-    let failed = |status: tonic::Status| client::refusal("cannot export the container", &status);
+    let failed = |status: tonic::Status| client::refusal(doing, &status);
     while let Some(part) = stream.message().await.map_err(failed)? {
         match &mut file {
             Some(file) => file

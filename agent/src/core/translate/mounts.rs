@@ -75,14 +75,7 @@ fn absolute(path: &str) -> String {
     if path.starts_with('/') && !path.contains("..") {
         return path.to_owned();
     }
-    let mut parts = Vec::new();
-    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
-        match part {
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    format!("/{}", parts.join("/"))
+    cluster::compose_spec::clean_path(&format!("/{path}"))
 }
 
 /// Returns the labels of an anonymous volume.

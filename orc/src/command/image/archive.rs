@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use tokio::io::AsyncWriteExt;
-
-use crate::output::{Output, raw};
+use crate::command::export::{refuse_terminal, write_archive};
+use crate::output::Output;
 use client::Client;
-use client::failure::{Context, Failure, Outcome};
+use client::failure::Outcome;
 
 /// Loads images from a file, and prints their names.
 pub(super) async fn load(
@@ -33,32 +32,7 @@ pub(super) async fn save(
     references: &[String],
     file: Option<&PathBuf>,
 ) -> Outcome {
-    if file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-        return Err(Failure::new("refusing to write an archive to the terminal")
-            .hint("write it to a file with `--output`"));
-    }
-    let mut stream = client.save_images(references.to_vec()).await?;
-    let mut target = match file {
-        Some(path) => {
-            let created = tokio::fs::File::create(path).await;
-            Some(created.doing(|| format!("cannot write `{}`", path.display()))?)
-        }
-        None => None,
-    };
-    let failed = |status: tonic::Status| client::refusal("cannot save the images", &status);
-    while let Some(part) = stream.message().await.map_err(failed)? {
-        match &mut target {
-            Some(file) => file
-                .write_all(&part.data)
-                .await
-                .doing(|| "cannot write the archive".to_owned())?,
-            None => raw::stdout(&part.data),
-        }
-    }
-    if let Some(mut file) = target {
-        file.flush()
-            .await
-            .doing(|| "cannot write the archive".to_owned())?;
-    }
-    Ok(())
+    refuse_terminal(file)?;
+    let stream = client.save_images(references.to_vec()).await?;
+    write_archive(stream, file, "cannot save the images").await
 }
