@@ -74,6 +74,8 @@ impl Gate {
         let is_over = |attempt: &Attempt| attempt.syn.is_closed();
         loop {
             tokio::select! {
+                // A repeated SYN that is read after its connection was accepted would open a second one.
+                biased;
                 Some(Ok(ends)) = running.join_next() => {
                     if attempts.get(&ends).is_some_and(is_over) {
                         attempts.remove(&ends);
