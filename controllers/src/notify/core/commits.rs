@@ -30,6 +30,13 @@ impl Commits {
         }
     }
 
+    /// Counts all results so far as reported, even if other stacks of their source are still deploying.
+    pub(super) fn skip_results(&mut self, input: &Input<'_>) {
+        for (source, view) in sources(input) {
+            report(self.0.entry(view.name.clone()).or_default(), source, &view);
+        }
+    }
+
     pub(super) fn update(&mut self, input: &Input<'_>) -> Vec<Message> {
         let removed = (self.0).extract_if(.., |name, _| !input.state.sources.contains_key(name));
         let previews = removed.filter_map(|(name, reported)| Some((name, reported.preview?)));

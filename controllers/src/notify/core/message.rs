@@ -61,3 +61,9 @@ impl Message {
         body
     }
 }
+
+/// Returns when [`Message::to_json`] created a body.
+pub(super) fn time_of(body: &Value) -> Option<Timestamp> {
+    let (ms, _) = body["id"].as_str()?.split_once('-')?;
+    ms.parse().ok().map(Timestamp)
+}

@@ -167,13 +167,13 @@ impl NotifyController {
                     .iter_mut()
                     .find(|(known, _)| known.name == *receiver)
             {
-                queue.push(body.clone(), Some(*number), input.uptime_ms);
+                queue.push(body.clone(), Some(*number), input);
                 reported.last_number = reported.last_number.max(*number);
             }
         }
         if !input.state.notifications.contains_key(&RecordKey::Start) {
             // The first receiver hears of the open problems, but not of past results.
-            reported.commits.update(input);
+            reported.commits.skip_results(input);
             reported.updates.advance(input.state);
         }
         self.reported = Some(reported);
@@ -201,7 +201,7 @@ impl NotifyController {
         for (index, (message, number)) in numbered.into_iter().enumerate() {
             let body = message.to_json(input.state, input.now, index);
             for queue in self.queues.values_mut() {
-                queue.push(body.clone(), number, input.uptime_ms);
+                queue.push(body.clone(), number, input);
             }
         }
     }

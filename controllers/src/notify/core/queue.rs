@@ -6,6 +6,8 @@ use cluster::problems::Kind;
 use serde_json::Value;
 
 use super::DeliveryError;
+use super::message::time_of;
+use crate::Input;
 use crate::limits::{REDELIVERY_DELAYS_MS, REDELIVERY_MS, WAITING_MESSAGES};
 
 #[derive(Default)]
@@ -28,11 +30,12 @@ pub(super) struct Waiting {
 }
 
 impl Queue {
-    pub(super) fn push(&mut self, body: Value, number: Option<u64>, uptime_ms: u64) {
+    pub(super) fn push(&mut self, body: Value, number: Option<u64>, input: &Input<'_>) {
+        let age_ms = time_of(&body).map_or(0, |time| input.now.ms_since(time));
         self.messages.push_back(Waiting {
             body,
             number,
-            expiry: uptime_ms + REDELIVERY_MS,
+            expiry: input.uptime_ms + REDELIVERY_MS.saturating_sub(age_ms),
         });
     }
 

@@ -118,3 +118,36 @@ fn a_receiver_hears_of_no_commit_from_before_it_was_added() {
     bench.cause_event(3, 3);
     assert_eq!(bench.pass(5), ["commit_applied infra"]);
 }
+
+#[test]
+fn a_receiver_that_is_added_during_a_commit_hears_only_of_the_remaining_stacks() {
+    let mut bench = Bench::new();
+    let key = FileKind::Receiver.key("chat");
+    let receiver = bench.state.files.remove(&key).unwrap();
+    bench.push("one");
+    bench.deploy("a", "one");
+    bench.pass(1);
+    bench.state.files.insert(key, receiver);
+    assert_eq!(bench.pass(2), NOTHING);
+    bench.deploy("b", "one");
+    assert_eq!(bench.pass(2), ["commit_applied infra"]);
+    let text = bench.delivered[0]["text"].as_str().unwrap();
+    assert!(text.ends_with("is applied: b"), "{text}");
+}
+
+#[test]
+fn a_restart_does_not_extend_the_life_of_a_message() {
+    let day_ms = crate::limits::REDELIVERY_MS;
+    for (age_ms, is_sent) in [(day_ms - 60_000, true), (day_ms, false)] {
+        let mut bench = Bench::new();
+        bench.refusals = usize::MAX;
+        bench.cause_event(3, 1);
+        bench.pass(1);
+        bench.now = bench.now.plus_ms(age_ms);
+        bench.refusals = 0;
+        bench.restart();
+        let events = bench.pass(2);
+        let commit = "commit_applied infra".to_owned();
+        assert_eq!(events.contains(&commit), is_sent, "{events:?}");
+    }
+}
