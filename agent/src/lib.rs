@@ -216,7 +216,7 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
     let main_loop = run::Loop {
         node: config.node,
         found,
-        store: store.clone(),
+        store,
         peers: peers.clone(),
         executor,
         outbox: outbox.clone(),
@@ -239,7 +239,6 @@ pub async fn start(config: AgentConfig, manager: Channel) -> Result<Agent, Error
         events,
         heartbeats,
         keeper,
-        store,
         seen,
         known: known_sender,
         stopped,

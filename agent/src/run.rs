@@ -16,7 +16,7 @@ use crate::store::Store;
 /// An event for the loop.
 pub(crate) enum Event {
     /// The manager sent assignments.
-    Assigned(Update),
+    Assigned(Update, Option<cluster::Position>),
     /// An action completed.
     Done(ActionId, Result<Outcome, Failure>),
     /// The main process of a watched container exited.
@@ -43,7 +43,7 @@ pub(crate) type Viewer = Box<dyn FnOnce(&AgentCore, Timestamp) + Send>;
 impl Event {
     /// Returns whether these are the complete assignments from a manager.
     fn is_complete(&self) -> bool {
-        matches!(self, Event::Assigned(Update::Complete(_)))
+        matches!(self, Event::Assigned(Update::Complete(_), _))
     }
 }
 
@@ -93,7 +93,7 @@ impl Loop {
                         return;
                     }
                     complete = events.iter().any(Event::is_complete);
-                    if events.iter().any(|event| matches!(event, Event::Assigned(_))) {
+                    if events.iter().any(|event| matches!(event, Event::Assigned(..))) {
                         quiet_at = soon();
                     }
                     self.inputs(&mut events, &mut viewers)
@@ -139,8 +139,8 @@ impl Loop {
     fn inputs(&self, events: &mut Vec<Event>, viewers: &mut Vec<Viewer>) -> Vec<Input> {
         let input = |event| {
             Some(match event {
-                Event::Assigned(update) => {
-                    self.store.save_assignments(&update);
+                Event::Assigned(update, position) => {
+                    self.store.save_assignments(&update, position);
                     self.peers.update(&update);
                     // After a power cut without a manager, only tasks whose open gate was saved start again.
                     let is_about_others = matches!(&update, Update::Delta(delta) if delta.tasks.is_empty() && delta.routes.is_none());

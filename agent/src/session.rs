@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::assignments::{Incoming, session_request};
+use api::assignments::{Incoming, with_seen};
 use api::convert::{self, Wire};
 use cluster::feed::Received;
 use cluster::{NodeDescription, NodeId, Notice, Position};
@@ -35,7 +35,6 @@ pub(crate) struct Session {
     /// `None` on a single machine.
     pub(crate) heartbeats: Option<Arc<Heartbeats>>,
     pub(crate) keeper: crate::keeper::Keeper,
-    pub(crate) store: crate::store::Store,
     /// The state of the last assignments. Managers that have lost it neither serve nor remove this node.
     pub(crate) seen: Option<Position>,
     pub(crate) outbox: Arc<Outbox>,
@@ -81,7 +80,7 @@ impl Session {
                 );
                 let nothing = Update::Complete(Default::default());
                 // The receiver is dropped only when the agent stops.
-                let _ = self.events.send(Event::Assigned(nothing)).await;
+                let _ = self.events.send(Event::Assigned(nothing, self.seen)).await;
             }
             match result {
                 Ok(()) => tracing::debug!("the manager closed the session"),
@@ -117,7 +116,7 @@ impl Session {
         let _ = reports.send(first.to_message()).await;
         let mut client = api::dispatch_client(self.manager.clone());
         let mut work = client
-            .session(session_request(ReceiverStream::new(outgoing), self.seen))
+            .session(with_seen(ReceiverStream::new(outgoing), self.seen))
             .await?
             .into_inner();
         self.heartbeats
@@ -130,9 +129,8 @@ impl Session {
                     let Some(message) = message? else { return Ok(()) };
                     *connected = true;
                     let (update, notice) = incoming.read(&message)?;
-                    if update.is_some() && self.seen != incoming.position() {
+                    if update.is_some() {
                         self.seen = incoming.position();
-                        self.store.save_position(self.seen);
                     }
                     if answer.is_some_and(|answer| message.acknowledged >= answer) {
                         self.known.send_replace(true);
@@ -183,7 +181,7 @@ impl Session {
         }
         if let Some(update) = update.map(Update::from) {
             // The receiver is dropped only when the agent stops.
-            let _ = self.events.send(Event::Assigned(update)).await;
+            let _ = self.events.send(Event::Assigned(update, self.seen)).await;
             self.keeper.note_assignments();
         }
     }

@@ -29,7 +29,7 @@ use crate::limits::STORE_DELAY_MS;
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
 /// Maps `task/ID`, `network/NAME`, `volume/NAME`, `service/STACK/NAME`, `version` and [`POSITION`] to JSON.
 const ASSIGNED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("assigned");
-/// The key for the state that the assignments come from. It outlasts them, because it is written first.
+/// The key for the state that the assignments come from.
 const POSITION: &str = "position";
 /// Maps `format` to the version of the other tables.
 const ABOUT: TableDefinition<'_, &str, u64> = TableDefinition::new("about");
@@ -229,30 +229,17 @@ impl Store {
         let _ = self.writes.send(Write::Flush);
     }
 
-    /// Saves the position of the next assignments together with them.
-    pub(crate) fn save_position(&self, position: Option<Position>) {
-        let json = position.map(|position| api::convert::to_json(&position));
-        let _ = self.writes.send(Write::Assigned {
-            clear: false,
-            entries: vec![(POSITION.to_owned(), json)],
-        });
-    }
-
-    /// Saves assignments, with a short delay.
-    pub(crate) fn save_assignments(&self, update: &Update) {
-        let write = match update {
+    /// Saves assignments and their position, with a short delay.
+    pub(crate) fn save_assignments(&self, update: &Update, position: Option<Position>) {
+        let (clear, mut entries) = match update {
             Update::Remembered(_) => return,
-            Update::Complete(all) => Write::Assigned {
-                clear: true,
-                entries: entries(Assignments::default().delta(all)),
-            },
-            Update::Delta(delta) => Write::Assigned {
-                clear: false,
-                entries: entries(delta.clone()),
-            },
+            Update::Complete(all) => (true, entries(Assignments::default().delta(all))),
+            Update::Delta(delta) => (false, entries(delta.clone())),
         };
+        let json = position.map(|position| api::convert::to_json(&position));
+        entries.push((POSITION.to_owned(), json));
         // The writing thread lives as long as the store.
-        let _ = self.writes.send(write);
+        let _ = self.writes.send(Write::Assigned { clear, entries });
     }
 }
 
@@ -451,7 +438,7 @@ fn write_entries(
     entries: &[(String, Option<Vec<u8>>)],
 ) -> Result<(), Error> {
     if clear {
-        table.retain(|key, _| key == POSITION).map_err(Error::of)?;
+        table.retain(|_, _| false).map_err(Error::of)?;
     }
     for (key, value) in entries {
         match value {

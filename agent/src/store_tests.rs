@@ -53,8 +53,8 @@ async fn records_and_assignments_outlive_the_store() {
         with_services(1, &["web", "db"]),
         with_services(2, &["web", "cache"]),
     );
-    store.save_assignments(&Update::Complete(first.clone()));
-    store.save_assignments(&Update::Delta(first.delta(&second)));
+    store.save_assignments(&Update::Complete(first.clone()), None);
+    store.save_assignments(&Update::Delta(first.delta(&second)), None);
     store.save_record(TaskId(1), Some(record(1))).await.unwrap();
     store.save_record(TaskId(2), Some(record(2))).await.unwrap();
     store.save_record(TaskId(1), None).await.unwrap();
@@ -69,14 +69,29 @@ async fn records_and_assignments_outlive_the_store() {
 async fn a_complete_set_replaces_all_before_it() {
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(&directory.path().join("agent.redb")).unwrap();
-    store.save_assignments(&Update::Complete(with_services(1, &["web", "db"])));
-    store.save_assignments(&Update::Complete(with_services(7, &["db"])));
+    store.save_assignments(&Update::Complete(with_services(1, &["web", "db"])), None);
+    store.save_assignments(&Update::Complete(with_services(7, &["db"])), None);
     // Saving a record waits for its commit, which includes everything saved before.
     store.save_record(TaskId(1), Some(record(0))).await.unwrap();
     assert_eq!(
         store.load().unwrap().assignments,
         Some(with_services(7, &["db"]))
     );
+}
+
+#[tokio::test]
+async fn the_position_outlives_a_failed_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(&directory.path().join("agent.redb")).unwrap();
+    let json = br#"{"origin": 1, "term": {"first": 2, "began_at": 3}, "version": 7}"#;
+    let position = Some(serde_json::from_slice(json).unwrap());
+    store.file.database.lock().unwrap().take();
+    std::fs::remove_dir_all(directory.path()).unwrap();
+    store.save_assignments(&Update::Complete(with_services(7, &["db"])), position);
+    store.save_record(TaskId(1), None).await.unwrap_err();
+    std::fs::create_dir(directory.path()).unwrap();
+    store.save_record(TaskId(1), None).await.unwrap();
+    assert_eq!(store.load().unwrap().position, position);
 }
 
 #[tokio::test]

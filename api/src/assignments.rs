@@ -14,20 +14,19 @@ use crate::convert::{optional, to_json};
 use crate::dispatch::Assignment;
 use crate::limits::ASSIGNMENT_BYTES;
 
-/// The header in which an agent names the state of its last assignments. The managers read it even if they do not know
-/// the node.
+/// The header in which a node names the state that it has seen. The managers read it even if they do not know the node.
 const SEEN_HEADER: &str = "orc-seen";
 
-/// Returns the request that opens a session.
-pub fn session_request<T>(reports: T, seen: Option<Position>) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(reports);
+/// Returns a request that a leader refuses if it has lost the state at this position.
+pub fn with_seen<T>(message: T, seen: Option<Position>) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
     if let Some(Ok(header)) = seen.map(|seen| to_json(&seen).try_into()) {
         request.metadata_mut().insert(SEEN_HEADER, header);
     }
     request
 }
 
-/// Returns the position in the headers of a [`session_request`].
+/// Returns the position in the headers of a request from [`with_seen`].
 #[must_use]
 pub fn seen_in(headers: &http::HeaderMap) -> Option<Position> {
     serde_json::from_slice(headers.get(SEEN_HEADER)?.as_bytes()).ok()

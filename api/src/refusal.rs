@@ -113,6 +113,18 @@ pub fn is_not_a_member(status: &Status) -> bool {
     status.code() == Code::PermissionDenied && status.message() == not_a_member().message()
 }
 
+/// Returns the error for nodes that have seen changes that the managers have lost.
+#[must_use]
+pub fn older_state() -> Status {
+    Status::unavailable("the managers have an older state than this node")
+}
+
+/// Returns whether a status is [`older_state`].
+#[must_use]
+pub fn is_older_state(status: &Status) -> bool {
+    status.message() == older_state().message()
+}
+
 fn with_details(code: Code, message: &str, details: &Details) -> Status {
     let mut json = crate::convert::to_json(details);
     if json.len() > MAX_ERROR_DETAIL_BYTES {
@@ -176,6 +188,6 @@ mod tests {
         let status = to_status(&long);
         assert_eq!(status.message().len(), MAX_ERROR_TEXT_BYTES);
         assert_eq!(Details::of(&status), Details::default());
-        assert_eq!(from_status(&Status::internal("no details")), None);
+        assert_eq!(Details::of(&Status::internal("no details")).refusal, None);
     }
 }

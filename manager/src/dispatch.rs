@@ -105,9 +105,7 @@ impl Dispatch for DispatchService {
         let caller = match self.caller(&request).await {
             // A removed node deletes its containers, but this one may have joined again in the lost changes.
             Err(_) if read(&self.events, move |state| state.has_lost(seen)).await? => {
-                return Err(Status::unavailable(
-                    "the managers have an older state than this node",
-                ));
+                return Err(refusal::older_state());
             }
             caller => caller?,
         };

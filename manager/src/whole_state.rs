@@ -1,6 +1,6 @@
 //! Reads and replaces the whole state of a manager: for joining a cluster, for backups and for recovery.
 
-use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, State};
+use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, Position, State};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -31,6 +31,11 @@ impl WholeState {
     /// See [`State::protections`].
     pub async fn protections(&self) -> Result<Vec<&'static str>, Status> {
         read(&self.events, State::protections).await
+    }
+
+    /// Returns the position of the committed state, which every later leader has.
+    pub async fn position(&self) -> Result<Option<Position>, Status> {
+        read(&self.events, State::position).await
     }
 
     /// Returns the state after the whole log.

@@ -237,6 +237,9 @@ pub struct RecoveryReply {
     /// of the last change in the state; 0 if it is unknown
     #[prost(uint64, tag = "5")]
     pub changed_at_ms: u64,
+    /// whether the state lacks changes that other nodes have seen
+    #[prost(bool, tag = "6")]
+    pub was_reset: bool,
 }
 /// Generated client implementations.
 pub mod replication_client {

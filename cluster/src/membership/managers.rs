@@ -57,8 +57,8 @@ pub enum ManagersAction {
     AcceptVoters,
     /// The first change of each leader.
     BeginTerm,
-    /// The leader has refused the session of a node that has seen this position.
-    RefuseNode { node: NodeId, seen: crate::Position },
+    /// The leader has refused the session of a node that has seen changes that the state lacks.
+    RefuseNode(NodeId),
 }
 
 impl Default for Managers {

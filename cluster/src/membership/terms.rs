@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{State, Timestamp, Version, stable_hash};
+use crate::{NodeState, State, Timestamp, Version, stable_hash};
 
 /// The changes of one leader. They end where the next term begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,8 @@ impl State {
     /// Returns whether a node is kept out because it has seen changes that this state lacks.
     #[must_use]
     pub fn has_node_ahead(&self) -> bool {
-        self.nodes.values().any(|node| node.member.is_ahead)
+        // The mark stays on a node that gets a session before it has been declared down.
+        let mut nodes = self.nodes.values();
+        nodes.any(|node| node.member.is_ahead && node.state != NodeState::Ready)
     }
 }

@@ -170,7 +170,7 @@ impl Survey {
                 let message = format!(
                     "{name} has seen changes that the managers lack; a manager's disk was probably restored from a snapshot"
                 );
-                let hint = "its containers keep running; run `orc cluster recover` on the manager with the newest state, which replaces all containers that are newer";
+                let hint = crate::view::RESET_HINT;
                 return self.add(node_problem(Kind::NodeDown, node, since, message).hint(hint));
             }
             // The state marks an admitted node as down until its first session.

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, Refusal, Timestamp};
 
+/// The advice for a cluster in which some nodes have seen changes that the leader lacks.
+pub(crate) const RESET_HINT: &str = "run `orc cluster recover` on the manager whose state you want to keep; nodes then \
+    replace their newer containers, and the other managers must join again";
+
 /// The group of managers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupView {
@@ -87,10 +91,7 @@ impl ManagerFault {
                 "run `orc cluster recover` on the standby to continue with the newer state, and then `orc join STANDBY` on {name}"
             )
         } else if text == Self::Diverged.text() {
-            format!(
-                "to continue with the state of {name}, run `orc cluster recover` there; to continue with that of the leader, \
-                 run `orc node demote {name}` and `orc node promote {name}`"
-            )
+            RESET_HINT.to_owned()
         } else {
             format!(
                 "this resolves itself while the other managers have a quorum; see `orc engine logs` on {name}"
@@ -133,6 +134,13 @@ impl GroupView {
     pub fn has_other_release(&self, node: NodeId) -> bool {
         self.has_fault(node, ManagerFault::EarlierRelease)
             || self.has_fault(node, ManagerFault::LaterRelease)
+    }
+
+    /// Returns whether another manager has changes that this one and its leader lack.
+    #[must_use]
+    pub fn is_behind_another(&self, this_node: NodeId) -> bool {
+        let has_diverged = |node: &NodeId| self.has_fault(*node, ManagerFault::Diverged);
+        !has_diverged(&this_node) && self.problems.keys().any(has_diverged)
     }
 
     fn has_fault(&self, node: NodeId, fault: ManagerFault) -> bool {

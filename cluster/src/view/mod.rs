@@ -23,6 +23,7 @@ use crate::{
 
 pub use assignments::host_names;
 pub use delta::WrongVersion;
+pub(crate) use group::RESET_HINT;
 pub use group::{GroupView, ManagerFault, MemberView};
 pub use membership::{CertificatesView, ClusterView, Move, NodeView, VolumePlan};
 pub use outlook::Outlook;

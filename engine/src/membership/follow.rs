@@ -7,6 +7,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
 use api::SharedIdentity;
+use api::assignments::with_seen;
 use api::managers::{CertifyRequest, RosterRequest};
 use api::pki::NodeKey;
 use api::tls::{self, Expected};
@@ -57,13 +58,21 @@ impl MembershipService {
             public_key: key.public_key(),
             lost_number: file.roster.number.filter(|_| running.is_none()),
         };
+        // A leader whose disk was reset may have forgotten this manager, which then has the only copy of the newer state.
+        let seen = match &self.state {
+            Some(state) => state.position().await?,
+            None => None,
+        };
         let reply = api::roster_client(self.manager.clone())
-            .certify(request)
+            .certify(with_seen(request, seen))
             .await?
             .into_inner();
         let certified = Roster::from(reply.roster.unwrap_or_default());
+        // Right after a recovery on this node, the former leader may still answer.
+        let epoch = self.group.as_ref().map_or(0, |group| group.view().epoch);
         // A member number must never start with an empty log twice.
         if certified.version < roster.version
+            || certified.epoch < epoch
             || certified.number.is_some() && certified.number == file.roster.number
         {
             return Err("the managers have not agreed on its role yet"

@@ -1,19 +1,20 @@
 //! `orc cluster backup`, `restore` and `recover`. See `api/proto/managers.proto`.
 
 use api::Identity;
+use api::assignments::with_seen;
 use api::identity::Issued;
 use api::limits::CHUNK_BYTES;
 use api::managers::recovery_server::Recovery;
-use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply};
+use api::managers::{BackupPart, BackupRequest, RecoverRequest, RecoveryReply, RosterRequest};
 use api::membership::NodeOptions;
 use api::pki::{NodeKey, key_hash};
-use cluster::{Candidate, Cluster, Role, State};
+use cluster::{Candidate, Cluster, NodeId, Position, Role, State};
 use manager::{Backup, Group, MAX_STATE_BYTES, WholeState};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::address::{Addresses, only_address};
 use super::{MembershipService, Refused, name_of};
-use crate::limits::ELECTION_WAIT;
+use crate::limits::{ELECTION_WAIT, ROUTE_WAIT};
 use crate::node_file::{NodeFile, Roster};
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -108,12 +109,16 @@ impl MembershipService {
         let is_lost = group
             .wait_for(|view| view.reachable_leader().is_none() && view.check_quorum().is_err());
         // Only a new epoch makes the nodes accept a state that is older than theirs.
-        let was_reset = state.newest().await?.has_node_ahead();
+        let (newest, position) = (state.newest().await?, state.position().await?);
+        let was_reset = newest.has_node_ahead() || group.view().is_behind_another(self.node);
         if !was_reset {
             let _ = tokio::time::timeout(group.election_timeout() + ELECTION_WAIT, is_lost).await;
         }
         let view = group.view();
-        if !was_reset && let Some(leader) = view.reachable_leader() {
+        if !was_reset
+            && let Some(leader) = view.reachable_leader()
+            && !has_lost(group, leader, position).await
+        {
             let reason = format!("{} leads it", view.names([leader]));
             return Err(Refused::new(reason, "see `orc cluster status`"));
         }
@@ -125,13 +130,13 @@ impl MembershipService {
             let reason = "most managers respond, but not all of them run this release".to_owned();
             return Err(Refused::new(reason, "finish the upgrade instead"));
         }
-        let changed_at = state.newest().await?.changed_at;
         let epoch = match dry_run {
             true => view.epoch,
             false => state.recover().await?,
         };
         Ok(RecoveryReply {
-            changed_at_ms: changed_at.0,
+            changed_at_ms: newest.changed_at.0,
+            was_reset,
             ..reply(file, epoch)
         })
     }
@@ -216,6 +221,18 @@ impl MembershipService {
     }
 }
 
+/// Asks the leader whether it lacks the state at a position. If its disk was reset to a time before this manager's
+/// promotion, it sends no Raft message that would show the difference.
+async fn has_lost(group: &Group, leader: NodeId, position: Option<Position>) -> bool {
+    if leader == group.node() {
+        return false;
+    }
+    let mut client = api::roster_client(group.channel(leader));
+    let answer = client.locate(with_seen(RosterRequest {}, position));
+    let answer = tokio::time::timeout(ROUTE_WAIT, answer).await;
+    matches!(answer, Ok(Err(status)) if api::refusal::is_older_state(&status))
+}
+
 /// Returns options with the ports of a former manager.
 fn ports_in(state: &State) -> NodeOptions {
     let manager = state
@@ -241,5 +258,6 @@ fn reply(file: &NodeFile, epoch: u64) -> RecoveryReply {
         address: file.control.to_string(),
         epoch,
         changed_at_ms: 0,
+        was_reset: false,
     }
 }

@@ -84,12 +84,9 @@ impl ManagerCore {
     ) {
         let is_served = self.is_leading && self.state.is_member(node);
         // Its assignments would undo the lost changes. Only the node is kept out, because it could be lying.
-        if is_served
-            && self.state.has_lost(seen)
-            && let Some(seen) = seen
-        {
+        if is_served && self.state.has_lost(seen) {
             if self.queue.has_room() {
-                let refusal = ChangeKind::Managers(ManagersAction::RefuseNode { node, seen });
+                let refusal = ChangeKind::Managers(ManagersAction::RefuseNode(node));
                 self.queue.push(refusal, Origin::Manager);
             }
             return out.push(Output::EndSession(session));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::assignments::seen_in;
 use api::convert::{from_json, to_json};
 use api::managers::{
     CertificateRecorded, CertificateReport, CertifyReply, CertifyRequest, ManagerAddress,
@@ -99,6 +100,15 @@ impl Group {
         is_known.then_some(()).ok_or_else(refusal::not_a_member)
     }
 
+    /// Refuses a manager whose state has changes that this one lacks.
+    async fn check_position<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let seen = seen_in(request.metadata().as_ref());
+        match read(&self.0.events, move |state| state.has_lost(seen)).await? {
+            true => Err(refusal::older_state()),
+            false => Ok(()),
+        }
+    }
+
     async fn send_rosters(self, node: NodeId, replies: mpsc::Sender<Box<RosterReply>>) {
         let mut roster = self.0.roster.subscribe();
         let send = async {
@@ -132,6 +142,10 @@ impl roster_server::Roster for Group {
 
     async fn locate(&self, request: Request<RosterRequest>) -> Answer<RosterReply> {
         let node = self.caller(&request).await?;
+        // Another manager may merely be behind.
+        if self.is_leader() {
+            self.check_position(&request).await?;
+        }
         Ok(Response::new(self.0.roster.borrow().reply_to(node)))
     }
 
@@ -154,6 +168,8 @@ impl roster_server::Roster for Group {
 
     async fn certify(&self, request: Request<CertifyRequest>) -> Answer<CertifyReply> {
         let node = self.caller(&request).await?;
+        // With its new certificate, a manager deletes its state.
+        self.check_position(&request).await?;
         let CertifyRequest {
             public_key,
             lost_number,

@@ -73,10 +73,10 @@ Examples:
   orc cluster restore --from /mnt/backups
       Restore the cluster state, images and service data from a backup target")]
     Restore(Box<recovery::RestoreArgs>),
-    /// Recover from a lost quorum by making this node the only manager
+    /// Make this node the only manager
     ///
-    /// Use this when a majority of the managers is permanently lost. The other managers must join
-    /// again.
+    /// Use this when most managers are permanently lost, or one was reset to a disk snapshot. The
+    /// other managers must join again.
     Recover {
         /// Do not ask for confirmation
         #[arg(long)]

@@ -106,11 +106,47 @@ fn workers_keep_their_containers_if_the_only_manager_is_reset() {
             .any(|line| line.starts_with("n2 ") && line.contains(" down"))
             && problems.contains("n2 has seen changes that the managers lack")
     });
-    cluster.on(1).run("cluster recover --force").ok();
+    cluster
+        .on(1)
+        .run("cluster recover --force")
+        .exits(0)
+        .says("with a state that lacks changes that other nodes have seen");
     eventually("the workers follow the old state", || {
         running(&cluster).iter().all(Vec::is_empty)
     });
     cluster.becomes_healthy(1, 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_manager_keeps_its_state_if_the_leader_is_reset_to_before_its_promotion() {
+    let mut cluster = Cluster::new("forgotten-manager", 1);
+    reboot_with(&mut cluster, 1, TAKE_SNAPSHOT);
+    cluster.becomes_healthy(1, 1);
+    cluster.on(1).run("node promote n2").ok();
+    cluster.on(2).run("node set n1 --label state=newer").ok();
+
+    reboot_with(&mut cluster, 1, RESTORE_SNAPSHOT);
+    let mut election_ms = 2_000;
+    // Each change sends a roster, which a node ignores until its version has overtaken the known one.
+    eventually("n2 is refused the certificate of a worker", || {
+        election_ms += 1;
+        let change = format!("cluster set --election {election_ms}ms");
+        cluster.on(1).run(&change);
+        assert!(cluster.on(2).data().join("manager").exists());
+        let log = cluster.on(2).run("engine logs").stdout;
+        log.contains("role of this node: the managers have an older state")
+    });
+    cluster
+        .on(2)
+        .run("cluster recover --force")
+        .exits(0)
+        .says("with the state of");
+    eventually("the old manager joins", || {
+        cluster.on(1).run("join 10.0.0.12").code == 0
+    });
+    cluster.becomes_healthy(2, 1);
+    cluster.on(2).run("node ls").says("state=newer");
 }
 
 #[test]

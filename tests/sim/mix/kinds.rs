@@ -142,7 +142,7 @@ impl Kind {
             ManagersAction::Release(_)
             | ManagersAction::EndFormerTimeout(_)
             | ManagersAction::BeginTerm
-            | ManagersAction::RefuseNode { .. }
+            | ManagersAction::RefuseNode(_)
             | ManagersAction::Recover(_)
             | ManagersAction::Restore(..) => return None,
         })

@@ -54,11 +54,7 @@ impl Step<'_> {
                 }
                 managers.terms.push(Term { first, began_at });
             }
-            ManagersAction::RefuseNode { node, seen } => {
-                // The request may come from a former leader, whose state is merely outdated.
-                let is_ahead = self.state.has_lost(Some(seen));
-                return self.set_ahead(node, is_ahead);
-            }
+            ManagersAction::RefuseNode(node) => return self.set_ahead(node, true),
             ManagersAction::AcceptVoters => managers.former_voters = 0,
             ManagersAction::SetNodeTimeout(timeout) => self.set_node_timeout(timeout)?,
             ManagersAction::EndFormerTimeout(ended) => {

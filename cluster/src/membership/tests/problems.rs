@@ -63,3 +63,32 @@ fn each_way_to_lose_a_voter_is_a_problem_until_it_is_replaced_or_accepted() {
     remove(&mut three, 2);
     assert!(!has(&without_worker, Kind::VotersLost) && !has(&three, Kind::VotersLost));
 }
+
+#[test]
+fn a_refused_node_counts_as_ahead_only_while_it_is_not_ready() {
+    let mut state = cluster();
+    add_worker(&mut state, 2);
+    state.nodes.get_mut(&NodeId(2)).unwrap().state = crate::NodeState::Ready;
+    let kind = ChangeKind::Managers(ManagersAction::RefuseNode(NodeId(2)));
+    let at = Timestamp(0);
+    state.apply(Change { at, kind }).unwrap();
+    assert!(!state.has_node_ahead());
+    disconnect(&mut state, 2);
+    assert!(state.has_node_ahead());
+}
+
+#[test]
+fn a_manager_is_behind_only_if_another_one_has_diverged() {
+    use crate::view::{GroupView, ManagerFault};
+    for (fault, behind) in [
+        (ManagerFault::Diverged, [true, false]),
+        (ManagerFault::DiskFull, [false, false]),
+    ] {
+        let view = GroupView {
+            problems: [(NodeId(2), fault.text().to_owned())].into(),
+            ..GroupView::default()
+        };
+        let found = [1, 2].map(|node| view.is_behind_another(NodeId(node)));
+        assert_eq!(found, behind);
+    }
+}

@@ -120,6 +120,8 @@ pub(super) async fn recover(
         .filter(|(_, member)| member.name != plan.name);
     let others = group.names(others.map(|(node, _)| *node));
     let state = match plan.changed_at_ms {
+        // Its last change is recent, because the manager has continued from the old state.
+        _ if plan.was_reset => "a state that lacks changes that other nodes have seen".to_owned(),
         0 => "its own state".to_owned(),
         ms => format!("the state of {}", Timestamp(ms).time_of_day()),
     };
