@@ -5,7 +5,7 @@ use std::path::Path;
 use client::failure::{Failure, Outcome};
 use client::ops::up::{MovedTags, Up};
 use client::report::Messages;
-use cluster::{FailedBuild, SourceAction, StackName, State, SyncStep, Version, short_commit};
+use cluster::{FailedBuild, SourceAction, StackName, State, SyncStep};
 use tonic::Status;
 
 use crate::limits::PREVIEW_BUILD_TIMEOUT;
@@ -13,40 +13,12 @@ use crate::names::directory_of;
 use crate::prepare::{EarlierNames, Prepared};
 use crate::{Follower, lock};
 
-/// The files that a stack is loaded from.
-#[derive(Clone, Copy)]
-enum Wanted<'a> {
-    /// The newest commit, in which the stack has these inputs.
-    Newest { inputs: &'a str },
-    /// The commit that it runs, with the variables of this version.
-    Running { commit: &'a str, version: Version },
-}
-
 impl Follower {
     pub(crate) async fn perform(&self, name: &str, step: &SyncStep) -> Result<(), Status> {
-        let mut build = None;
         let action = match step {
-            SyncStep::ApplyVariables {
-                stack,
-                commit,
-                version,
-            } => {
-                let version = *version;
-                let wanted = Wanted::Running { commit, version };
-                let result = self.apply(name, stack, wanted, &mut build).await;
-                result.err().map(|failure| SourceAction::RejectVariables {
-                    stack: stack.clone(),
-                    version,
-                    reason: format!(
-                        "cannot apply the changed variables to {}: {}",
-                        short_commit(commit),
-                        failure.in_one_line()
-                    ),
-                })
-            }
             SyncStep::Apply { stack, inputs } => {
-                let wanted = Wanted::Newest { inputs };
-                let Err(failure) = self.apply(name, stack, wanted, &mut build).await else {
+                let mut build = None;
+                let Err(failure) = self.apply(name, stack, inputs, &mut build).await else {
                     return Ok(());
                 };
                 let (stack, inputs, reason) =
@@ -78,12 +50,12 @@ impl Follower {
         &self,
         name: &str,
         stack: &StackName,
-        wanted: Wanted<'_>,
+        inputs: &str,
         failed_build: &mut Option<FailedBuild>,
     ) -> Outcome {
         let mut earlier = EarlierNames::new();
         while let Some(found) = self
-            .try_to_apply((name, stack, wanted), earlier, failed_build)
+            .try_to_apply((name, stack, inputs), earlier, failed_build)
             .await?
         {
             earlier = found;
@@ -95,7 +67,7 @@ impl Follower {
     /// an identical image replaces no container.
     async fn try_to_apply(
         &self,
-        (name, stack, wanted): (&str, &StackName, Wanted<'_>),
+        (name, stack, inputs): (&str, &StackName, &str),
         earlier: EarlierNames,
         failed_build: &mut Option<FailedBuild>,
     ) -> Outcome<Option<EarlierNames>> {
@@ -104,15 +76,9 @@ impl Follower {
         let is_preview = self.0.sources.read(move |state| state.is_preview(&applied));
         let is_preview = is_preview.await.unwrap_or_default();
         let permit = self.limits(is_preview).applying.acquire().await;
-        let prepared = match wanted {
-            Wanted::Newest { inputs } => self.take_request(name, stack, inputs, earlier).await,
-            Wanted::Running { commit, .. } => self.load_running(name, stack, commit, earlier).await,
-        };
+        let prepared = self.take_request(name, stack, inputs, earlier).await;
         let mut prepared = prepared.map_err(|status| Failure::new(status.message()))?;
-        match wanted {
-            Wanted::Newest { inputs } => inputs.clone_into(&mut prepared.request.put.inputs),
-            Wanted::Running { version, .. } => prepared.request.put.refresh = Some(version),
-        }
+        inputs.clone_into(&mut prepared.request.put.inputs);
         let (up, warnings) = self.check(&prepared).await;
         lock(&self.0.warnings).insert((name.to_owned(), stack.clone()), warnings);
         let mut up = up?;

@@ -175,7 +175,7 @@ impl Follower {
 impl Job {
     /// Returns whether this job applies a commit of a source that is gone, or of a preview that is being removed.
     pub fn is_obsolete(&self, state: &State) -> bool {
-        matches!(self, Self::Step(source, SyncStep::Apply { .. } | SyncStep::ApplyVariables { .. })
+        matches!(self, Self::Step(source, SyncStep::Apply { .. })
             if state.sources.get(source).is_none_or(cluster::Source::is_ending))
     }
 

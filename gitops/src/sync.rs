@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use client::Client;
 use client::failure::{Failure, Outcome};
-use cluster::compose_spec::manifest::StackEntry;
 use cluster::{ChangeKind, Refusal, RolloutStep, Source, StackName, State, Version};
 use tokio::sync::Mutex;
 use tonic::Status;
@@ -166,36 +165,6 @@ impl Follower {
         let mut prepared = loaded.map_err(Status::invalid_argument)?;
         prepared.warnings.extend(warning);
         Ok(prepared)
-    }
-
-    /// Fetches the commit that a stack runs, and loads the stack from it with the present variables.
-    pub(crate) async fn load_running(
-        &self,
-        name: &str,
-        stack: &StackName,
-        commit: &str,
-        earlier: EarlierNames,
-    ) -> Result<Box<Prepared>, Status> {
-        let source = self.source(name).await?;
-        let mut settings = source.settings.clone();
-        // The commit was verified when it was deployed, perhaps by the signature of a tag.
-        (settings.reference, settings.credentials.signers) = (Some(commit.to_owned()), None);
-        let snapshot = self.0.remotes.fetch_once(name, &settings).await;
-        let snapshot = snapshot.map_err(|failure| Status::unavailable(failure.in_one_line()))?;
-        if snapshot.commit.id != commit {
-            return Err(Status::not_found("the directory no longer has its files"));
-        }
-        let stack = stack.clone();
-        let load = move |reader: &CommitReader<'_>| {
-            let entry = match reader.manifest()? {
-                Some((mut manifest, ..)) => manifest.stacks.remove(&stack.0),
-                None => Some(StackEntry::new((&reader.source.settings.path).into())),
-            };
-            let entry = entry.ok_or("its `orc.yaml` does not have the stack")?;
-            reader.prepare(&reader.recorder(), Some(&stack), &entry, &earlier)
-        };
-        let loaded = self.with_reader(name, source, snapshot, load).await?;
-        loaded.map_err(Status::invalid_argument)
     }
 
     /// Ends a failed rollout with the last output of its container. If this takes too long, the scheduler ends it.

@@ -166,7 +166,7 @@ volumes: {{data: }}"
 }
 
 #[test]
-fn a_changed_variable_reaches_the_running_commit_and_deploys_no_rejected_one() {
+fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variable() {
     let machine = Machine::new("release-variable");
     let server = GitServer::new(&machine, "127.0.0.1:3000");
     let file = |release| shop(release, "hostname: '${NAME:-a}'").replace("serve", "${TOOL:-serve}");
@@ -186,41 +186,20 @@ fn a_changed_variable_reaches_the_running_commit_and_deploys_no_rejected_one() {
     machine.run("git sync").ok();
     machine.run("-p shop rollback").ok();
     machine.run("git set infra --env NAME=c");
-    eventually("the variable reaches the running commit", || {
-        in_web(&machine, "cat /etc/hostname") == "c"
+    eventually("the variable waits", || {
+        row(&machine, "shop")["Detail"]
+            .to_string()
+            .contains("variables wait")
     });
+    assert_eq!(release(&machine), "1");
+    for line in ["git suspend infra", "-p shop stop web", "-p shop start web"] {
+        machine.run(line).ok();
+    }
+    machine.run("git resume infra").exits(1).says("rolled back");
     assert_eq!(release(&machine), "1");
     machine.run("git sync").ok();
     assert_eq!(release(&machine), "2");
     assert_eq!(in_web(&machine, "cat /etc/hostname"), "c");
-
-    server.push("services: typo", "Break the file");
-    machine.run("git sync").exits(1);
-    machine.run("git set infra --env NAME=d");
-    eventually("a rejected commit holds up no variable", || {
-        in_web(&machine, "cat /etc/hostname") == "d"
-    });
-    remove_source(machine);
-}
-
-#[test]
-#[ignore = "slow"]
-fn resuming_returns_a_directory_source_to_the_files_that_were_running() {
-    let machine = Machine::new("release-resume");
-    machine.file("infra/compose.yaml", &shop(1, ""));
-    machine.run("git add ./infra").ok();
-    machine.file("infra/compose.yaml", &shop(2, ""));
-    machine.run("git sync").ok();
-    for line in ["rollback", "git suspend infra", "stop web", "git resume -d"] {
-        machine.run(&format!("-p shop {line}").replace("-p shop git", "git"));
-    }
-    eventually("the service runs", || !release(&machine).is_empty());
-    assert_eq!(release(&machine), "1");
-    machine.run("git set infra --env NAME=a");
-    eventually("the status says why the variables wait", || {
-        let detail = row(&machine, "shop")["Detail"].to_string();
-        detail.contains("the directory no longer has its files")
-    });
     remove_source(machine);
 }
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
     ApplyStack, ChangeKind, Commit, Definition, FileDigests, Retry, Revision, RevisionOrigin,
-    Rollout, RolloutPolicy, RunAction, ServiceKey, SourceAction, SourceSettings, StackName,
-    StackSpec, State, Suspension, SyncState, SyncStep, Timestamp,
+    Rollout, RolloutPolicy, SourceAction, SourceSettings, StackName, StackSpec, State, SyncState,
+    SyncStep, Timestamp,
 };
 use runtime::FoundState;
 use serde_json::json;
@@ -138,8 +138,6 @@ impl Run {
         }
         self.settle()?;
         self.check_newest_working_commit_runs()?;
-        self.stop_during_suspension()?;
-        self.check_newest_working_commit_runs()?;
         self.converge(Vec::new())?;
         let runs = |state: &State| {
             state
@@ -173,32 +171,6 @@ impl Run {
             }
         }
         Err(format!("the stacks do not settle: {view:?}"))
-    }
-
-    /// Suspends the source, stops a service of the second stack, and resumes the source.
-    fn stop_during_suspension(&mut self) -> Result<(), Violation> {
-        let suspend = SourceAction::Suspend(None, Suspension::default());
-        self.world.submit(&change(suspend));
-        self.step()?;
-        self.world.submit(&ChangeKind::SetRun {
-            services: vec![ServiceKey::new(&StackName(STACKS[1].into()), "web")],
-            action: RunAction::Stop(Default::default()),
-        });
-        self.wait_for_web(false)?;
-        self.world.submit(&change(SourceAction::Resume(None)));
-        self.wait_for_web(true)?;
-        self.settle()
-    }
-
-    fn wait_for_web(&mut self, must_run: bool) -> Result<(), Violation> {
-        for _ in 0..REQUEST_MS / STEP_MS {
-            self.step()?;
-            let is_running = |found: Found| found.stack == STACKS[1] && found.is_running;
-            if self.containers("web").any(is_running) == must_run {
-                return Ok(());
-            }
-        }
-        Err(format!("`web` does not reach `is_running: {must_run}`"))
     }
 
     /// Makes a service of the second stack crash from now on, without a commit.

@@ -194,12 +194,6 @@ impl State {
             history.assessment.watch = None;
             self.lookup.update_history(name, Some(history));
         }
-        // A manual change always made the newest commit due again.
-        let has_refresh = |stack: &crate::Followed| !crate::is_default(&stack.refresh);
-        let sources = (self.sources).select_mut(|source| source.stacks.values().any(has_refresh));
-        for stack in sources.flat_map(|(_, source)| source.stacks.values_mut()) {
-            stack.is_outdated |= std::mem::take(&mut stack.refresh).has_manual_changes;
-        }
         if self.predates(ClusterVersion::V0_2) {
             self.homes.retain(|_, _| false);
             self.volumes

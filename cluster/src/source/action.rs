@@ -56,15 +56,6 @@ pub enum SourceAction {
         reason: String,
         build: FailedBuild,
     },
-    /// Returns a stack from manual changes to the release that it ran before.
-    UndoChanges(StackName),
-    /// Records that the commit that a stack runs could not be applied with new variables.
-    RejectVariables {
-        stack: StackName,
-        /// See [`super::Refresh::version`].
-        version: Version,
-        reason: String,
-    },
     /// Ends the suspensions whose time is over.
     EndSuspensions,
     /// Takes down a stack that the source no longer defines, or forgets it once it is gone.

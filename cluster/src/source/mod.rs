@@ -9,7 +9,6 @@ mod preview;
 mod preview_plan;
 #[cfg(test)]
 mod preview_tests;
-mod refresh;
 mod rollout;
 mod rules;
 mod settings;
@@ -26,13 +25,12 @@ use serde::{Deserialize, Serialize};
 pub use action::SourceAction;
 pub use permit::{Permit, is_below};
 pub use preview::{Branch, PREVIEW_VARIABLE, Preview, PreviewEnd, PreviewSettings, PreviewView};
-pub use refresh::Refresh;
 pub use settings::*;
 pub use sync::{SyncDecision, SyncStep};
 pub use view::{FollowedView, SourceView, SyncState};
 
 use crate::updates::ImageUpdate;
-use crate::{NodeId, RolloutPolicy, StackName, Timestamp, Version, limits};
+use crate::{NodeId, RolloutPolicy, StackName, Timestamp, Version};
 
 /// Number of characters of a commit's id that are shown.
 const COMMIT_DIGITS: usize = 7;
@@ -108,7 +106,7 @@ pub struct Followed {
     pub is_owned: bool,
     /// The last definition that was applied.
     pub applied: Option<AppliedCommit>,
-    /// Whether it must be applied although its files are unchanged, because a user asked for that or its permissions changed.
+    /// Whether it must be applied although its files are unchanged, because a user changed it or asked for that.
     pub is_outdated: bool,
     /// The ids of the images that `orc git sync --pull` of release 0.5 has requested, by service.
     pub images: BTreeMap<String, String>,
@@ -124,9 +122,6 @@ pub struct Followed {
     /// When the definition was read, until it is applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_at: Option<Timestamp>,
-    /// What has changed since a commit was last applied, apart from its files.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
-    pub refresh: Refresh,
 }
 
 /// A stack as a commit defines it.
@@ -157,7 +152,7 @@ pub struct AppliedCommit {
     pub commit: String,
     /// See [`Definition::inputs`].
     pub inputs: String,
-    /// The revision that it has led to. All later ones are rollbacks, refreshes or manual changes.
+    /// The revision that it has led to. All later ones are rollbacks or manual changes.
     pub revision: u64,
     /// See [`Definition::files`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -165,6 +160,9 @@ pub struct AppliedCommit {
     /// The first revision with these files, if that is an earlier one. Since then, only variables have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_since: Option<u64>,
+    /// Whether variables have changed since the commit was rolled back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_waiting_variables: bool,
     /// When it was applied.
     pub at: Timestamp,
 }
@@ -255,7 +253,7 @@ impl Source {
         };
         for (name, stack) in &mut self.stacks {
             if only.as_ref().is_none_or(|only| only == name) {
-                (stack.rejection, stack.refresh.rejection) = (None, None);
+                stack.rejection = None;
             }
         }
     }
@@ -319,23 +317,8 @@ impl Followed {
 
     /// Allows another attempt. An update that has failed must not block later commits.
     fn forget_rejection(&mut self) {
-        self.refresh.rejection = None;
         if self.rejection.take().is_some() {
             self.update = None;
-        }
-    }
-}
-
-impl Rejection {
-    /// Records a failed attempt. The pause before the next one grows with the `earlier` ones.
-    fn after(earlier: Option<&Self>, reason: String, at: Timestamp) -> Self {
-        let before = earlier.map_or(0, |rejection| rejection.attempts);
-        let delay_ms = limits::APPLY_RETRY_MS << before.min(limits::APPLY_RETRY_DOUBLINGS);
-        Self {
-            reason,
-            attempts: before.saturating_add(1),
-            retry_at: at.plus_ms(delay_ms),
-            build: None,
         }
     }
 }

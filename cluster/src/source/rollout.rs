@@ -68,8 +68,7 @@ impl State {
         let commit = short_commit(&applied.commit);
         let stalls_at = history.guard().and_then(Guard::stalls_at);
         if !history.has_content_of_commit(applied.revision, newest) {
-            let rollback = history.rollback_after(applied.revision);
-            let note = &rollback.unwrap_or(newest).note;
+            let note = &history.deployment().unwrap_or(newest).note;
             let mut detail = match &note.failure {
                 Some(failure) => format!("{commit}: {failure}"),
                 None => format!("{commit}: by {}", note.author),
@@ -77,9 +76,14 @@ impl State {
             if let Rollout::Failed(reason) = &newest.rollout {
                 detail += &format!("; the rollback failed: {reason}");
             }
-            let mut status = Status::new(SyncState::RolledBack, detail);
-            status.follow_rollout(history, now);
-            return status;
+            if applied.has_waiting_variables {
+                detail += "; the changed variables wait for a new commit, or for `orc git sync`, which retries this one";
+            }
+            return Status {
+                is_progressing: history.guard().is_some() && stalls_at.is_none_or(|at| now < at),
+                look_again: stalls_at.filter(|at| now < *at),
+                ..Status::new(SyncState::RolledBack, detail)
+            };
         }
         if let Rollout::Failed(reason) = &newest.rollout {
             return Status::new(SyncState::Failed, reason);
@@ -129,15 +133,8 @@ impl State {
 }
 
 impl crate::History {
-    /// Returns the first rollback after a revision.
-    pub(super) fn rollback_after(&self, number: u64) -> Option<&crate::Revision> {
-        self.revisions.iter().find(|revision| {
-            revision.number > number && revision.note.origin == crate::RevisionOrigin::Rollback
-        })
-    }
-
     /// Returns whether a revision equals the one that a commit has made. The rollback of an update returns to the same commit.
-    pub(super) fn has_content_of_commit(&self, applied: u64, revision: &crate::Revision) -> bool {
+    fn has_content_of_commit(&self, applied: u64, revision: &crate::Revision) -> bool {
         let before_update = match self.updates.is_automatic(applied) {
             true => self.last_success_before(applied),
             false => None,

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Followed, Removal, Source, SourceAction, SyncState, short_commit, start_order};
-use crate::{StackName, State, Timestamp, Version};
+use crate::{StackName, State, Timestamp};
 
 /// A step of a sync. It remains due until the state shows that it was done.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,15 +17,6 @@ pub enum SyncStep {
         /// See [`super::Definition::inputs`].
         inputs: String,
     },
-    /// Load the stack from the commit that it runs, and apply it with the present variables.
-    ApplyVariables {
-        stack: StackName,
-        commit: String,
-        /// See [`super::Refresh::version`].
-        version: Version,
-    },
-    /// Request [`SourceAction::UndoChanges`].
-    UndoChanges(StackName),
     /// Request [`SourceAction::Prune`].
     Prune(StackName),
     /// Request [`SourceAction::Retry`], because no node has an image that was built for the stack.
@@ -41,8 +32,7 @@ impl SyncStep {
     #[must_use]
     pub fn action(&self) -> Option<SourceAction> {
         match self {
-            Self::Apply { .. } | Self::ApplyVariables { .. } => None,
-            Self::UndoChanges(stack) => Some(SourceAction::UndoChanges(stack.clone())),
+            Self::Apply { .. } => None,
             Self::Prune(stack) => Some(SourceAction::Prune(stack.clone())),
             Self::Rebuild(stack) => Some(SourceAction::Retry(super::Retry {
                 stack: Some(stack.clone()),
@@ -95,16 +85,6 @@ impl Status {
             look_again: None,
         }
     }
-
-    /// Adds the progress of a rollout that has no effect on the state.
-    pub(super) fn follow_rollout(&mut self, history: &crate::History, now: Timestamp) {
-        let Some(guard) = history.guard() else { return };
-        let stalls_at = guard.stalls_at();
-        if stalls_at.is_none_or(|at| now < at) {
-            self.is_progressing = true;
-            self.look_again = self.look_again.into_iter().chain(stalls_at).min();
-        }
-    }
 }
 
 impl State {
@@ -125,8 +105,8 @@ impl State {
                     self.can_prune(source, name)
                         .then(|| SyncStep::Prune(name.clone())),
                 );
-            } else if !self.is_applied(name, stack) {
-                let status = self.commit_status(source, name, stack, now);
+            } else if !stack.has_applied(inputs) {
+                let status = self.sync_status(source, name, stack, now);
                 times.extend(status.look_again);
                 if status.state == SyncState::Applying {
                     steps.push(SyncStep::Apply {
@@ -140,10 +120,6 @@ impl State {
                     false => times.push(at),
                 }
             }
-            steps.extend(self.next_refresh(source, name, stack, now).ok().flatten());
-            let rejection = stack.refresh.rejection.as_ref();
-            let retry_at = rejection.map(|rejection| rejection.retry_at);
-            times.extend(retry_at.filter(|at| now < *at));
         }
         SyncDecision {
             steps,
@@ -222,8 +198,8 @@ impl State {
         }
     }
 
-    /// Returns how far a followed stack has got with the newest commit.
-    pub(super) fn commit_status(
+    /// Returns the state of a followed stack.
+    pub(crate) fn sync_status(
         &self,
         source: &Source,
         name: &StackName,
@@ -245,7 +221,7 @@ impl State {
 
     /// Returns the wait for a restore in a stack or in its dependencies. An update would replace the containers that
     /// the restore works with, or migrate data that is about to be replaced.
-    pub(super) fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
+    fn wait_for_restore(&self, name: &StackName, stack: &Followed) -> Option<Status> {
         let stacks = std::iter::once(name).chain(&stack.definition.depends_on);
         let mut jobs = stacks.flat_map(|name| self.jobs_of(name));
         let (job, _) = jobs.find(|(job, _)| {
@@ -290,7 +266,7 @@ impl State {
             }
             None => {}
         }
-        if self.is_applied(name, stack) {
+        if stack.has_applied(&stack.definition.inputs) {
             return self.rollout_status(name, stack, now);
         }
         if source.suspension_of(stack).is_some() {

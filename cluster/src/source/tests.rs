@@ -1,7 +1,5 @@
 //! The decisions of a sync. Services have no replicas unless a test scales them, so they need no agents.
 
-mod refresh;
-
 use serde_json::json;
 
 use super::*;

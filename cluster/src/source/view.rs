@@ -118,7 +118,7 @@ pub struct FollowedView {
     pub depends_on: BTreeSet<StackName>,
     /// See [`Followed::is_owned`].
     pub is_owned: bool,
-    /// Whether a sync must apply it again, for example because a user has changed it.
+    /// See [`Followed::is_outdated`].
     pub is_outdated: bool,
     /// Its own suspension, or that of its source.
     pub suspension: Option<Suspension>,
@@ -230,7 +230,7 @@ impl State {
             images,
             depends_on: stack.definition.depends_on.clone(),
             is_owned: stack.is_owned,
-            is_outdated: stack.is_outdated || stack.refresh.has_manual_changes,
+            is_outdated: stack.is_outdated,
             suspension: source.suspension_of(stack).cloned(),
             resume_command: None,
             refusal: None,
@@ -245,11 +245,7 @@ impl State {
     }
 
     /// Returns the commit whose content a stack runs. After a rollback, that is an earlier one than the last applied.
-    pub(super) fn running_commit(
-        &self,
-        name: &StackName,
-        stack: &Followed,
-    ) -> Option<(String, Timestamp)> {
+    fn running_commit(&self, name: &StackName, stack: &Followed) -> Option<(String, Timestamp)> {
         let (applied, history) = (stack.applied.as_ref()?, self.histories.get(name)?);
         let newest = history.newest()?;
         if newest.number == applied.revision {

@@ -87,9 +87,9 @@ pub struct ApplyStack {
     /// Whether the request only withdraws updates, so that the services that the last one has broken still count against it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_withdrawal: bool,
-    /// Set if a source only brings the release that runs up to date, see [`crate::Refresh::version`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refresh: Option<Version>,
+    /// For a rollback: whether the stack is down, but its databases have kept their data. The state fills this in.
+    #[serde(skip)]
+    pub finds_data: bool,
 }
 
 impl ApplyStack {
@@ -136,7 +136,7 @@ impl ApplyStack {
             update: None,
             repeated: BTreeSet::new(),
             is_withdrawal: false,
-            refresh: None,
+            finds_data: false,
         }
     }
 

@@ -95,13 +95,11 @@ impl Kind {
             SourceAction::Rename(_) => Self::Rename,
             SourceAction::Unfollow => Self::Unfollow,
             SourceAction::Suspend(..) => Self::Suspend,
-            SourceAction::Resume(_) | SourceAction::UndoChanges(_) => Self::Resume,
+            SourceAction::Resume(_) => Self::Resume,
             SourceAction::Retry(_) => Self::Retry,
             SourceAction::Permit(..) => Self::Permit,
             SourceAction::Read { .. } => Self::Read,
-            SourceAction::Reject { .. }
-            | SourceAction::RejectBuild { .. }
-            | SourceAction::RejectVariables { .. } => Self::Reject,
+            SourceAction::Reject { .. } | SourceAction::RejectBuild { .. } => Self::Reject,
             SourceAction::EndSuspensions => Self::EndSuspensions,
             SourceAction::Prune(_) => Self::Prune,
             SourceAction::SetPreviews(_)

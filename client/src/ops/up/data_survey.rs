@@ -152,10 +152,7 @@ impl Nodes<'_> {
     ) -> KnownImages {
         let mut found = KnownImages::new();
         for (old, new) in history.candidates(self.put) {
-            // The engine must know which databases have lost their files, and so need their migrations again.
-            let follows_down = self.is_rollback() && history.removed_at.is_some();
-            let any_node = follows_down.then_some(NodeId::EACH);
-            let Some(node) = self.node_with_data(old).or(any_node) else {
+            let Some(node) = self.node_with_data(old) else {
                 continue;
             };
             // Its tag may have moved since, and a revision learns the ID of a pulled image only when it is replaced.
@@ -164,7 +161,7 @@ impl Nodes<'_> {
             let old_image = running.unwrap_or(old.image());
             let is_renamed = old.name != new.name;
             let keeps_image = old_image == new.image();
-            if !follows_down && !is_renamed && keeps_image && old.spec.has_same_storage(new.spec) {
+            if !is_renamed && keeps_image && old.spec.has_same_storage(new.spec) {
                 continue;
             }
             for (key, reference) in [(old.image(), old_image), (new.image(), new.image())] {

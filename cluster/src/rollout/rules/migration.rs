@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::task::rules::decision::service_mut;
 use crate::{
-    ApplyStack, ClusterVersion, DesiredState, History, MigrationKind, NodeState, Phase,
-    RevisionOrigin, RevisionService, Rollout, RunState, Service, ServiceKey, ServiceSpec,
-    ServiceVersion, StackName, StackSpec, State, Task, TaskId,
+    ApplyStack, ClusterVersion, DesiredState, MigrationKind, NodeState, Phase, RevisionOrigin,
+    RevisionService, Rollout, RunState, Service, ServiceKey, ServiceSpec, StackName, StackSpec,
+    State, Task, TaskId,
 };
 
 impl Step<'_> {
@@ -49,12 +49,7 @@ impl Step<'_> {
         let old = old.filter(|old| !old.removing);
         let is_unchanged = old.is_some_and(|old| old.version_id() == new.version_id());
         let was_skipped = old.is_some_and(Service::is_skipped);
-        // New variables, like a new secret, do not make a skipped migration fit the newer schema.
-        let is_refreshed = |old: &Service| {
-            request.refresh.is_some() && old.spec.compose.image == new.spec.compose.image
-        };
-        let had_migrated =
-            old.is_some_and(|old| old.has_migrated && (is_unchanged || is_refreshed(old)));
+        let had_migrated = is_unchanged && old.is_some_and(|old| old.has_migrated);
         let is_awaited = |spec: &ServiceSpec| {
             spec.can_complete() && !spec.is_global() && request.spec.is_awaited(&key.service)
         };
@@ -65,7 +60,9 @@ impl Step<'_> {
                     && self.state.tasks_of(key).all(Task::has_completed);
                 let has_migrated = !has_result
                     && !request.repeated.contains(&key.service)
-                    && self.state.has_succeeded_with(key, &new.spec);
+                    && self
+                        .state
+                        .has_succeeded_with(key, &new.spec, request.finds_data);
                 (has_migrated && is_awaited(&new.spec), has_migrated)
             }
             RevisionOrigin::Source { .. } => (
@@ -84,7 +81,7 @@ impl Step<'_> {
 
     /// Does the same for a service that `failure_action: rollback` has given its previous spec.
     pub(crate) fn skip_previous_migration(&self, key: &ServiceKey, service: &mut Service) {
-        let has_migrated = self.state.has_succeeded_with(key, &service.spec);
+        let has_migrated = self.state.has_succeeded_with(key, &service.spec, false);
         let is_awaited = self.state.is_migration(key, service) && !service.spec.is_global();
         service.mark_migrated(has_migrated && is_awaited, has_migrated);
     }
@@ -166,43 +163,45 @@ impl Service {
 }
 
 impl State {
-    /// Returns whether the servers that a migration needs would start with their data, after their stack was removed.
-    pub(super) fn has_data_for(&self, history: &History, request: &ApplyStack, name: &str) -> bool {
-        let stack = &request.spec;
-        let exists = |name| (self.volumes.get(name)).is_some_and(|volume| !volume.removing);
-        let mut volumes = stack
-            .services
-            .values()
-            .flat_map(|spec| spec.volumes.values());
-        if !volumes.all(exists) {
-            return false;
-        }
-        let servers = stack.servers_of(name);
-        let databases = self.compare(history, request, |comparison| {
-            let versions = servers
-                .iter()
-                .map(|(name, spec)| ServiceVersion::new(name, spec));
-            let storages = versions.map(|version| comparison.storage(version, version));
-            let databases = storages.filter(|storage| storage.database.is_some());
-            Vec::from_iter(databases.map(|storage| storage.database_files()))
-        });
-        if !databases.is_empty() {
-            return databases.iter().all(Option::is_some);
-        }
-        // Any of these may be a database that orc does not know.
-        servers.iter().all(|(name, spec)| {
+    /// Returns whether the servers that the migrations of a removed stack need would start with their data.
+    pub(crate) fn has_data_for(&self, stack: &StackSpec) -> bool {
+        let exists = |name| {
+            self.volumes
+                .get(name)
+                .is_some_and(|volume| !volume.removing)
+        };
+        let has_storage = |(name, spec): (&String, &Arc<ServiceSpec>)| {
             let key = ServiceKey::new(&stack.name, name);
             // Unlike `up`, a rollback gives new containers the anonymous volumes of the old ones.
             let mut anonymous = self.attached_volumes(&key, None);
             anonymous.any(|(_, volume)| !volume.removing && !self.is_unwritten(&volume.spec.name))
                 || spec.locations().any(|(_, is_read_only)| !is_read_only)
-        })
+        };
+        let finds_data = |spec: &Arc<ServiceSpec>| {
+            let dependencies = spec.compose.depends_on.keys();
+            let mut needed = dependencies
+                .filter_map(|name| stack.services.get_key_value(name))
+                .peekable();
+            needed.peek().is_none() || needed.any(has_storage)
+        };
+        let migrations = stack
+            .services
+            .iter()
+            .filter(|(name, spec)| spec.has_shared_pre_start() || stack.is_awaited(name));
+        let mut volumes = stack
+            .services
+            .values()
+            .flat_map(|spec| spec.volumes.values());
+        volumes.all(exists) && migrations.map(|(_, spec)| spec).all(finds_data)
     }
 
-    /// Returns whether a service had this spec in a successful revision.
-    fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+    /// Returns whether a service had this spec in a successful revision, and that data still exists. See
+    /// [`ApplyStack::finds_data`].
+    fn has_succeeded_with(&self, key: &ServiceKey, spec: &ServiceSpec, finds_data: bool) -> bool {
         let history = self.histories.get(&key.stack);
-        let (Some(history), false) = (history, self.predates(ClusterVersion::V0_4)) else {
+        let Some(history) = history.filter(|history| {
+            !self.predates(ClusterVersion::V0_4) && (history.removed_at.is_none() || finds_data)
+        }) else {
             return false;
         };
         let is_same = |old: &RevisionService| {
@@ -256,24 +255,6 @@ impl State {
         if service.has_migrated || self.is_failover(key, service, slot) {
             drop_shared_steps(spec);
         }
-    }
-}
-
-impl StackSpec {
-    /// Returns the services that one depends on, directly or not, without those that run only once.
-    fn servers_of(&self, name: &str) -> BTreeMap<&String, &Arc<ServiceSpec>> {
-        let (mut found, mut open) = (BTreeMap::new(), Vec::from_iter(self.services.get(name)));
-        while let Some(spec) = open.pop() {
-            for needed in spec.compose.depends_on.keys() {
-                if let Some(spec) = self.services.get(needed)
-                    && found.insert(needed, spec).is_none()
-                {
-                    open.push(spec);
-                }
-            }
-        }
-        found.retain(|name, _| !self.is_awaited(name));
-        found
     }
 }
 

@@ -9,41 +9,27 @@ impl Step<'_> {
     /// Gives the specs of a rollback the present secrets and backup rules, and decides which one-time work it repeats.
     pub(crate) fn complete_rollback(&self, request: &mut ApplyStack) -> Result<(), Refusal> {
         let state = &*self.state;
-        if request.note.origin != RevisionOrigin::Rollback {
+        if request.note.origin != RevisionOrigin::Rollback || state.is_replaying() {
             return Ok(());
         }
-        let history = state.histories.get(&request.spec.name);
-        let is_down = history.is_some_and(|history| history.removed_at.is_some());
-        if state.is_replaying() {
-            // Earlier releases repeated all migrations after `down`.
-            if is_down {
-                request.repeated = request.spec.services.keys().cloned().collect();
-            }
-            return Ok(());
-        }
-        let is_automatic = request.note.failure.is_some() || request.refresh.is_some();
         let mut services = request.spec.services.clone();
         for (name, spec) in &mut services {
             if request.selects(name) {
                 let key = ServiceKey::new(&request.spec.name, name);
-                if let Some(note) = state.keep_operator_state(&key, spec, is_automatic)? {
+                if let Some(note) =
+                    state.keep_operator_state(&key, spec, request.note.failure.is_some())?
+                {
                     request.note.add_note(&note);
                 }
             }
         }
         request.spec.services = services;
-        if let Some(history) = history {
-            let repeats = |name: &&String| {
-                history.repeats_on_rollback(&request.spec, name)
-                    || is_down && !state.has_data_for(history, request, name)
-            };
-            request.repeated = request
-                .spec
-                .services
-                .keys()
-                .filter(repeats)
-                .cloned()
+        if let Some(history) = state.histories.get(&request.spec.name) {
+            let names = request.spec.services.keys().cloned();
+            request.repeated = names
+                .filter(|name| history.repeats_on_rollback(&request.spec, name))
                 .collect();
+            request.finds_data = history.removed_at.is_some() && state.has_data_for(&request.spec);
         }
         Ok(())
     }
@@ -65,17 +51,9 @@ impl State {
         if resolved.files != restored.files {
             *restored = resolved;
         }
-        Ok(self.keep_backup_rule(key, restored, is_automatic))
-    }
-
-    /// Gives a restored spec the present backup rule. Returns a note for the user if that does not fit.
-    pub(crate) fn keep_backup_rule(
-        &self,
-        key: &ServiceKey,
-        restored: &mut Arc<ServiceSpec>,
-        is_automatic: bool,
-    ) -> Option<String> {
-        let present = self.last_spec(key)?;
+        let Some(present) = self.last_spec(key) else {
+            return Ok(None);
+        };
         let has_target = |spec: &ServiceSpec| {
             let rule = spec.backup();
             rule.is_some_and(|rule| self.targets.contains_key(&rule.to))
@@ -85,7 +63,7 @@ impl State {
             && present.backup_rule().is_none()
             && (is_automatic || self.rollback_without_backups(key).is_some());
         if resumes || present.backup_rule() == restored.backup_rule() {
-            return None;
+            return Ok(None);
         }
         let with_rule = |rule| {
             let adapted = ServiceSpec::clone(restored).with_backup_rule(rule);
@@ -104,13 +82,12 @@ impl State {
         if let Some(adapted) = adapted {
             *restored = Arc::new(adapted);
         }
-        note
+        Ok(note)
     }
 
     /// Returns the rollback that has ended the backups of a service's data, unless a user has deployed the service since.
     pub(crate) fn rollback_without_backups(&self, key: &ServiceKey) -> Option<&Revision> {
         let history = self.histories.get(&key.stack)?;
-        let applied = (self.owner_of(&key.stack)).and_then(|(.., stack)| stack.applied.as_ref());
         for [before, after] in history.revisions.array_windows().rev() {
             let new = after.services.get(&key.service)?;
             let spec = history.specs.get(&new.spec)?;
@@ -128,9 +105,7 @@ impl State {
                 }
                 continue;
             }
-            let is_refresh = matches!(after.note.origin, RevisionOrigin::Source { .. })
-                && applied.is_some_and(|applied| applied.revision < after.number);
-            if !is_refresh && !history.is_same_service(before.services.get(&key.service)?, new) {
+            if !history.is_same_service(before.services.get(&key.service)?, new) {
                 return None;
             }
         }

@@ -75,45 +75,42 @@ impl State {
     /// a mere change of variables rejects no commit.
     fn has_rejected_files(&self, name: &StackName, stack: &Followed, commit: &str) -> bool {
         let applied = stack.standing_commit();
-        applied.is_some_and(|applied| applied.has_files_of(&stack.definition, commit))
-            && self.release_of(name, stack).is_some()
-            && !self.runs_applied_files(name, stack)
-    }
-
-    /// Returns whether a stack's release has the files of the last commit that was applied, with whichever variables.
-    pub(super) fn runs_applied_files(&self, name: &StackName, stack: &Followed) -> bool {
-        let release = self.release_of(name, stack);
-        let Some(((history, release), applied)) = release.zip(stack.applied.as_ref()) else {
+        let Some((history, applied)) = self.histories.get(name).zip(applied) else {
             return false;
         };
         let since = applied.files_since.unwrap_or(applied.revision);
         let runs = |revision: &Revision| {
             let is_commit = matches!(revision.note.origin, RevisionOrigin::Source { .. });
             let has_these_files = [since, applied.revision].contains(&revision.number)
-                || is_commit && (since..applied.revision).contains(&revision.number);
-            has_these_files && history.has_same_content(revision, release)
+                || is_commit && revision.number > since;
+            has_these_files
+                && history
+                    .newest()
+                    .is_some_and(|newest| history.has_same_content(revision, newest))
         };
-        history.revisions.iter().any(runs)
+        applied.has_files_of(&stack.definition, commit) && !history.revisions.iter().any(runs)
     }
 
     /// Returns whether a sync would only bring back the release that was rolled back, although nobody has asked for it.
     /// The inputs of a stack also change with variables and settings that do not affect its spec.
     fn repeats_rolled_back(&self, source: &str, stack: &Followed, request: &ApplyStack) -> bool {
         let name = &request.spec.name;
-        let release = self.release_of(name, stack);
-        let Some(((history, release), applied)) = release.zip(stack.standing_commit()) else {
+        let history = self.histories.get(name);
+        let applied = stack.standing_commit();
+        let Some((history, applied)) = history.zip(applied) else {
             return false;
         };
-        let Some(undone) = history.revision(applied.revision) else {
+        let Some((undone, newest)) = history.revision(applied.revision).zip(history.newest())
+        else {
             return false;
         };
         // A longer timeout may be the fix for a release that orc has rolled back.
         let has_more_time = history
-            .rollback_after(applied.revision)
+            .deployment()
             .is_some_and(|revision| revision.note.failure.is_some())
             && (history.guard.as_ref())
                 .is_some_and(|guard| guard.policy.timeout_ms < stack.definition.policy.timeout_ms);
-        if history.has_same_content(undone, release) || has_more_time {
+        if history.has_same_content(undone, newest) || has_more_time {
             return false;
         }
         let mut request = request.clone();
@@ -127,12 +124,16 @@ impl State {
 impl Step<'_> {
     /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
     pub(crate) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
-        let changed = self.state.check_manual_change(&kind)?;
+        let mut changed = self.state.check_manual_change(&kind)?;
+        // Resuming applies the commit again, and one that was rolled back returns only on request.
+        changed.retain(|(source, name)| {
+            let stack = &self.state.sources[source].stacks[name];
+            let state = self.state.rollout_status(name, stack, self.at).state;
+            state != SyncState::RolledBack || self.state.is_replaying()
+        });
         self.apply_kind(kind)?;
         for (source, name) in changed {
-            self.change_followed(source, &name, |stack| {
-                stack.refresh.has_manual_changes = true
-            });
+            self.change_followed(source, &name, |stack| stack.is_outdated = true);
         }
         Ok(())
     }
@@ -146,9 +147,6 @@ impl Step<'_> {
                 false => self.apply_stack(request, Deployer::Admin),
             };
         };
-        if let Some(version) = request.refresh {
-            return self.apply_variables(request, (source, commit), version);
-        }
         let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
         let stack = self
             .state
@@ -157,14 +155,12 @@ impl Step<'_> {
         if request.is_automatic_update() && request.update != stack.update {
             return Ok(());
         }
-        let stays_rolled_back = self.state.repeats_rolled_back(&source, stack, &request)
-            || self.state.has_rejected_files(&name, stack, &commit);
-        if stays_rolled_back && !self.state.has_left_commit(&name, stack) {
+        let is_unchanged = self.state.repeats_rolled_back(&source, stack, &request);
+        if is_unchanged || self.state.has_rejected_files(&name, stack, &commit) {
             self.change_followed(source, &name, |stack| {
                 (stack.rejection, stack.read_at) = (None, None);
                 if let Some(applied) = &mut stack.applied {
-                    applied.inputs = inputs;
-                    applied.files.clone_from(&stack.definition.files);
+                    (applied.inputs, applied.has_waiting_variables) = (inputs, !is_unchanged);
                 }
             });
             return Ok(());
@@ -180,14 +176,12 @@ impl Step<'_> {
         commit: String,
     ) -> Result<(), Refusal> {
         let (name, inputs) = (request.spec.name.clone(), request.inputs.clone());
-        let mut ran_applied_files = false;
         if let Some(stack) = self
             .state
             .sources
             .get(&source)
             .and_then(|source| source.stacks.get(&name))
         {
-            ran_applied_files = self.state.runs_applied_files(&name, stack);
             self.complete_request(&mut request, stack);
         }
         let deployed_update = request.update.clone();
@@ -199,19 +193,25 @@ impl Step<'_> {
         if let Some(other) = former_owner.and_then(|owner| self.state.sources.get_mut(&owner)) {
             other.stacks.remove(&name);
         }
-        let revision = self.newest_revision(&name);
+        let newest = self
+            .state
+            .histories
+            .get(&name)
+            .and_then(|history| history.newest());
+        let revision = newest.map_or(0, |newest| newest.number);
         let at = self.at;
         self.change_followed(source, &name, |stack| {
             let definition = std::mem::take(&mut stack.definition);
             let earlier = stack
                 .applied
-                .take_if(|old| ran_applied_files && old.has_files_of(&definition, &commit));
+                .take_if(|old| old.has_files_of(&definition, &commit));
             let applied = Some(AppliedCommit {
                 commit,
                 inputs,
                 revision,
                 files: definition.files.clone(),
                 files_since: earlier.map(|old| old.files_since.unwrap_or(old.revision)),
+                has_waiting_variables: false,
                 at,
             });
             *stack = Followed {
@@ -224,12 +224,6 @@ impl Step<'_> {
             };
         });
         Ok(())
-    }
-
-    pub(super) fn newest_revision(&self, name: &StackName) -> u64 {
-        let history = self.state.histories.get(name);
-        let newest = history.and_then(|history| history.newest());
-        newest.map_or(0, |newest| newest.number)
     }
 
     /// Makes the tasks that a source has adopted start after a reboot.
@@ -249,7 +243,7 @@ impl Step<'_> {
     }
 
     /// Adds what the state knows about a followed stack to the request of a sync.
-    pub(super) fn complete_request(&self, request: &mut ApplyStack, stack: &Followed) {
+    fn complete_request(&self, request: &mut ApplyStack, stack: &Followed) {
         request.remove_orphans = true;
         let of_update = request.update.as_ref().and_then(|update| update.automatic);
         request.rollout = of_update.or(Some(stack.definition.policy));

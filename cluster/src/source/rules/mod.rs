@@ -2,5 +2,4 @@
 
 mod followed;
 mod preview;
-mod refresh;
 mod settings;

@@ -83,9 +83,6 @@ impl Step<'_> {
             new.version = self.version;
             self.events.extend(old.map(|_| Event::Files));
         }
-        if old.is_some_and(|old| old.has_other_variables(&new.settings)) {
-            new.note_new_variables(self.version);
-        }
         if let Some(old) = old.filter(|old| old.permits != new.permits) {
             let host = Permit::host();
             let changes_specs = old.permits.contains(&host) != new.permits.contains(&host);

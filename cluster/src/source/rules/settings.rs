@@ -84,22 +84,6 @@ impl Step<'_> {
                 );
                 self.audit_source(&name, "build", &stack, AuditResult::Failed);
             }
-            SourceAction::UndoChanges(stack) => {
-                self.undo_changes(name, &stack);
-                return Ok(());
-            }
-            SourceAction::RejectVariables {
-                stack,
-                version,
-                reason,
-            } => {
-                let refresh = &mut find(&mut source, &name, &stack)?.refresh;
-                if refresh.has_new_variables && refresh.version == version {
-                    let earlier = refresh.rejection.as_ref();
-                    refresh.rejection = Some(Rejection::after(earlier, reason, self.at));
-                }
-                self.audit_source(&name, "up", &stack, AuditResult::Failed);
-            }
             SourceAction::Prune(stack) => self.prune(&name, &mut source, &stack)?,
             SourceAction::SetPreviews(settings) => {
                 check_permit_count(&settings.permits)?;
@@ -143,9 +127,6 @@ impl Step<'_> {
         if source.settings.restricted && !settings.restricted {
             let owned = source.stacks.iter().filter(|(_, stack)| stack.is_owned);
             self.unconfine_stacks_of_source(owned.map(|(name, _)| name.clone()).collect());
-        }
-        if source.has_other_variables(&settings) {
-            source.note_new_variables(self.version);
         }
         let is_mapped = settings.restricted;
         if (&settings, is_mapped) != (&source.settings, source.has_user_namespaces) {
@@ -203,7 +184,7 @@ impl Step<'_> {
             prune,
             host_files,
         } = stacks;
-        source.set_host_files(host_files, self.version);
+        source.host_files = host_files;
         source
             .stacks
             .retain(|name, stack| stack.applied.is_some() || !removed.contains(name));
@@ -243,7 +224,6 @@ impl Step<'_> {
             (stack.definition, stack.removal) = (definition, None);
             stack.read_at = (!stack.has_applied(&stack.definition.inputs)).then_some(self.at);
         }
-        self.state.forget_unused_variables(source);
     }
 
     fn retry(&self, source: &mut Source, name: &str, mut retry: Retry) -> Result<(), Refusal> {
@@ -292,16 +272,23 @@ impl Step<'_> {
         reason: String,
         build: Option<FailedBuild>,
     ) {
-        if stack.definition.inputs != inputs || self.state.is_applied(name, stack) {
+        if stack.definition.inputs != inputs || stack.has_applied(inputs) {
             return;
         }
         // The commit is not at fault, and the next scheduled run tries again.
         if stack.update.take_if(|it| it.automatic.is_some()).is_some() {
             return self.fail_update(name, &reason);
         }
+        let before = stack
+            .rejection
+            .as_ref()
+            .map_or(0, |rejection| rejection.attempts);
+        let delay_ms = limits::APPLY_RETRY_MS << before.min(limits::APPLY_RETRY_DOUBLINGS);
         stack.rejection = Some(Rejection {
+            reason,
+            attempts: before.saturating_add(1),
+            retry_at: self.at.plus_ms(delay_ms),
             build,
-            ..Rejection::after(stack.rejection.as_ref(), reason, self.at)
         });
     }
 

@@ -389,63 +389,20 @@ fn a_rollback_after_down_migrates_only_a_database_that_has_lost_its_data() {
             });
         }
         shop.deploy(services("job-0:2", "crash-3000"));
-        assert_eq!(migrates_after_down(shop), runs);
-    }
-}
-
-/// Takes the stack down, and restores its first revision. Returns whether that runs its migration.
-fn migrates_after_down(mut shop: Shop) -> bool {
-    shop.run_for(1_000);
-    let down = ChangeKind::RemoveStack {
-        stack: key("").stack,
-        volumes: false,
-        only: None,
-        stop_options: Default::default(),
-    };
-    shop.bench.apply(down).unwrap();
-    shop.run_for(1_000);
-    let history = shop.history();
-    let note = RevisionNote::automatic_rollback(String::new());
-    shop.apply(history.restore(&key("").stack, &history.revisions[0], note));
-    shop.run_for(1_000);
-    assert_eq!(shop.running("web"), ["one"]);
-    shop.starts.contains(&"migrate job-0:1".to_owned())
-}
-
-#[test]
-fn other_mounts_do_not_count_as_the_data_of_a_database() {
-    let plain = json!({"image": "other"});
-    let with_mount = |mut service: Value, target: &str| {
-        service["volumes"] = json!([{"type": "bind", "source": target, "target": target}]);
-        service
-    };
-    let postgres = json!({"image": "db", "command": ["postgres", "-D", "/pg"]});
-    let redis = json!({"image": "cache", "command": ["redis-server", "--dir", "/cache"]});
-    let (kept, cache) = (
-        with_mount(postgres.clone(), "/pg"),
-        with_mount(redis, "/cache"),
-    );
-    let mut pooler = plain.clone();
-    pooler["depends_on"] = json!({"other": {"condition": "service_started"}});
-    for (db, other, runs) in [
-        (&kept, &plain, false),
-        (&kept, &cache, false),
-        (&pooler, &kept, false),
-        (&postgres, &cache, true),
-        (&with_mount(postgres.clone(), "/init"), &cache, true),
-        (&plain, &database(), true),
-    ] {
-        let services = |migration: &str, web: &str| {
-            let mut services = release("migrate", migration, web);
-            (services["db"], services["other"]) = (db.clone(), other.clone());
-            if *db != pooler {
-                services["migrate"]["depends_on"]["other"] =
-                    json!({"condition": "service_started"});
-            }
-            services
+        shop.run_for(1_000);
+        let down = ChangeKind::RemoveStack {
+            stack: key("").stack,
+            volumes: false,
+            only: None,
+            stop_options: Default::default(),
         };
-        let mut shop = established(1, services("job-0:1", "one"));
-        shop.deploy(services("job-0:2", "crash-3000"));
-        assert_eq!(migrates_after_down(shop), runs, "{db} {other}");
+        shop.bench.apply(down).unwrap();
+        shop.run_for(1_000);
+        let history = shop.history();
+        let note = RevisionNote::automatic_rollback(String::new());
+        shop.apply(history.restore(&key("").stack, &history.revisions[0], note));
+        shop.run_for(1_000);
+        assert_eq!(shop.starts.contains(&"migrate job-0:1".to_owned()), runs);
+        assert_eq!(shop.running("web"), ["one"]);
     }
 }
