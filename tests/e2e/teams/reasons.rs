@@ -121,11 +121,12 @@ secrets: {{key: {{file: key}}}}"
     machine.run("-f app/compose.yaml up -d").ok();
     machine.run("access grant oncall operate shop").ok();
     let oncall = |words: &str| machine.run_as("oncall", words);
+    oncall("-f app/compose.yaml restart web").ok();
     for guess in ["right", "wrong"] {
         machine.file("app/key", guess);
         oncall("-f app/compose.yaml restart web")
             .exits(1)
-            .says("may lack their current files")
+            .says("written after the deployment")
             .says("app/key");
     }
     oncall("-f app/compose.yaml restart db").ok();

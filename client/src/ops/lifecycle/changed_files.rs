@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use cluster::view::{ServiceView, StackView};
-use cluster::{ApplyStack, FileMount, RevisionOrigin, ServiceSpec, StackSpec, TaskId};
+use cluster::{
+    ApplyStack, FileMount, History, RevisionOrigin, ServiceSpec, StackSpec, TaskId, Timestamp,
+};
 use compose_spec::Files;
 
 use super::Target;
@@ -27,35 +30,24 @@ struct Reloaded {
 /// The reasons why containers start with old copies of their files.
 #[derive(Default)]
 #[must_use]
-pub(super) struct OldCopies {
-    reasons: Vec<String>,
-    /// Whether the user's role may not compare the files with the copies.
-    are_concealed: bool,
-}
+pub(super) struct OldCopies(Vec<String>);
 
 impl OldCopies {
     fn add(&mut self, service: &str, path: &str, reason: &str) {
-        self.reasons.push(format!(
+        self.0.push(format!(
             "`{service}` keeps its old copy of `{path}`: {reason}"
         ));
     }
 
     /// Fails if there are any. This comes after the start, because an old file is better than a service that stays down.
     pub(super) fn check(self) -> Outcome {
-        if self.reasons.is_empty() {
+        if self.0.is_empty() {
             return Ok(());
         }
-        let (message, hint) = match self.are_concealed {
-            true => (
-                "the containers have started, but may lack their current files",
-                "if a file has changed, run this command with the role `deploy`; otherwise, run it with `-p STACK` outside the project's directory",
-            ),
-            false => (
-                "the containers have started, but without their current files",
-                "run `orc up -d` in the project's directory to apply them",
-            ),
-        };
-        Err(Failure::new(message).causes(self.reasons).hint(hint))
+        let failure = Failure::new("the containers have started, but without their current files");
+        Err(failure
+            .causes(self.0)
+            .hint("run `orc up -d` in the project's directory to apply them"))
     }
 }
 
@@ -81,11 +73,13 @@ impl Target {
                 continue;
             }
             if service.spec.is_concealed() {
-                // A result that depended on the contents would confirm a guessed secret, so every file at hand counts as changed.
-                old.are_concealed = true;
-                for path in service.spec.files.iter().flat_map(|file| &file.path) {
-                    if named.contains(path) && File::open(path).is_ok() {
-                        old.add(name, path, "your role can neither compare nor apply it");
+                let paths = service.spec.files.iter().flat_map(|file| &file.path);
+                for path in paths.filter(|path| named.contains(*path)) {
+                    // A result that depended on the contents would confirm a guessed secret.
+                    let history = self.client.history(&view.name.0).await?;
+                    if written_at(path) > history.and_then(|history| deployed_at(&history, name)) {
+                        let reason = "it was written after the deployment, and applying it needs the role `deploy`";
+                        old.add(name, path, reason);
                     }
                 }
                 continue;
@@ -247,4 +241,21 @@ fn reloaded(service: &ServiceView) -> Reloaded {
         contents,
         errors,
     }
+}
+
+/// Returns when a service first had its current spec, and so the contents that its files have in the containers.
+fn deployed_at(history: &History, service: &str) -> Option<Timestamp> {
+    let spec = history.newest()?.services.get(service)?.spec;
+    let first = history.revisions.iter().find(|revision| {
+        let deployed = revision.services.get(service);
+        deployed.is_some_and(|deployed| deployed.spec == spec)
+    });
+    Some(first?.at)
+}
+
+/// Returns when a readable file was last written or replaced. Unlike the modification time, `cp -p` cannot keep this.
+fn written_at(path: &str) -> Option<Timestamp> {
+    let file = File::open(path).ok()?.metadata().ok()?;
+    let ms = file.ctime() * 1000 + file.ctime_nsec() / 1_000_000;
+    Some(Timestamp(ms.try_into().ok()?))
 }
