@@ -233,7 +233,9 @@ fn a_bad_build_right_after_a_good_one_is_rolled_back() {
     machine.run("up -d --build --wait").ok();
     // The first revision is still being watched, and only the image changes.
     machine.file("web/Dockerfile", "FROM scratch\nCOPY page /bad\n");
-    machine.run("up -d --build --wait --rollback").exits(1);
+    machine
+        .run("up -d --build --wait --rollback --wait-timeout 5")
+        .exits(1);
     let results = machine.run("history --format {{.Revision}}={{.Result}}");
     results.exits(0).says("r2=rolled back").says("r1=succeeded");
     machine.run("exec -T web /bin/demo cat /good").ok();
