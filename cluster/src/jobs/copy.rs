@@ -179,11 +179,9 @@ impl State {
         for network in self.networks.values_mut() {
             network.spec.compose.internal = true;
         }
-        let specs = self.services().map(|(_, service)| &service.spec);
-        let with_backups = specs.filter(|spec| spec.backup().is_some());
-        let saved = Vec::from_iter(with_backups.flat_map(|spec| spec.written_locations()));
+        let storage = Storage::of(self);
         for stack in self.stacks.values_mut() {
-            let (compose_files, volumes) = (stack.config_files.clone(), stack.volumes.clone());
+            let compose_files = stack.config_files.clone();
             for network in stack.networks.values_mut() {
                 network.compose.internal = true;
             }
@@ -191,7 +189,7 @@ impl State {
                 let spec = Arc::make_mut(&mut service.spec);
                 remove_ways_out(spec);
                 let mut mounts = std::mem::take(&mut spec.compose.volumes);
-                mounts.retain(|mount| is_in_drill(spec, mount, &saved, &compose_files, &volumes));
+                mounts.retain(|mount| storage.is_in_drill(spec, mount, &compose_files));
                 spec.compose.volumes = mounts;
                 if spec.networks.is_empty() {
                     spec.compose
@@ -214,32 +212,54 @@ impl State {
     }
 }
 
-/// Returns whether a drill keeps a mount. It gets only those paths of the host that a restore brings back. All others
-/// belong to the spare machine, and may contain its sockets, or else to a file server that production uses.
-fn is_in_drill(
-    spec: &ServiceSpec,
-    mount: &Mount,
-    saved: &[Location],
-    compose_files: &[String],
-    volumes: &BTreeMap<String, VolumeSpec>,
-) -> bool {
-    match (mount.kind, &mount.source) {
-        (MountKind::Bind, Some(path)) => {
-            let location = Location::Host(path.clone());
-            // Of the files that describe a host, `remove_ways_out` has left only harmless ones.
-            spec.path_kind(mount) == PathKind::Host
-                || saved.iter().any(|outer| outer.way_to(&location).is_some())
-                || super::project::is_in_project(path, compose_files)
-                || spec
-                    .bundles
-                    .iter()
-                    .any(|bundle| bundle.target == mount.target)
+/// The places in which the services of a cluster keep their files.
+struct Storage {
+    saved: Vec<Location>,
+    /// Paths on a file server. They lead there even in a service that does not label them.
+    shared: Vec<Location>,
+    /// Volumes that mount a disk, a directory or a file server.
+    devices: BTreeSet<VolumeName>,
+}
+
+impl Storage {
+    fn of(state: &State) -> Self {
+        let specs = || state.services().map(|(_, service)| &service.spec);
+        let with_backups = specs().filter(|spec| spec.backup().is_some());
+        let binds = specs().flat_map(|spec| spec.binds());
+        let shared = binds.filter(|(_, kind)| *kind == PathKind::Shared);
+        let volumes = state.volumes.values().map(|volume| &volume.spec);
+        let devices = volumes
+            .filter(|spec| matches!(spec.device(), Ok(Some(device)) if device.kind != "tmpfs"));
+        Self {
+            saved: Vec::from_iter(with_backups.flat_map(|spec| spec.written_locations())),
+            shared: Vec::from_iter(
+                shared.filter_map(|(mount, _)| mount.source.clone().map(Location::Host)),
+            ),
+            devices: devices.map(|spec| spec.name.clone()).collect(),
         }
-        (MountKind::Volume, Some(key)) => {
-            let device = volumes.get(key).and_then(|volume| volume.device().ok()?);
-            device.is_none_or(|device| device.kind == "tmpfs")
+    }
+
+    /// Returns whether a drill keeps a mount. It gets only those paths of the host that a restore brings back. All others
+    /// belong to the spare machine, and may contain its sockets, or else to a file server that production uses.
+    fn is_in_drill(&self, spec: &ServiceSpec, mount: &Mount, compose_files: &[String]) -> bool {
+        match (mount.kind, &mount.source) {
+            (MountKind::Bind, Some(path)) => {
+                let location = Location::Host(path.clone());
+                let is_in = |places: &[Location]| {
+                    places.iter().any(|outer| outer.way_to(&location).is_some())
+                };
+                // Of the files that describe a host, `remove_ways_out` has left only harmless ones.
+                let is_available = spec.path_kind(mount) == PathKind::Host
+                    || is_in(&self.saved)
+                    || super::project::is_in_project(path, compose_files);
+                is_available && !is_in(&self.shared)
+            }
+            (MountKind::Volume, Some(key)) => {
+                let name = spec.volumes.get(key);
+                name.is_none_or(|name| !self.devices.contains(name))
+            }
+            _ => true,
         }
-        _ => true,
     }
 }
 
@@ -445,5 +465,44 @@ mod tests {
         };
         assert_eq!(targets("web"), ["/project", "/saved", "/time", "/plain"]);
         assert_eq!(targets("db"), ["/db"]);
+    }
+
+    #[test]
+    fn a_drill_mounts_no_file_server() {
+        let bind = |source, target| json!({"type": "bind", "source": source, "target": target});
+        let volume = |name, target| json!({"type": "volume", "source": name, "target": target});
+        let service = |mounts| json!({"image": "x", "network_mode": "none", "volumes": mounts});
+        let mut state = State::new();
+        let nfs = json!({"type": "nfs", "o": "addr=filer", "device": ":/media"});
+        let owner = json!({
+            "name": "owner",
+            "volumes": {"media": {"name": "media", "driver_opts": nfs}},
+            "services": {"web": service(json!([volume("media", "/media")]))},
+        });
+        up(&mut state, request(owner)).unwrap();
+        let mut web = service(json!([
+            bind("/nfs/uploads", "/saved"),
+            bind("/srv/shop/nfs", "/project"),
+            bind("/srv/shop/logs", "/logs"),
+            volume("media", "/media"),
+        ]));
+        web["deploy"] = json!({"labels": {"orc.shared": "/saved,/project"}});
+        let unlabeled = service(json!([bind("/srv/shop/nfs/public", "/public")]));
+        let mut project = json!({
+            "name": "shop",
+            "volumes": {"media": {"name": "media", "external": true}},
+            "services": {"web": web, "cdn": unlabeled},
+        });
+        up(&mut state, request(project.clone())).unwrap();
+        project["services"]["web"]["x-backup"] =
+            json!({"to": "vault", "schedule": "@daily", "consistency": "live"});
+        let stack = state.stacks.get_mut(&key("web").stack).unwrap();
+        stack.config_files = vec!["/srv/shop/compose.yaml".to_owned()];
+        stack.services.get_mut("web").unwrap().spec = request(project).spec.services["web"].clone();
+
+        state.begin_drill(Timestamp(8));
+        let services = state.services().map(|(_, service)| &service.spec);
+        let mounts = services.flat_map(|spec| &spec.compose.volumes);
+        assert_eq!(Vec::from_iter(mounts.map(|mount| &mount.target)), ["/logs"]);
     }
 }
