@@ -35,7 +35,9 @@ pub use fill::copy_up;
 pub use identity::directory_id;
 pub use mirror::{Mirror, Permit};
 pub use receive::Incoming;
-pub use replace::{Kept, Receipt, Replacement, Reversal, create_empty, has_files, is_disk_in_use};
+pub use replace::{
+    Kept, Receipt, Replacement, Reversal, create_empty, has_files, is_disk, is_disk_in_use,
+};
 pub use send::{Sender, export};
 pub use trash::{Entry, Note, Owner, TRASH};
 
@@ -43,6 +45,7 @@ pub use trash::{Entry, Note, Owner, TRASH};
 #[derive(Clone, Debug)]
 pub struct Volumes {
     dir: PathBuf,
+    waiting: replace::Waiting,
 }
 
 /// A volume on the disk.
@@ -87,7 +90,10 @@ impl Volumes {
         let dir = data_dir.join("volumes");
         fs::create_dir_all(&dir).map_err(Error::file("cannot create", &dir))?;
         set_mode(&dir, 0o700)?;
-        let volumes = Volumes { dir };
+        let volumes = Volumes {
+            dir,
+            waiting: replace::Waiting::default(),
+        };
         for name in volumes
             .names()?
             .iter()

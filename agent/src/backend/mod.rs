@@ -49,6 +49,11 @@ pub(crate) trait Backend: Send + Sync {
         false
     }
 
+    /// Returns whether a container is kept from seeing the files that a restore has left at the top of a bind mount.
+    fn hides_restore_directories(&self) -> bool {
+        true
+    }
+
     /// Returns whether containers can name this OCI runtime.
     async fn has_oci_runtime(&self, name: &str) -> bool;
 

@@ -116,7 +116,13 @@ pub(super) fn identify(path: &Path) -> io::Result<Option<Directory>> {
 
 impl DataDisk for HostDisk {
     fn identify(&self, location: &Location) -> io::Result<Option<Directory>> {
-        identify(&self.path(location))
+        let path = self.path(location);
+        let found = identify(&path);
+        // Each start and backup asks this first. In this order, a disk cannot appear in between unnoticed.
+        if let Location::Host(_) = location {
+            self.0.finish_restore_at(&path);
+        }
+        found
     }
 
     /// Subdirectories do not count, because other containers' mounts create them.

@@ -248,6 +248,11 @@ impl Work {
         if let Some((volume, subpath)) = self.volume_of(source) {
             return Ok(volume.id.map(|id| data_id(&id, &subpath.to_string_lossy())));
         }
+        self.id_of_path(metadata)
+    }
+
+    /// Returns the id of the data in a directory of the host.
+    pub(super) fn id_of_path(&self, metadata: &Metadata) -> Done<Option<String>> {
         let Some(id) = directory_id(metadata).filter(|_| metadata.is_dir()) else {
             return Ok(None);
         };

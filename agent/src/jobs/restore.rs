@@ -10,7 +10,8 @@ use backup::{Restic, Source, View};
 use cluster::Place;
 use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY};
 use images::volume::{
-    Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, is_disk_in_use, merge_tracked,
+    Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, is_disk, is_disk_in_use,
+    merge_tracked,
 };
 use tokio::task::block_in_place;
 
@@ -88,15 +89,22 @@ fn check_no_disk_inside(replacement: &Replacement) -> Done<()> {
     }
 }
 
-/// Refuses to load a dump on a whole disk that has files. They would stay in the directory, which must be empty.
-fn check_dumps_get_empty_directories(order: &Fetch) -> Done<()> {
+/// Refuses to replace the files of a whole disk if they must not stay on it: a dump needs an empty directory, and a
+/// container must not see them.
+fn check_disks_can_keep_files(order: &Fetch, can_hide_them: bool) -> Done<()> {
     for (saved, location) in &order.destinations {
-        if let (Some(_), Location::Host(path)) = (saved.empty, location)
+        let cause = match saved.empty {
+            Some(_) => "the dump needs an empty directory",
+            None if !can_hide_them => "the Docker backend needs an empty directory",
+            None => continue,
+        };
+        if let Location::Host(path) = location
             && is_disk_in_use(path.as_ref())
         {
             return Err(failed(format!(
-                "the dump needs an empty directory, but `{path}` is a mount point, so its files cannot be moved aside; run `orc stop {}`, move them to another disk, and restore again",
-                order.service
+                "{cause}, but `{path}` is a mount point, so its files cannot be moved aside; run `orc stop {}`, move them to another disk, including hidden ones such as `{}`, and restore again",
+                order.service,
+                units::RESTORE_DIRECTORY
             )));
         }
     }
@@ -142,7 +150,8 @@ impl Work {
         }
         let mut note = spare_project(&mut order)?;
         block_in_place(|| self.check_disks_are_mounted(&order))?;
-        block_in_place(|| check_dumps_get_empty_directories(&order))?;
+        let can_hide = self.node.runtime.hides_restore_directories();
+        block_in_place(|| check_disks_can_keep_files(&order, can_hide))?;
         let restic = self.restic(order.repository.clone(), "fetching");
         note.insert_str(0, &self.restore_project(&order, &restic).await?);
         let (id, suffix) = replacement_names("before");
@@ -187,6 +196,7 @@ impl Work {
         self.fetch_tracked_files(&order, &restic, &mut new, &suffix)
             .await?;
         self.save_mounts(&order)?;
+        block_in_place(|| self.save_disk_ids(&order))?;
         block_in_place(|| new.sync())?;
         if let Some(run) = self
             .node
@@ -312,9 +322,17 @@ impl Work {
     /// Returns the new places of the old files, one in a line: the names of volumes, and absolute paths.
     pub(super) async fn switch(&self, service: &str) -> Done {
         let receipt = format!("switch-{service}");
-        if let Some(kept) = self.moved(&receipt) {
-            return Ok(kept);
+        let kept = match self.moved(&receipt) {
+            Some(kept) => kept,
+            None => self.switch_files(service, &receipt).await?,
+        };
+        for (disk, _, restored_id) in self.disk_ids(service) {
+            block_in_place(|| self.inherit_id(&disk, &restored_id))?;
         }
+        Ok(kept)
+    }
+
+    async fn switch_files(&self, service: &str, receipt: &str) -> Done {
         let new = self
             .node
             .runs()
@@ -326,20 +344,50 @@ impl Work {
         check_no_disk_inside(&new)?;
         let reversal = self.create_directory()?.join(format!("reversal-{service}"));
         block_in_place(|| host_ops::file::replace(&reversal, &to_json(&new.reversal())))?;
-        self.move_files(new, service, &receipt).await
+        self.move_files(new, service, receipt).await
     }
 
     /// Undoes [`Work::switch`]. Returns the new places of the restored files in the same form.
     pub(super) async fn revert(&self, service: &str) -> Done {
         let receipt = format!("revert-{service}");
-        if let Some(rejected) = self.moved(&receipt) {
-            return Ok(rejected);
+        let rejected = match self.moved(&receipt) {
+            Some(rejected) => rejected,
+            None => self.revert_files(service, &receipt).await?,
+        };
+        for (disk, previous_id, _) in self.disk_ids(service) {
+            block_in_place(|| self.inherit_id(&disk, &previous_id))?;
         }
+        Ok(rejected)
+    }
+
+    async fn revert_files(&self, service: &str, receipt: &str) -> Done {
         let json = fs::read(self.directory().join(format!("reversal-{service}")))?;
         let reversal: Reversal = from_json(&json, "the record of the restore")?;
         let (id, suffix) = replacement_names("rejected");
         let back = block_in_place(|| self.node.volumes.reverse(&id, reversal, &suffix))?;
-        self.move_files(back, service, &receipt).await
+        self.move_files(back, service, receipt).await
+    }
+
+    /// The top directory of a disk stays in its place, so its id must change with the switch, and back with the revert.
+    fn save_disk_ids(&self, order: &Fetch) -> Done<()> {
+        let mut ids = Vec::new();
+        for (saved, location) in &order.destinations {
+            if let (Location::Host(path), Some(id)) = (location, order.data_ids.get(&saved.target))
+                && is_disk(path.as_ref())
+                && let Some(previous_id) = self.id_of_path(&fs::metadata(path)?)?
+            {
+                ids.push((fs::canonicalize(path)?, previous_id, id));
+            }
+        }
+        let name = format!("disks-{}", order.service);
+        let file = self.create_directory()?.join(name);
+        Ok(host_ops::file::replace(&file, &to_json(&ids))?)
+    }
+
+    /// Returns each restored disk, with the ids of its previous and its restored data.
+    fn disk_ids(&self, service: &str) -> Vec<(PathBuf, String, String)> {
+        let json = fs::read(self.directory().join(format!("disks-{service}"))).unwrap_or_default();
+        from_json(&json, "the disks").unwrap_or_default()
     }
 
     fn save_mounts(&self, order: &Fetch) -> Done<()> {

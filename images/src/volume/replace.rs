@@ -1,7 +1,8 @@
 //! Replaces volumes and paths of the host with restored files, all of them or none, and keeps the old files.
 //!
 //! The new files wait beside their places. A plan on the disk lists them, so that the next engine can finish after a crash:
-//! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`.
+//! it removes them while the plan is called `.fetch-*`, and puts them in their places once it is called `.switch-*`. Such a
+//! plan waits for a disk that is not mounted yet.
 
 mod disk;
 mod restore_directory;
@@ -13,13 +14,13 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use self::disk::is_disk;
-pub use self::disk::is_disk_in_use;
+pub use self::disk::{is_disk, is_disk_in_use};
 pub use self::reversal::{Reversal, create_empty};
 pub use self::spared::has_files;
 use super::{DATA, FILLING, Volumes, delete};
@@ -35,6 +36,10 @@ pub struct Replacement {
     id: String,
     items: Vec<Item>,
 }
+
+/// The ids and plans of interrupted switches that need a disk which was not mounted when the engine started.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Waiting(Arc<Mutex<Vec<(String, Vec<Item>)>>>);
 
 /// The new place of replaced files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,16 +89,64 @@ impl Volumes {
             let Some(id) = name.strip_prefix(FETCH).or(name.strip_prefix(SWITCH)) else {
                 continue;
             };
-            let mut found = self.replacement(id);
             let plan = fs::read(self.dir.join(&name)).unwrap_or_default();
-            found.items = serde_json::from_slice(&plan).unwrap_or_default();
-            if name.starts_with(SWITCH)
-                && let Err(error) = found.move_all()
-            {
-                tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
+            let items: Vec<Item> = serde_json::from_slice(&plan).unwrap_or_default();
+            if name.starts_with(FETCH) {
+                drop(self.resume(id, items));
+            } else if items.iter().any(Item::lacks_its_disk) {
+                self.postpone(id, items);
+            } else {
+                self.finish(id, items);
             }
         }
         Ok(())
+    }
+
+    /// Switches the places that do not need the missing disk, because other services can start on them.
+    fn postpone(&self, id: &str, items: Vec<Item>) {
+        let mut reachable = items.iter().filter(|item| !item.lacks_its_disk());
+        if let Err(error) = reachable.try_for_each(|item| item.apply(self)) {
+            tracing::error!("cannot continue a restore: {error}");
+        }
+        let mut waiting = self
+            .waiting
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        waiting.push((id.to_owned(), items));
+    }
+
+    fn resume(&self, id: &str, items: Vec<Item>) -> Replacement {
+        let mut found = self.replacement(id);
+        found.items = items;
+        found
+    }
+
+    fn finish(&self, id: &str, items: Vec<Item>) {
+        if let Err(error) = self.resume(id, items).move_all() {
+            tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
+        }
+    }
+
+    /// Completes an interrupted restore of a disk at, above or below a path of the host, if that disk has returned.
+    /// Call it before you use the files there.
+    pub fn finish_restore_at(&self, path: &Path) {
+        let mut waiting = self
+            .waiting
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if waiting.is_empty() {
+            return;
+        }
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let meets = |item: &Item| path.starts_with(item.path()) || item.path().starts_with(&path);
+        let ready = waiting.extract_if(.., |(_, items)| {
+            items.iter().any(meets) && !items.iter().any(Item::lacks_its_disk)
+        });
+        for (id, items) in ready {
+            self.finish(&id, items);
+        }
     }
 }
 
@@ -142,6 +195,7 @@ impl Replacement {
     /// The path is `/`, or an I/O error.
     pub fn add_path(&mut self, path: &Path, entry: &str, suffix: &str) -> Result<PathBuf> {
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        self.volumes.finish_restore_at(&path);
         self.add_host_path(&path, is_disk(&path), entry, suffix)
     }
 
@@ -250,14 +304,18 @@ impl Replacement {
     /// Returns the means to learn the result of [`Replacement::switch`], also after a crash.
     #[must_use]
     pub fn receipt(&self) -> Receipt {
-        let entry = |item: &Item| {
-            let (witness, inode) = match item.is_disk() {
-                true => item.witness_on_disk(),
-                false => (item.path(), inode(item.source())),
+        let mut entries = Vec::new();
+        for item in &self.items {
+            let witnesses = match item.is_disk() {
+                // The last step of an exchange takes the source away.
+                true => vec![item.witness_on_disk(), (item.source().to_owned(), None)],
+                false => vec![(item.path(), inode(item.source()))],
             };
-            (witness, inode, item.old.clone(), item.kept.clone())
-        };
-        Receipt(self.items.iter().map(entry).collect())
+            for (witness, inode) in witnesses {
+                entries.push((witness, inode, item.old.clone(), item.kept.clone()));
+            }
+        }
+        Receipt(entries)
     }
 
     /// Puts the new files in their places.
@@ -292,7 +350,7 @@ impl Replacement {
     }
 }
 
-/// For each place, a path and the inode that the switch puts there, and the path and name of the old files afterwards.
+/// For each place, paths and the inodes that the switch leaves there, and the path and name of the old files afterwards.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Receipt(Vec<(PathBuf, Option<u64>, PathBuf, Kept)>);
 
@@ -462,7 +520,8 @@ impl Item {
 impl Drop for Replacement {
     fn drop(&mut self) {
         // Without its plan, a missing new file cannot pass for one that is in its place.
-        let _ = fs::rename(self.plan(SWITCH), self.plan(FETCH));
+        let _ = fs::rename(self.plan(SWITCH), self.plan(FETCH))
+            .and_then(|()| host_ops::file::sync_parent(&self.plan(FETCH)));
         if self
             .items
             .iter()

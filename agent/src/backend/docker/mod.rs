@@ -229,6 +229,11 @@ impl Backend for Docker {
         self.store.config(id).await
     }
 
+    /// Docker cannot add a mount to an existing container.
+    fn hides_restore_directories(&self) -> bool {
+        false
+    }
+
     async fn has_oci_runtime(&self, name: &str) -> bool {
         let runtimes = self.api.info().await.ok().and_then(|info| info.runtimes);
         runtimes.is_some_and(|all| all.contains_key(name))

@@ -23,7 +23,8 @@ const VACATED: &str = "%vacated";
 const USED: &str = "%used";
 
 /// Returns whether a directory is a mount point or a subvolume.
-pub(super) fn is_disk(path: &Path) -> bool {
+#[must_use]
+pub fn is_disk(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else {
         return false;
     };
@@ -86,12 +87,17 @@ impl Item {
         self.old.starts_with(self.path())
     }
 
+    /// Returns whether the disk of a committed plan is not mounted. The temporary directory outlasts such a plan.
+    pub(super) fn lacks_its_disk(&self) -> bool {
+        self.is_disk() && !self.directory().exists()
+    }
+
     /// Creates the directory for the old files, whose inode a receipt needs in advance.
     pub(super) fn prepare_disk(&self) -> io::Result<()> {
         fs::create_dir(self.directory().join(FOR_OLD_FILES))
     }
 
-    /// Returns a path and the inode that it has only after the exchange. The place itself keeps its inode.
+    /// Returns a path and the inode that it has only once the exchange has begun. The place itself keeps its inode.
     pub(super) fn witness_on_disk(&self) -> (PathBuf, Option<u64>) {
         if self.has_current_files() {
             let directory = self.directory().join(FOR_OLD_FILES);
@@ -234,6 +240,38 @@ mod tests {
             drop(new);
             assert_eq!(describe(&place), "700 a=old b=old lost+found", "{count}");
             assert_eq!(receipt.kept(), None);
+        }
+    }
+
+    #[test]
+    fn an_exchange_waits_for_its_disk_and_counts_only_once_it_is_complete() {
+        for count in 0..=5 {
+            let top = tempfile::tempdir().unwrap();
+            let (_, mut new, place) = prepare(top.path(), &["a", "b"]);
+            let staging = new.add_volume("other", "", "x", "-old").unwrap();
+            fill(&staging.join("x"), &["a"], "new", 0o750);
+            let (early, late) = (new.receipt(), new.receipt());
+            new.write_plan().unwrap();
+            fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+            interrupt(&new.items[0], count);
+            let plan = new.plan(SWITCH);
+            std::mem::forget(new);
+
+            let unmounted = top.path().join("unmounted");
+            fs::rename(&place, &unmounted).unwrap();
+            fs::create_dir(&place).unwrap();
+            Volumes::open(top.path()).unwrap();
+            let volumes = Volumes::open(top.path()).unwrap();
+            volumes.finish_restore_at(&place);
+            assert!(volumes.get("other").unwrap().unwrap().has_files());
+            fs::rename(&unmounted, &place).unwrap();
+            assert_eq!(early.kept(), None, "{count}");
+
+            volumes.finish_restore_at(&place);
+            assert_eq!(describe(&place), NEW, "{count}");
+            let kept = place.join(".orc-restore/disk-old");
+            assert_eq!(describe(&kept), "700 a=old b=old", "{count}");
+            assert!(late.kept().is_some() && !plan.exists(), "{count}");
         }
     }
 
