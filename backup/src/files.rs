@@ -98,6 +98,28 @@ impl Restic {
         .await
     }
 
+    /// Returns whether an entry of a snapshot's top directory is or contains anything but directories.
+    pub async fn has_files(&self, id: &str, name: &str) -> Result<bool> {
+        let entry = format!("/{name}");
+        let args = ["ls", "--no-lock", "--recursive", "--", id, &entry];
+        let mut listing = self.start(&args, None).await?;
+        let output = listing.output();
+        let read = async {
+            let Some(output) = output else {
+                return Ok(false);
+            };
+            let mut lines = BufReader::new(output).lines();
+            let mut has_files = false;
+            while let Some(line) = lines.next_line().await? {
+                let file: SavedFile = serde_json::from_str(&line).unwrap_or_default();
+                // The line about the snapshot has no kind.
+                has_files |= !["", "dir"].contains(&file.kind.as_str());
+            }
+            Ok::<bool, Error>(has_files)
+        };
+        Ok(tokio::try_join!(read, listing.finish())?.0)
+    }
+
     /// Sends each file of a backup that is at or below a path, as JSON.
     pub async fn list_files(
         &self,

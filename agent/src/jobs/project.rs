@@ -108,17 +108,16 @@ impl Work {
         let exists = fs::symlink_metadata(path).is_ok();
         // The files of a disk that is not mounted are not lost, and it would hide the restored ones when it returns.
         let stays = || !disk.is_empty(&location) || missing_disk(&disk, &location).is_some();
-        if exists && block_in_place(stays) {
+        let name = name_of(path);
+        if exists && (block_in_place(stays) || !restic.has_files(snapshot, &name).await?) {
             return Ok(false);
         }
         let (id, suffix) = replacement_names("before");
         let mut new = self.node.volumes.replacement(&id);
-        let name = name_of(path);
         let directory = block_in_place(|| new.add_path(path.as_ref(), &name, &suffix))?;
         self.restore_entry(restic, snapshot, &name, &directory)
             .await?;
-        let saved = Location::Host(directory.join(name).to_string_lossy().into_owned());
-        if exists && block_in_place(|| disk.is_empty(&saved) || stays()) {
+        if exists && block_in_place(stays) {
             return Ok(false);
         }
         // Running containers must keep the directories that they write to.

@@ -10,12 +10,12 @@ fn files_and_directories_return_after_a_start_on_the_other_kind() {
     add_directory(&machine, "vault");
     machine
         .shell(
-            "mkdir -m 777 uploads conf empty site site/cache
+            "mkdir -m 777 uploads conf fixed fixed/empty site site/cache
             echo saved | tee app.db uploads/photo web.conf edited conf/a site/page",
         )
         .ok();
     let written = ", './app.db:/app.db', './uploads:/uploads', './site/cache:/cache'";
-    let read = ["web.conf", "edited", "conf", "empty", "site"];
+    let read = ["web.conf", "edited", "conf", "fixed/empty", "site"];
     let read = read.map(|name| format!(", './{name}:/{name}:ro'")).concat();
     start_box(&machine, &format!("{written}{read}"), "");
     machine.run("backup run box").ok();
@@ -24,7 +24,9 @@ fn files_and_directories_return_after_a_start_on_the_other_kind() {
         .shell("rm -r app.db uploads web.conf conf site; echo mine | tee uploads edited")
         .ok();
     machine.run("up -d").ok();
-    let empty = machine.shell("stat -c %i empty");
+    let empty = machine.shell("stat -c %i fixed/empty");
+    // A restore must not need to write beside a directory that stays as it is.
+    machine.shell("touch fixed/.orc-restore").ok();
 
     machine
         .run("backup restore box")
@@ -33,7 +35,7 @@ fn files_and_directories_return_after_a_start_on_the_other_kind() {
         .never_says("/empty`");
     let files = "cat /app.db /uploads/photo /web.conf /conf/a /site/page /edited";
     assert_eq!(in_box(&machine, files), "saved\n".repeat(5) + "mine");
-    assert_eq!(machine.shell("stat -c %i empty").ok(), empty.ok());
+    assert_eq!(machine.shell("stat -c %i fixed/empty").ok(), empty.ok());
 
     // A user can also change the kind by hand, while the container runs.
     machine.shell("rm -r conf; echo file >conf").ok();
@@ -83,6 +85,37 @@ fn a_whole_disk_is_restored_and_its_previous_files_stay_out_of_sight() {
 
 #[test]
 #[ignore = "slow"]
+fn a_whole_disk_continues_the_backups_of_the_data_that_it_has() {
+    let machine = Machine::new("restore-disk-id");
+    add_directory(&machine, "vault");
+    machine.shell("mkdir disk; mount -t tmpfs none disk").ok();
+    start_box(&machine, ", './disk:/disk'", "");
+    let back_up = |script: &str| {
+        eventually("the service runs", || {
+            machine.container("box")["State"] == "running"
+        });
+        in_box(&machine, script);
+        machine.run("backup run box").ok();
+        let backup = machine.run("backup ls box --format json").json().remove(0);
+        let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+        (text(&backup["ID"]), text(&backup["Volumes"]["/disk"]))
+    };
+    let (bad, _) = back_up("touch /data/poison /disk/rows");
+    let (good, first_id) = back_up("rm /data/poison");
+    machine.run("down").ok();
+    machine.shell("umount disk; mount -t tmpfs none disk").ok();
+    machine.run("up -d").ok();
+    let (_, second_id) = back_up("touch /disk/rows");
+    assert_ne!(first_id, second_id);
+
+    machine.run(&format!("backup restore box {bad}")).exits(1);
+    assert_eq!(back_up("true").1, second_id);
+    machine.run(&format!("backup restore box {good}")).ok();
+    assert_eq!(back_up("true").1, first_id);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_dump_is_loaded_on_a_whole_disk_once_that_is_empty() {
     let machine = Machine::new("restore-disk-dump");
     add_directory(&machine, "vault");
@@ -95,7 +128,8 @@ fn a_dump_is_loaded_on_a_whole_disk_once_that_is_empty() {
     machine
         .run("backup restore box")
         .exits(1)
-        .says("run `orc stop box`, move them");
+        .says("run `orc stop box`, move them")
+        .says("`.orc-restore`");
     machine.run("stop box").ok();
     machine.shell("mv db/rows .").ok();
     machine.run("backup restore box").ok();
