@@ -49,9 +49,15 @@ impl Tools {
         {
             config.user = None;
         }
-        if Origin::from_labels(&config.labels).is_ok_and(|origin| origin.service.stack.is_copy()) {
+        if let Ok(origin) = Origin::from_labels(&config.labels)
+            && origin.service.stack.is_copy()
+        {
             let limit = crate::limits::SEARCHED_FOR_SOCKETS;
-            tokio::task::block_in_place(|| super::sockets::hide(&mut config.mounts, limit));
+            let copies = origin.copies.iter().chain(&origin.writable_copies);
+            let bundles = Vec::from_iter(copies.map(|name| self.volumes.path().join(name)));
+            tokio::task::block_in_place(|| {
+                super::sockets::hide(&mut config.mounts, &bundles, limit);
+            });
         }
         let outcome = match config.api_sockets.is_empty() {
             true => Outcome::Done,
