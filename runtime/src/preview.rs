@@ -120,6 +120,15 @@ impl<'a> Preview<'a> {
         is_empty && layer.source.iter().all(|source| source.exists())
     }
 
+    /// Returns the empty directory in an outer bind mount on which a layer would be mounted.
+    fn empty_directory_below(&self, index: usize) -> Option<PathBuf> {
+        let target = Path::new(&self.layers[index].target);
+        let mut outer = self.layers[..index].iter().rev();
+        let (source, rest) = outer
+            .find_map(|layer| Some((&layer.source, target.strip_prefix(&layer.target).ok()?)))?;
+        Some(source.as_ref()?.join(rest)).filter(|path| !has_files(path))
+    }
+
     /// Removes the old mount points that are of the wrong kind for their mounts, so that the start creates new ones.
     pub(crate) fn remove_unfit_mount_points(&self) {
         for layer in &self.layers {
@@ -207,12 +216,20 @@ impl<'a> Preview<'a> {
             let problem = match entries.find(|(.., entry)| !matches!(entry, Entry::Missing)) {
                 Some((0, ..)) if self.has_old_mount_point(&self.layers[index]) => continue,
                 Some((0, _, Entry::Found(_, found))) if found.is_dir() && !is_directory => {
-                    "it is a file, but the container has a directory there; add the file's name to the target".to_owned()
+                    let advice = match self.empty_directory_below(index) {
+                        Some(path) => format!("remove the empty directory `{}`", path.display()),
+                        None => "add the file's name to the target".to_owned(),
+                    };
+                    format!("it is a file, but the container has a directory there; {advice}")
                 }
                 Some((0, _, Entry::Found(_, found))) if !found.is_dir() && is_directory => {
                     match self.layers[index].source.iter().all(|path| path.exists()) {
-                        true => "it is a directory, but the container has a file there; mount a file",
-                        false => "it does not exist on the host; put the file back, or correct the path",
+                        true => {
+                            "it is a directory, but the container has a file there; mount a file"
+                        }
+                        false => {
+                            "it does not exist on the host; put the file back, or correct the path"
+                        }
                     }
                     .to_owned()
                 }
@@ -307,9 +324,10 @@ mod tests {
         mkdir -p image/usr/bin image/etc image/srv host/app; ln -s usr/bin image/bin; cd image
         echo 'app:x:7:7::/:' >etc/passwd; echo >usr/bin/env; echo >usr/bin/sh; echo >usr/bin/own; cd ../host
         printf '#!/bin/sh\r\n' >app/windows; echo '#!/usr/bin/env bash' >app/bash; echo '#! /bin/sh -e' >app/good
-        chmod +x app/* ../image/usr/bin/*; chmod 700 ../image/usr/bin/own; echo >app/plain; ln -s /nowhere app/link";
+        chmod +x app/* ../image/usr/bin/*; chmod 700 ../image/usr/bin/own; echo >app/plain; ln -s /nowhere app/link
+        mkdir app/stale";
 
-    /// `line` has the user, the command, and a mount from `host`. A `?` after that says that its files are not final.
+    /// `line` has the user, the command, and mounts from `host`. A `?` after that says that their files are not final.
     fn check(line: &str, expect: &str) {
         let top = tempfile::tempdir().unwrap();
         let mut shell = std::process::Command::new("sh");
@@ -322,7 +340,7 @@ mod tests {
                 .success()
         );
         let words: Vec<_> = line.split([' ', ':']).collect();
-        let mounts = words.get(2..4).map(|mount| Mount {
+        let mounts = words[2..].as_chunks::<2>().0.iter().map(|mount| Mount {
             source: MountSource::Bind {
                 path: top.path().join("host").join(mount[0]),
                 create: true,
@@ -370,6 +388,8 @@ mod tests {
         check("0 sh missing:/etc/passwd", "does not exist on the host");
         check("0 sh missing:/old-file", "does not exist on the host");
         check("0 sh app/plain:/srv", "the container has a directory");
+        check("0 sh app:/srv app/plain:/srv/stale", "/host/app/stale`");
+        check("0 sh .:/srv app/plain:/srv/app", "add the file's name");
         check("0 sh app:/etc/passwd", "the container has a file there");
         check("0 sh app:/etc/passwd/x", "`/etc/passwd` is a file");
     }
