@@ -2,10 +2,12 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use host_ops::mounts::mount_point;
 use images::volume::{Entry, Volumes};
 
+use crate::limits::TRASH_CLOCK_LAG;
 use crate::{Space, chain};
 
 /// When the trash last had to give way.
@@ -29,9 +31,31 @@ pub(crate) fn was_short_of_space(within_ms: u64) -> bool {
     api::now_ms().saturating_sub(SHORT_AT_MS.load(Ordering::Relaxed)) <= within_ms
 }
 
+/// The time by which entries expire. It follows the system's clock with a delay, because one wrong reading, as after a boot
+/// with a faulty hardware clock, must not empty the trash.
+#[derive(Default)]
+pub(crate) struct ExpiryClock {
+    confirmed_ms: u64,
+    /// The reading that waits for its confirmation, and when it was taken.
+    pending: Option<(u64, Instant)>,
+}
+
+impl ExpiryClock {
+    /// Returns a time that the system's clock has shown for at least [`TRASH_CLOCK_LAG`], or 0 if there is none yet.
+    pub(crate) fn read(&mut self, system_ms: u64, now: Instant) -> u64 {
+        let (pending_ms, since) = self.pending.get_or_insert((system_ms, now));
+        *pending_ms = system_ms.min(*pending_ms);
+        if now.duration_since(*since) >= TRASH_CLOCK_LAG {
+            self.confirmed_ms = *pending_ms;
+            self.pending = Some((system_ms, now));
+        }
+        self.confirmed_ms.min(system_ms)
+    }
+}
+
 /// Purges the entries that have expired, or exceed the bounds.
-pub(crate) fn purge_excess(volumes: &Volumes) {
-    log_failure(volumes.purge_excess(api::now_ms(), Space::of(volumes.path()).bytes));
+pub(crate) fn purge_excess(volumes: &Volumes, now_ms: u64) {
+    log_failure(volumes.purge_excess(now_ms, Space::of(volumes.path()).bytes));
 }
 
 /// Returns the disk space that the trash takes.
@@ -52,5 +76,33 @@ pub(crate) fn make_room(volumes: &Volumes, directory: &Path, needed: u64) -> Res
 fn log_failure(purged: images::Result<()>) {
     if let Err(error) = purged {
         tracing::warn!("cannot purge the trash: {}", chain(&error));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn the_trash_follows_a_right_clock_and_ignores_one_that_is_briefly_ahead() {
+        let (boot, first_ms) = (Instant::now(), 500_000 * HOUR_MS);
+        for wrong_from in 0..30 {
+            for wrong_for in 0..=6 {
+                let mut clock = ExpiryClock::default();
+                for hour in 0..60 {
+                    let true_ms = first_ms + hour * HOUR_MS;
+                    let is_wrong = (wrong_from..wrong_from + wrong_for).contains(&hour);
+                    let system_ms = true_ms + u64::from(is_wrong) * 10_000 * HOUR_MS;
+                    let read = clock.read(system_ms, boot + Duration::from_hours(hour));
+                    let case = format!("hour {hour}, wrong for {wrong_for} from {wrong_from}");
+                    assert!(read <= true_ms, "{case}");
+                    assert!(hour < 6 || read + 12 * HOUR_MS >= true_ms, "{case}");
+                }
+            }
+        }
     }
 }

@@ -6,20 +6,22 @@ use host_ops::space::{self, reserve};
 
 use super::Shared;
 use crate::limits::{DISK_CHECK, TRASH_CHECK};
+use crate::trash::ExpiryClock;
 
 impl Shared {
     /// Keeps the trash within its bounds.
     pub(super) async fn watch_trash(&self) {
         let (mut checked, mut next_expiry) = (None, Instant::now());
+        let mut clock = ExpiryClock::default();
         loop {
             let volumes = self.node.volumes.clone();
             let changed_at = volumes.trash_changed_at();
             if changed_at.is_some() && (changed_at != checked || Instant::now() >= next_expiry) {
                 (checked, next_expiry) = (changed_at, Instant::now() + TRASH_CHECK);
+                let now_ms = clock.read(api::now_ms(), Instant::now());
+                let purge = move || crate::trash::purge_excess(&volumes, now_ms);
                 // Only a panic ends it early.
-                let _ =
-                    host_ops::task::spawn_blocking(move || crate::trash::purge_excess(&volumes))
-                        .await;
+                let _ = host_ops::task::spawn_blocking(purge).await;
             }
             tokio::time::sleep(self.disk_period()).await;
         }
