@@ -194,7 +194,9 @@ fn shop(laptop: &Machine) {
         .file("app/Dockerfile", "FROM orc/demo\nCOPY . /app\n")
         .file("app/.dockerignore", "ignored")
         .file("app/old/file", "");
-    laptop.run("context add prod ssh://git@n1").ok();
+    laptop.run("context add prod ssh://git@old").ok();
+    let replaced = laptop.run("context add prod ssh://git@n1");
+    replaced.exits(0).says("from ssh://git@old to ssh://git@n1");
     // `ORC_DATA_DIR`, which all test machines set, comes before the current context.
     laptop
         .shell("sed -i '2i export ORC_CONTEXT=prod' ~/as-user")

@@ -79,10 +79,11 @@ fn state_of(view: &TaskView, now: Timestamp) -> (&'static str, String) {
                 Some(exit) => format!(" after exit {}", exit.code),
                 None => String::new(),
             };
-            (
-                "restarting",
-                format!("restarting in {}{after}", span(at, now)),
-            )
+            let text = match at > now {
+                true => format!("restarting in {}{after}", span(at, now)),
+                false => format!("waiting to restart{after}"),
+            };
+            ("restarting", text)
         }
         ContainerState::Stopping => ("running", "stopping".to_owned()),
         ContainerState::Exited => match &container.exit {

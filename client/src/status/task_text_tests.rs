@@ -222,6 +222,10 @@ fn an_exited_task_shows_its_exit_and_next_start() {
         "restarting in 3s, because it was unhealthy",
         "",
     );
+    let container = view.task.status.container.as_mut().unwrap();
+    container.state = ContainerState::Restarting { at: NOW };
+    let overdue = "waiting to restart, because it was unhealthy";
+    check(&view, "restarting", overdue, "");
 }
 
 #[test]

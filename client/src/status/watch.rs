@@ -292,7 +292,7 @@ impl StackStream {
             .stream
             .message()
             .await
-            .map_err(|status| client::refusal("lost the connection to the engine", &status))?;
+            .map_err(|status| client::refusal("cannot follow the stack", &status))?;
         let message = message.ok_or_else(|| {
             Failure::new("the engine has stopped")
                 .hint("containers keep running, and the next command starts the engine again; check with `orc ps`")

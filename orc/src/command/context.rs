@@ -57,11 +57,15 @@ pub(crate) fn run(command: &Command, global: &Global, output: &Output) -> Outcom
         }
         Command::Add { name, address } => {
             super::resource::check_name("context", name)?;
-            contexts.addresses.insert(name.clone(), address.to_string());
             address.forget_cluster();
-            format!(
-                "added context `{name}`; use it with `orc --context {name}`, or `orc context use {name}`"
-            )
+            match contexts.addresses.insert(name.clone(), address.to_string()) {
+                Some(old) if old != address.to_string() => {
+                    format!("changed context `{name}` from {old} to {address}")
+                }
+                _ => format!(
+                    "added context `{name}`; use it with `orc --context {name}`, or `orc context use {name}`"
+                ),
+            }
         }
         Command::Use { name } => {
             let address = contexts.address(name)?;
