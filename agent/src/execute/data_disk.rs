@@ -120,7 +120,7 @@ impl DataDisk for HostDisk {
         let found = identify(&path);
         // Each start and backup asks this first. In this order, a disk cannot appear in between unnoticed.
         if let Location::Host(_) = location {
-            self.0.finish_restore_at(&path);
+            self.0.continue_restores();
         }
         found
     }

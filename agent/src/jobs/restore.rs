@@ -8,14 +8,14 @@ use std::sync::{Mutex, PoisonError};
 use api::convert::{from_json, to_json};
 use backup::{Restic, Source, View};
 use cluster::Place;
-use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY};
+use cluster::jobs::{Destination, Fetch, Location, Saved, VERIFY, Verdict};
 use images::volume::{
     Kept, Receipt, Replacement, Reversal, TRACKED, create_empty, is_disk, is_disk_in_use,
     merge_tracked,
 };
 use tokio::task::block_in_place;
 
-use super::{Done, Work, data, failed};
+use super::{Done, Failure, Work, data, failed};
 use crate::core::missing_disk;
 use crate::execute::HostDisk;
 
@@ -145,7 +145,7 @@ impl Work {
 
     /// Returns a note about what it has added or left out.
     pub(super) async fn fetch(&self, mut order: Fetch) -> Done {
-        if self.moved(&format!("switch-{}", order.service)).is_some() {
+        if self.moved(&format!("switch-{}", order.service))?.is_some() {
             return Ok(String::new());
         }
         let mut note = spare_project(&mut order)?;
@@ -322,7 +322,7 @@ impl Work {
     /// Returns the new places of the old files, one in a line: the names of volumes, and absolute paths.
     pub(super) async fn switch(&self, service: &str) -> Done {
         let receipt = format!("switch-{service}");
-        let kept = match self.moved(&receipt) {
+        let kept = match self.moved(&receipt)? {
             Some(kept) => kept,
             None => self.switch_files(service, &receipt).await?,
         };
@@ -350,7 +350,7 @@ impl Work {
     /// Undoes [`Work::switch`]. Returns the new places of the restored files in the same form.
     pub(super) async fn revert(&self, service: &str) -> Done {
         let receipt = format!("revert-{service}");
-        let rejected = match self.moved(&receipt) {
+        let rejected = match self.moved(&receipt)? {
             Some(rejected) => rejected,
             None => self.revert_files(service, &receipt).await?,
         };
@@ -426,21 +426,31 @@ impl Work {
             self.record_mounts(service);
             Done::Ok(())
         })?;
-        self.moved(receipt)
+        self.moved(receipt)?
             .ok_or_else(|| failed("another process changed the data in the meantime"))
     }
 
     /// Returns the result of a replacement if it is done. An engine finishes one that a crash has interrupted.
-    fn moved(&self, receipt: &str) -> Option<String> {
+    fn moved(&self, receipt: &str) -> Done<Option<String>> {
         let kept = block_in_place(|| {
             let _moving = MOVING.lock().unwrap_or_else(PoisonError::into_inner);
-            let json = fs::read(self.directory().join(receipt)).ok()?;
-            from_json::<Receipt>(&json, "the receipt").ok()?.kept()
+            let Ok(json) = fs::read(self.directory().join(receipt)) else {
+                return Ok(None);
+            };
+            let is_waiting = self.node.volumes.continue_restores();
+            let receipt = from_json::<Receipt>(&json, "the receipt").ok();
+            match receipt.and_then(Receipt::kept) {
+                None if is_waiting => Err(Failure {
+                    verdict: Verdict::Unknown,
+                    ..failed("its node has restarted without one of the disks")
+                }),
+                kept => Ok(kept),
+            }
         })?;
         let text = |kept| match kept {
             Kept::Volume(name) => name,
             Kept::Path(path) => path.display().to_string(),
         };
-        Some(Vec::from_iter(kept.into_iter().map(text)).join("\n"))
+        Ok(kept.map(|kept| Vec::from_iter(kept.into_iter().map(text)).join("\n")))
     }
 }

@@ -14,7 +14,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
@@ -94,26 +94,13 @@ impl Volumes {
             if name.starts_with(FETCH) {
                 drop(self.resume(id, items));
             } else if items.iter().any(Item::lacks_its_disk) {
-                self.postpone(id, items);
-            } else {
-                self.finish(id, items);
+                self.switch_reachable(&items);
+                self.waiting.lock().push((id.to_owned(), items));
+            } else if let Err(error) = self.resume(id, items).move_all() {
+                tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
             }
         }
         Ok(())
-    }
-
-    /// Switches the places that do not need the missing disk, because other services can start on them.
-    fn postpone(&self, id: &str, items: Vec<Item>) {
-        let mut reachable = items.iter().filter(|item| !item.lacks_its_disk());
-        if let Err(error) = reachable.try_for_each(|item| item.apply(self)) {
-            tracing::error!("cannot continue a restore: {error}");
-        }
-        let mut waiting = self
-            .waiting
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        waiting.push((id.to_owned(), items));
     }
 
     fn resume(&self, id: &str, items: Vec<Item>) -> Replacement {
@@ -122,31 +109,41 @@ impl Volumes {
         found
     }
 
-    fn finish(&self, id: &str, items: Vec<Item>) {
-        if let Err(error) = self.resume(id, items).move_all() {
-            tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
+    /// Switches the places whose disks are mounted. Services can start on each of them, so a failure undoes no other place.
+    fn switch_reachable(&self, items: &[Item]) {
+        for item in items.iter().filter(|item| !item.lacks_its_disk()) {
+            let is_due = item.has_new_files();
+            let applied = item.apply(self);
+            let synced = if is_due { item.sync() } else { Ok(()) };
+            if let Err(error) = applied.and(synced) {
+                tracing::error!("cannot finish a restore: {error}");
+            }
+            if item.has_new_files() {
+                item.undo_or_log(self);
+            }
         }
     }
 
-    /// Completes an interrupted restore of a disk at, above or below a path of the host, if that disk has returned.
-    /// Call it before you use the files there.
-    pub fn finish_restore_at(&self, path: &Path) {
-        let mut waiting = self
-            .waiting
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if waiting.is_empty() {
-            return;
-        }
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let meets = |item: &Item| path.starts_with(item.path()) || item.path().starts_with(&path);
-        let ready = waiting.extract_if(.., |(_, items)| {
-            items.iter().any(meets) && !items.iter().any(Item::lacks_its_disk)
+    /// Continues the interrupted restores whose disks have returned, and returns whether any must still wait. Call it
+    /// before you use files of the host.
+    pub fn continue_restores(&self) -> bool {
+        let mut waiting = self.waiting.lock();
+        let complete = waiting.extract_if(.., |(_, items)| {
+            // In this order, a disk that returns in between is switched by the next call.
+            let is_complete = !items.iter().any(Item::lacks_its_disk);
+            self.switch_reachable(items);
+            is_complete
         });
-        for (id, items) in ready {
-            self.finish(&id, items);
+        for (id, items) in complete {
+            drop(self.resume(&id, items));
         }
+        !waiting.is_empty()
+    }
+}
+
+impl Waiting {
+    fn lock(&self) -> MutexGuard<'_, Vec<(String, Vec<Item>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -195,7 +192,7 @@ impl Replacement {
     /// The path is `/`, or an I/O error.
     pub fn add_path(&mut self, path: &Path, entry: &str, suffix: &str) -> Result<PathBuf> {
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        self.volumes.finish_restore_at(&path);
+        self.volumes.continue_restores();
         self.add_host_path(&path, is_disk(&path), entry, suffix)
     }
 
@@ -338,14 +335,9 @@ impl Replacement {
             .iter()
             .try_for_each(|item| item.apply(&self.volumes));
         for item in self.items.iter().rev().filter(|_| moved.is_err()) {
-            if let Err(error) = item.undo(&self.volumes) {
-                tracing::error!("cannot bring back `{}`: {error}", item.old.display());
-            }
+            item.undo_or_log(&self.volumes);
         }
-        let synced = self.items.iter().try_for_each(|item| match item.is_disk() {
-            true => sync(&item.path()),
-            false => sync(&item.root),
-        });
+        let synced = self.items.iter().try_for_each(Item::sync);
         moved.and(synced)
     }
 }
@@ -432,6 +424,11 @@ impl Item {
         }
     }
 
+    /// Returns whether the new files still wait beside the place.
+    fn has_new_files(&self) -> bool {
+        self.source().symlink_metadata().is_ok()
+    }
+
     fn has_old_files(&self) -> bool {
         self.old.symlink_metadata().is_ok()
     }
@@ -445,7 +442,7 @@ impl Item {
 
     /// Moves the old files away, and the new ones in. Each step can be repeated.
     fn apply(&self, volumes: &Volumes) -> Result<()> {
-        if self.source().symlink_metadata().is_ok() {
+        if self.has_new_files() {
             self.exchange(volumes)?;
         }
         self.take_over_spared().map_err(Error::file(
@@ -486,12 +483,25 @@ impl Item {
         rustix::fs::renameat(CWD, self.source(), &parent, name).map_err(failed)
     }
 
+    fn sync(&self) -> Result<()> {
+        match self.is_disk() {
+            true => sync(&self.path()),
+            false => sync(&self.root),
+        }
+    }
+
+    fn undo_or_log(&self, volumes: &Volumes) {
+        if let Err(error) = self.undo(volumes) {
+            tracing::error!("cannot bring back `{}`: {error}", self.old.display());
+        }
+    }
+
     fn undo(&self, volumes: &Volumes) -> io::Result<()> {
         if self.is_disk() {
             return self.return_entries();
         }
         let (parent, name) = self.place()?;
-        if self.source().symlink_metadata().is_err() {
+        if !self.has_new_files() {
             self.give_back_spared()?;
             rustix::fs::renameat(&parent, name, CWD, self.source())?;
         }

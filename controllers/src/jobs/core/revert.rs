@@ -141,10 +141,11 @@ impl Runner<'_> {
         }
         let was_ordered =
             self.memory.is_inherited || self.memory.issued.contains_key(&self.switch_stage());
-        // After a switch, a node answers both orders with success.
+        // After a switch, a node answers both orders with success, or says that it cannot tell.
         let was_refused = [self.fetch_stage(), self.switch_stage()]
             .iter()
-            .any(|stage| matches!(self.memory.answers.get(stage), Some(Err(_))));
+            .filter_map(|stage| self.memory.answers.get(stage)?.as_ref().err())
+            .any(|error| error.verdict != Verdict::Unknown);
         // No leader orders a switch while the service should be running.
         let is_running = self
             .state

@@ -89,7 +89,7 @@ impl Item {
 
     /// Returns whether the disk of a committed plan is not mounted. The temporary directory outlasts such a plan.
     pub(super) fn lacks_its_disk(&self) -> bool {
-        self.is_disk() && !self.directory().exists()
+        self.volume.is_none() && !self.directory().exists()
     }
 
     /// Creates the directory for the old files, whose inode a receipt needs in advance.
@@ -262,17 +262,58 @@ mod tests {
             fs::create_dir(&place).unwrap();
             Volumes::open(top.path()).unwrap();
             let volumes = Volumes::open(top.path()).unwrap();
-            volumes.finish_restore_at(&place);
+            assert!(volumes.continue_restores());
             assert!(volumes.get("other").unwrap().unwrap().has_files());
             fs::rename(&unmounted, &place).unwrap();
             assert_eq!(early.kept(), None, "{count}");
 
-            volumes.finish_restore_at(&place);
+            assert!(!volumes.continue_restores());
             assert_eq!(describe(&place), NEW, "{count}");
             let kept = place.join(".orc-restore/disk-old");
             assert_eq!(describe(&kept), "700 a=old b=old", "{count}");
             assert!(late.kept().is_some() && !plan.exists(), "{count}");
         }
+    }
+
+    /// Commits a plan with one more volume, and returns the volumes of an engine that has started without `disk`.
+    fn start_without(top: &Path, mut new: Replacement, disk: &Path) -> Volumes {
+        let staging = new.add_volume("other", "", "x", "-old").unwrap();
+        fill(&staging.join("x"), &["a"], "new", 0o750);
+        fs::rename(new.plan(FETCH), new.plan(SWITCH)).unwrap();
+        std::mem::forget(new);
+        fs::rename(disk, top.join("unmounted")).unwrap();
+        let volumes = Volumes::open(top).unwrap();
+        assert!(volumes.continue_restores());
+        fs::rename(top.join("unmounted"), disk).unwrap();
+        volumes
+    }
+
+    #[test]
+    fn a_directory_on_a_late_disk_is_switched_when_the_disk_returns() {
+        let top = tempfile::tempdir().unwrap();
+        let disk = top.path().canonicalize().unwrap().join("disk");
+        let place = disk.join("db");
+        fill(&place, &["a"], "old", 0o700);
+        let mut new = Volumes::open(top.path()).unwrap().replacement("1");
+        let staging = new.add_path(&place, "x", "-old").unwrap();
+        fill(&staging.join("x"), &["a"], "new", 0o750);
+        assert!(!start_without(top.path(), new, &disk).continue_restores());
+        assert_eq!(describe(&place), "750 a=new lost+found");
+    }
+
+    #[test]
+    fn a_late_disk_that_fails_leaves_the_other_places_as_they_are() {
+        let top = tempfile::tempdir().unwrap();
+        let (_, new, place) = prepare(top.path(), &["a"]);
+        let (source, elsewhere) = (new.items[0].new.clone(), top.path().join("elsewhere"));
+        fs::rename(&source, &elsewhere).unwrap();
+        symlink(&elsewhere, &source).unwrap();
+        let volumes = start_without(top.path(), new, &place);
+        let other = volumes.get("other").unwrap().unwrap().path;
+        fs::write(other.join("b"), "later").unwrap();
+        assert!(!volumes.continue_restores());
+        assert_eq!(describe(&other), "750 a=new b=later lost+found");
+        assert_eq!(describe(&place), "700 a=old lost+found");
     }
 
     #[test]
