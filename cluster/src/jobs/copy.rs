@@ -228,7 +228,10 @@ impl Storage {
         let binds = specs().flat_map(|spec| spec.binds());
         let shared = binds.filter(|(_, kind)| *kind == PathKind::Shared);
         let volumes = state.volumes.values().map(|volume| &volume.spec);
+        // The state has only the expansions of a name with a template, and a stack lacks the options of an external volume.
+        let declared = state.stacks.values().flat_map(|it| it.volumes.values());
         let devices = volumes
+            .chain(declared)
             .filter(|spec| matches!(spec.device(), Ok(Some(device)) if device.kind != "tmpfs"));
         Self {
             saved: Vec::from_iter(with_backups.flat_map(|spec| spec.written_locations())),
@@ -252,7 +255,8 @@ impl Storage {
                 let is_available = spec.path_kind(mount) == PathKind::Host
                     || is_in(&self.saved)
                     || super::project::is_in_project(path, compose_files);
-                is_available && !is_in(&self.shared)
+                let contains = |inner| location.way_to(inner).is_some();
+                is_available && !is_in(&self.shared) && !self.shared.iter().any(contains)
             }
             (MountKind::Volume, Some(key)) => {
                 let name = spec.volumes.get(key);
@@ -484,13 +488,18 @@ mod tests {
             bind("/nfs/uploads", "/saved"),
             bind("/srv/shop/nfs", "/project"),
             bind("/srv/shop/logs", "/logs"),
+            bind("/srv/shop", "/app"),
             volume("media", "/media"),
+            volume("parts", "/parts"),
         ]));
         web["deploy"] = json!({"labels": {"orc.shared": "/saved,/project"}});
         let unlabeled = service(json!([bind("/srv/shop/nfs/public", "/public")]));
         let mut project = json!({
             "name": "shop",
-            "volumes": {"media": {"name": "media", "external": true}},
+            "volumes": {
+                "media": {"name": "media", "external": true},
+                "parts": {"name": "part-{{.Task.Slot}}", "driver_opts": nfs},
+            },
             "services": {"web": web, "cdn": unlabeled},
         });
         up(&mut state, request(project.clone())).unwrap();
