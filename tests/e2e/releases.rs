@@ -200,6 +200,10 @@ fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variabl
     machine.run("git sync").ok();
     assert_eq!(release(&machine), "2");
     assert_eq!(in_web(&machine, "cat /etc/hostname"), "c");
+    for line in ["git suspend infra", "-p shop stop web", "-p shop rollback"] {
+        machine.run(line).ok();
+    }
+    machine.run("git resume infra").exits(1).says("rolled back");
     remove_source(machine);
 }
 

@@ -2,7 +2,7 @@
 
 use super::sync::Status;
 use super::{Followed, SyncState, short_commit};
-use crate::{Guard, Rollout, RolloutProgress, StackName, State, Timestamp};
+use crate::{Guard, RevisionOrigin, Rollout, RolloutProgress, StackName, State, Timestamp};
 
 impl State {
     /// Describes a service whose only containers are on nodes that are down. Their last statuses still say that they run.
@@ -51,6 +51,19 @@ impl State {
             look_again: Some(until),
             ..Status::new(state, reason)
         }
+    }
+
+    /// Returns whether a rollback has undone the last commit that was applied to a stack, and it has not returned since.
+    pub(super) fn has_undone_commit(&self, name: &StackName, stack: &Followed) -> bool {
+        let (Some(applied), Some(history)) = (&stack.applied, self.histories.get(name)) else {
+            return false;
+        };
+        let newest_first = history.revisions.iter().rev();
+        let mut since_commit = newest_first.take_while(|revision| {
+            revision.number > applied.revision
+                && !history.has_content_of_commit(applied.revision, revision)
+        });
+        since_commit.any(|revision| revision.note.origin == RevisionOrigin::Rollback)
     }
 
     /// Returns the result of the last commit that was applied to a stack.

@@ -124,13 +124,7 @@ impl State {
 impl Step<'_> {
     /// Applies a change, unless a user would make a followed stack differ from its commit without a suspension.
     pub(crate) fn apply_protected(&mut self, kind: ChangeKind) -> Result<(), Refusal> {
-        let mut changed = self.state.check_manual_change(&kind)?;
-        // Resuming applies the commit again, and one that was rolled back returns only on request.
-        changed.retain(|(source, name)| {
-            let stack = &self.state.sources[source].stacks[name];
-            let state = self.state.rollout_status(name, stack, self.at).state;
-            state != SyncState::RolledBack || self.state.is_replaying()
-        });
+        let changed = self.state.check_manual_change(&kind)?;
         self.apply_kind(kind)?;
         for (source, name) in changed {
             self.change_followed(source, &name, |stack| stack.is_outdated = true);

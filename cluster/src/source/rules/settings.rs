@@ -39,11 +39,14 @@ impl Step<'_> {
             SourceAction::Suspend(Some(stack), suspension) => {
                 find(&mut source, &name, &stack)?.suspension = Some(suspension)
             }
-            SourceAction::Resume(Some(stack)) => resume(&mut source, &name, &stack)?,
-            SourceAction::Resume(None) => end_suspensions(&mut source, |_| true),
-            SourceAction::EndSuspensions => end_suspensions(&mut source, |until| {
-                until.is_some_and(|until| until <= self.at)
-            }),
+            SourceAction::Resume(stack) => {
+                self.keep_rollbacks(&mut source);
+                resume(&mut source, &name, stack.as_ref())?;
+            }
+            SourceAction::EndSuspensions => {
+                self.keep_rollbacks(&mut source);
+                end_suspensions(&mut source, |until| until.is_some_and(|at| at <= self.at));
+            }
             SourceAction::Retry(retry) => self.retry(&mut source, &name, retry)?,
             SourceAction::Permit(permits, is_given) => {
                 permit(&mut source, &name, permits, is_given)?
@@ -226,6 +229,19 @@ impl Step<'_> {
         }
     }
 
+    /// Resuming undoes manual changes by applying the commit again, but one that was rolled back returns only on request.
+    fn keep_rollbacks(&self, source: &mut Source) {
+        let is_suspended = source.suspension.is_some();
+        for (name, stack) in &mut source.stacks {
+            if (is_suspended || stack.suspension.is_some())
+                && !self.state.is_replaying()
+                && self.state.has_undone_commit(name, stack)
+            {
+                stack.is_outdated = false;
+            }
+        }
+    }
+
     fn retry(&self, source: &mut Source, name: &str, mut retry: Retry) -> Result<(), Refusal> {
         if let Some(only) = &retry.stack {
             find(source, name, only)?;
@@ -393,7 +409,11 @@ fn find<'a>(
     })
 }
 
-fn resume(source: &mut Source, name: &str, stack: &StackName) -> Result<(), Refusal> {
+fn resume(source: &mut Source, name: &str, stack: Option<&StackName>) -> Result<(), Refusal> {
+    let Some(stack) = stack else {
+        end_suspensions(source, |_| true);
+        return Ok(());
+    };
     find(source, name, stack)?.suspension = None;
     match source.suspension {
         None => Ok(()),

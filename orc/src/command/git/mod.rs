@@ -62,7 +62,7 @@ Examples:
     Plan(Lazy<plan::Args>),
     /// Pause deployments for a source or stack, and allow manual changes
     Suspend(Lazy<suspend::Args>),
-    /// Resume deployments, which reverts manual changes
+    /// Resume deployments, which reverts manual changes unless the commit was rolled back
     Resume(Lazy<suspend::ResumeArgs>),
     /// Grant permissions to a restricted source or to previews, or list them
     ///
