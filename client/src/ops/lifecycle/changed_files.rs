@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use cluster::view::{ServiceView, StackView};
 use cluster::{
-    ApplyStack, FileMount, History, RevisionOrigin, ServiceSpec, StackSpec, TaskId, Timestamp,
+    ApplyStack, FileMount, History, Revision, RevisionOrigin, ServiceSpec, StackSpec, TaskId,
+    Timestamp,
 };
 use compose_spec::Files;
 
@@ -78,7 +79,7 @@ impl Target {
                     // A result that depended on the contents would confirm a guessed secret.
                     let history = self.client.history(&view.name.0).await?;
                     if written_at(path) > history.and_then(|history| deployed_at(&history, name)) {
-                        let reason = "it was written after the deployment, and applying it needs the role `deploy`";
+                        let reason = "it was written after the deployment, and your role cannot compare it; if it is unchanged, use `-p STACK` outside the project";
                         old.add(name, path, reason);
                     }
                 }
@@ -243,14 +244,13 @@ fn reloaded(service: &ServiceView) -> Reloaded {
     }
 }
 
-/// Returns when a service first had its current spec, and so the contents that its files have in the containers.
+/// Returns when a service got its current spec, and so the contents that its files have in the containers.
 fn deployed_at(history: &History, service: &str) -> Option<Timestamp> {
-    let spec = history.newest()?.services.get(service)?.spec;
-    let first = history.revisions.iter().find(|revision| {
-        let deployed = revision.services.get(service);
-        deployed.is_some_and(|deployed| deployed.spec == spec)
-    });
-    Some(first?.at)
+    let spec_in = |revision: &Revision| Some(revision.services.get(service)?.spec);
+    let spec = spec_in(history.newest()?);
+    let newest_first = history.revisions.iter().rev();
+    let with_spec = newest_first.take_while(|revision| spec_in(revision) == spec);
+    Some(with_spec.last()?.at)
 }
 
 /// Returns when a readable file was last written or replaced. Unlike the modification time, `cp -p` cannot keep this.
