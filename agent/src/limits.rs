@@ -213,7 +213,7 @@ pub(crate) const SINGLE_DISK_CHECK: Duration = Duration::from_secs(60);
 /// The time between two searches for expired entries in the trash.
 pub(crate) const TRASH_CHECK: Duration = Duration::from_secs(600);
 /// How long the clock must say that an entry of the trash has expired. A wrong clock is usually corrected sooner.
-pub(crate) const TRASH_CLOCK_LAG: Duration = Duration::from_hours(6);
+pub(crate) const TRASH_CLOCK_LAG: Duration = Duration::from_hours(1);
 /// The bytes and inodes that containers are assumed to use up per second at most. A single machine measures its disk
 /// before they could have filled it.
 pub(crate) const FASTEST_FILLING: (u64, u64) = (1 << 30, 50_000);

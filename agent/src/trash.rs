@@ -81,26 +81,23 @@ fn log_failure(purged: images::Result<()>) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-
-    const HOUR_MS: u64 = 3_600_000;
 
     #[test]
     fn the_trash_follows_a_right_clock_and_ignores_one_that_is_briefly_ahead() {
-        let (boot, first_ms) = (Instant::now(), 500_000 * HOUR_MS);
+        let (boot, period) = (Instant::now(), TRASH_CLOCK_LAG / 6);
+        let period_ms = u64::try_from(period.as_millis()).unwrap();
         for wrong_from in 0..30 {
             for wrong_for in 0..=6 {
                 let mut clock = ExpiryClock::default();
-                for hour in 0..60 {
-                    let true_ms = first_ms + hour * HOUR_MS;
-                    let is_wrong = (wrong_from..wrong_from + wrong_for).contains(&hour);
-                    let system_ms = true_ms + u64::from(is_wrong) * 10_000 * HOUR_MS;
-                    let read = clock.read(system_ms, boot + Duration::from_hours(hour));
-                    let case = format!("hour {hour}, wrong for {wrong_for} from {wrong_from}");
+                for step in 0..60 {
+                    let true_ms = u64::from(500_000 + step) * period_ms;
+                    let is_wrong = (wrong_from..wrong_from + wrong_for).contains(&step);
+                    let system_ms = if is_wrong { 2 * true_ms } else { true_ms };
+                    let read = clock.read(system_ms, boot + period * step);
+                    let case = format!("step {step}, wrong for {wrong_for} from {wrong_from}");
                     assert!(read <= true_ms, "{case}");
-                    assert!(hour < 6 || read + 12 * HOUR_MS >= true_ms, "{case}");
+                    assert!(step < 6 || read + 12 * period_ms >= true_ms, "{case}");
                 }
             }
         }
