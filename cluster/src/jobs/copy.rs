@@ -490,10 +490,12 @@ mod tests {
             bind("/srv/shop/logs", "/logs"),
             bind("/srv/shop", "/app"),
             volume("media", "/media"),
-            volume("parts", "/parts"),
         ]));
         web["deploy"] = json!({"labels": {"orc.shared": "/saved,/project"}});
-        let unlabeled = service(json!([bind("/srv/shop/nfs/public", "/public")]));
+        let unlabeled = service(json!([
+            bind("/srv/shop/nfs/public", "/public"),
+            volume("parts", "/parts"),
+        ]));
         let mut project = json!({
             "name": "shop",
             "volumes": {
