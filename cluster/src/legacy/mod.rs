@@ -49,6 +49,8 @@ pub(crate) fn open<'a>(
     // Whether the log still holds an earlier demotion is chance.
     if let Some(cluster) = &mut state.cluster {
         cluster.managers.former_voters = 0;
+        // Terms refer to versions, which the replay has assigned anew.
+        cluster.managers.terms.clear();
     }
 
     Ok(convert(state, now))

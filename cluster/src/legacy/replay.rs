@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use crate::apply::{Step, conflict};
 use crate::{
     ApplyStack, Change, ChangeKind, ClusterVersion, DataAction, MembershipAction, Phase, Place,
-    Refusal, ResourceAction, RevisionOrigin, RunAction, RunState, ServiceKey, StackName, State,
-    StopOptions, TaskId, VolumeName,
+    Refusal, ResourceAction, RevisionOrigin, RunAction, RunState, ServiceKey, SourceAction,
+    StackName, State, StopOptions, TaskId, VolumeName,
 };
 
 pub(super) fn replay(state: &mut State, change: Change) {
@@ -32,6 +32,14 @@ pub(super) fn replay(state: &mut State, change: Change) {
         ChangeKind::ReleaseOneOff { service } => {
             step.end_released(&service);
             Ok(())
+        }
+        ChangeKind::SetSource { name, action }
+            if matches!(
+                *action,
+                SourceAction::Resume(_) | SourceAction::EndSuspensions
+            ) =>
+        {
+            step.replay_resume(name, *action)
         }
         kind if is_before_0_5 => step.replay_before_0_5(kind, is_forwarded),
         kind => step.apply_protected(kind),
@@ -61,6 +69,19 @@ impl Step<'_> {
         } else if tasks().all(|task| task.final_exit().is_none()) {
             self.set_service_run(key, RunState::Stopped(StopOptions::default()));
         }
+    }
+
+    /// A commit stayed due after a manual change, even if it had been rolled back.
+    fn replay_resume(&mut self, source: String, action: SourceAction) -> Result<(), Refusal> {
+        let found = self.state.sources.get(&source).into_iter();
+        let stacks = found.flat_map(|source| &source.stacks);
+        let outdated = stacks.filter(|(_, stack)| stack.is_outdated);
+        let outdated = Vec::from_iter(outdated.map(|(name, _)| name.clone()));
+        self.change_source(source.clone(), action)?;
+        for name in outdated {
+            self.change_followed(source.clone(), &name, |stack| stack.is_outdated = true);
+        }
+        Ok(())
     }
 
     fn replay_before_0_5(

@@ -234,7 +234,6 @@ impl Step<'_> {
         let is_suspended = source.suspension.is_some();
         for (name, stack) in &mut source.stacks {
             if (is_suspended || stack.suspension.is_some())
-                && !self.state.is_replaying()
                 && self.state.has_undone_commit(name, stack)
             {
                 stack.is_outdated = false;
