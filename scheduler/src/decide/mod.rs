@@ -117,6 +117,10 @@ fn reconcile(
         services.extend(replaced.map(|task| task.service.clone()));
     }
     stacks.extend(stacks_with_due_networks(state, touched, &services));
+    // The judgment of a rollout needs the reasons why its services wait, even if only others have changed.
+    let is_judged =
+        |key: &&ServiceKey| stacks.contains(&key.stack) && state.guard_of(&key.stack).is_some();
+    services.extend(state.services_short_of_tasks().filter(is_judged).cloned());
     for stack in &stacks {
         allocate::networks(round, stack);
     }
