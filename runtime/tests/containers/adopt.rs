@@ -11,7 +11,11 @@ use crate::support::{Machine, config, exec, output, shims, start, wait_for_line}
 /// Simulates an engine that dies, and opens a new one.
 async fn restart_engine(machine: &Machine, old: Runtime) -> Runtime {
     drop(old);
-    // Tasks that watch shims hold the store's lock until they end.
+    open_again(machine).await
+}
+
+/// Waits for the store's lock. Tasks that watch shims hold it until they end, and so do other tests' forks until `exec`.
+async fn open_again(machine: &Machine) -> Runtime {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         match Runtime::open(machine.config.clone()).await {
@@ -187,9 +191,8 @@ fn a_dead_main_process_is_reported_before_its_shim_records_the_exit() {
         runtime.remove("started").await.unwrap();
         start(&runtime, config(&runtime, "adopted", &["stubborn"]).await).await
     });
-    let second = machine.config.clone();
     engine(async {
-        let runtime = Runtime::open(second).await.unwrap();
+        let runtime = open_again(&machine).await;
         check_death(&runtime, "adopted", adopted, shim()).await;
         runtime.remove("adopted").await.unwrap();
     });

@@ -83,6 +83,7 @@ fn the_old_version_gets_its_files_back_when_a_new_one_fails_beside_it() {
     let server = GitServer::local(&machine);
     let app = "volumes: ['./c:/c'], deploy: {update_config: {order: start-first}}";
     machine.file("source/c/good", "");
+    machine.file("source/orc.yaml", "stacks: {shop: {path: ., timeout: 10s}}");
     server.push(&stack(&[("app", app)]), "Start");
     machine.orc(&["git", "add", &server.url]).ok();
     demo(&machine, "app", "write /c/state x").ok();
