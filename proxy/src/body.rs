@@ -106,6 +106,14 @@ pub(crate) enum Content {
 }
 
 impl Content {
+    pub(crate) fn of_backend(body: Incoming, lease: Lease) -> Self {
+        Self::Backend {
+            body,
+            lease,
+            session_end: None,
+        }
+    }
+
     pub(crate) fn backend(&self) -> Option<&Rc<Pool>> {
         match self {
             Self::Text(_) => None,

@@ -108,13 +108,7 @@ pub(crate) async fn forward(
                 }),
             };
             request = match result {
-                Ok(response) => {
-                    return Ok(response.map(|body| Content::Backend {
-                        body,
-                        lease,
-                        session_end: None,
-                    }));
-                }
+                Ok(response) => return Ok(response.map(|body| Content::of_backend(body, lease))),
                 Err((error, Some(unsent))) => {
                     if is_new {
                         pool.pause(now, &error);

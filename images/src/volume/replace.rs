@@ -37,9 +37,12 @@ pub struct Replacement {
     items: Vec<Item>,
 }
 
-/// The ids and plans of interrupted switches that need a disk which was not mounted when the engine started.
+/// The id and the items of a replacement.
+type Plan = (String, Vec<Item>);
+
+/// The plans of interrupted switches that need a disk which was not mounted when the engine started.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waiting(Arc<Mutex<Vec<(String, Vec<Item>)>>>);
+pub(super) struct Waiting(Arc<Mutex<Vec<Plan>>>);
 
 /// The new place of replaced files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +145,7 @@ impl Volumes {
 }
 
 impl Waiting {
-    fn lock(&self) -> MutexGuard<'_, Vec<(String, Vec<Item>)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Plan>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
