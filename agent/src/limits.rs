@@ -47,6 +47,8 @@ pub const STOP_GRACE_MS: u64 = 10_000;
 /// A container should exit at once after SIGKILL. After this time, the agent reports a problem and
 /// sends SIGKILL again.
 pub const KILL_WAIT_MS: u64 = 10_000;
+/// The pause after a SIGKILL that could not be sent.
+pub(crate) const KILL_RETRY_MS: u64 = 1_000;
 
 /// The default time between health checks. This and the next three values are Docker's.
 pub const HEALTH_INTERVAL_MS: u64 = 30_000;

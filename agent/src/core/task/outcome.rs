@@ -189,7 +189,12 @@ impl LocalTask {
             (Step::PostStart, _) => self.post_start_failed(failure.message),
             (Step::PreStop, _) => self.pre_stop_ended(Err(&failure)),
             // The container exits by itself or is killed later. Its watch reports the exit.
-            (Step::Signal | Step::Kill, _) => {}
+            (Step::Signal, _) => {}
+            (Step::Kill, _) => {
+                if let Some(stop) = &mut self.stop {
+                    stop.kill_failed(now);
+                }
+            }
             _ => self.lane.retry = Some(RetryState::after(self.lane.retry.as_ref(), failure, now)),
         }
     }

@@ -6,7 +6,7 @@ use cluster::compose_spec::signal_number;
 use cluster::{StopOptions, Timestamp};
 
 use super::record::Origin;
-use crate::limits::{KILL_WAIT_MS, STOP_GRACE_MS};
+use crate::limits::{KILL_RETRY_MS, KILL_WAIT_MS, STOP_GRACE_MS};
 
 pub(crate) const SIGTERM: i32 = 15;
 pub(crate) const SIGKILL: i32 = 9;
@@ -25,8 +25,10 @@ pub(crate) struct Stop {
     /// When the container had left the load balancer.
     left_at: Option<Timestamp>,
     signalled: Option<Timestamp>,
+    /// The first attempt to send SIGKILL.
     killed: Option<Timestamp>,
-    /// Whether SIGKILL had to be repeated.
+    next_kill: Option<Timestamp>,
+    /// Whether the container still ran [`KILL_WAIT_MS`] after that attempt.
     pub(crate) has_survived_kill: bool,
 }
 
@@ -60,6 +62,7 @@ impl Stop {
             left_at: None,
             signalled: None,
             killed: None,
+            next_kill: None,
             has_survived_kill: false,
         }
     }
@@ -101,8 +104,7 @@ impl Stop {
         if now < drained {
             return Next::Wait(drained);
         }
-        if let Some(killed) = self.killed {
-            let retry_at = killed.plus_ms(KILL_WAIT_MS);
+        if let Some(retry_at) = self.next_kill {
             return if now < retry_at {
                 Next::Wait(retry_at)
             } else {
@@ -158,6 +160,14 @@ impl Stop {
 
     pub(crate) fn kill_sent(&mut self, now: Timestamp) {
         self.signalled.get_or_insert(now);
-        self.has_survived_kill = self.killed.replace(now).is_some();
+        self.has_survived_kill = now.ms_since(*self.killed.get_or_insert(now)) >= KILL_WAIT_MS;
+        self.next_kill = Some(now.plus_ms(KILL_WAIT_MS));
+    }
+
+    /// Many kills at once can fail for lack of file descriptors.
+    pub(crate) fn kill_failed(&mut self, now: Timestamp) {
+        if !self.has_survived_kill {
+            self.next_kill = Some(now.plus_ms(KILL_RETRY_MS));
+        }
     }
 }

@@ -5,6 +5,7 @@ use cluster::{DesiredState, StopOptions};
 use serde_json::json;
 
 use super::bench::{Bench, plain, stop};
+use crate::core::FailureKind;
 
 #[test]
 fn a_container_leaves_the_load_balancer_before_it_stops() {
@@ -152,6 +153,25 @@ fn a_container_that_survives_sigkill_is_reported_and_killed_again() {
     bench.pass(10_000);
     assert!(bench.has_seen("do kill 1"));
     assert!(bench.last_report().contains("problem: killed, but stuck"));
+}
+
+#[test]
+fn a_kill_that_could_not_be_sent_is_repeated_before_the_container_counts_as_stuck() {
+    let mut bench = Bench::new();
+    bench.task("web", 1, plain());
+    bench.up();
+    bench.change(1, |task| {
+        task.desired = DesiredState::Stop(StopOptions {
+            signal: Some("KILL".to_owned()),
+            grace_ms: None,
+        })
+    });
+    bench.work_until("kill 1");
+    bench.fail("kill 1", "too many open files", FailureKind::Transient);
+    bench.clear();
+    bench.pass(1_000);
+    assert!(bench.has_seen("do kill 1"));
+    assert!(!bench.last_report().contains("stuck"));
 }
 
 #[test]
