@@ -73,7 +73,17 @@ struct Inner {
     unpacking: KeyedLocks<Mutex<()>>,
     demo: Mutex<Option<PathBuf>>,
     /// The kernel releases the lock when the process exits.
-    _lock: File,
+    _lock: Lock,
+}
+
+/// Unlocks its file explicitly, because a fork keeps a copy of the descriptor until it executes its program.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
 }
 
 impl ImageStore {
@@ -313,12 +323,12 @@ fn empty(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn lock(dir: &Path) -> Result<File> {
+fn lock(dir: &Path) -> Result<Lock> {
     use rustix::fs::{FlockOperation, flock};
     let path = dir.join("lock");
     let file = File::create(&path).map_err(Error::file("cannot create", &path))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::Busy {
             path: dir.to_owned(),
         }),

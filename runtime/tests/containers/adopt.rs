@@ -14,7 +14,7 @@ async fn restart_engine(machine: &Machine, old: Runtime) -> Runtime {
     open_again(machine).await
 }
 
-/// Waits for the store's lock. Tasks that watch shims hold it until they end, and so do other tests' forks until `exec`.
+/// Waits for the store's lock. Tasks that watch shims hold it until they end.
 async fn open_again(machine: &Machine) -> Runtime {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
