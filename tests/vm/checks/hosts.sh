@@ -39,7 +39,7 @@ check_limits() {
     install_package single current
     build_toolbox single
     deploy limits single
-    assert_equal "default swap" "$(limits_of plain memory.swap.max)" 0
+    assert_equal "default swap" "$(limits_of plain memory.swap.max)" $((64 * 1024 * 1024))
     assert_equal "no swap" "$(limits_of equal memory.swap.max)" 0
     assert_equal "some swap" "$(limits_of more memory.swap.max)" $((1024 * 1024))
     assert_equal "unlimited swap" "$(limits_of unlimited memory.swap.max)" max
@@ -65,7 +65,7 @@ check_user_service() {
     as_alice "cp -r $PAYLOAD/stacks/toolbox .; cp /bin/busybox toolbox; orc image build -t toolbox toolbox
         echo \"services: {box: {image: toolbox, network_mode: none, mem_limit: 64m}}\" >compose.yaml; orc up -d"
     assert_equal "limits" "$(as_alice "orc exec -T -w /sys/fs/cgroup box cat memory.max memory.swap.max | xargs")" \
-        "$((64 * 1024 * 1024)) 0"
+        "$((64 * 1024 * 1024)) $((64 * 1024 * 1024))"
     as_alice "orc down; orc engine uninstall"
 }
 
