@@ -21,7 +21,7 @@ pub struct Source {
     pub inner: PathBuf,
 }
 
-/// Sources, and the empty directory in which `restic` sees them.
+/// Sources, and the directory in which `restic` sees them instead of that directory's own files.
 #[derive(Clone, Debug)]
 pub struct View {
     pub directory: PathBuf,
@@ -86,6 +86,8 @@ impl View {
             "/",
             MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM,
         )?;
+        // The next mount may cover their paths.
+        let opened: io::Result<Vec<_>> = self.sources.iter().map(Source::open).collect();
         mount::mount(
             "tmpfs",
             &self.directory,
@@ -93,8 +95,8 @@ impl View {
             MountFlags::empty(),
             c"mode=700",
         )?;
-        for source in &self.sources {
-            let ((_held, path), target) = (source.open()?, self.directory.join(&source.name));
+        for (source, (_held, path)) in self.sources.iter().zip(opened?) {
+            let target = self.directory.join(&source.name);
             match fs::metadata(&path)?.is_dir() {
                 true => fs::create_dir(&target)?,
                 false => drop(File::create_new(&target)?),

@@ -154,6 +154,7 @@ impl Executor<JobController> for Jobs {
 
 impl Jobs {
     pub(crate) fn new(context: Context, whole: WholeState, data_dir: PathBuf) -> Self {
+        site::remove_spools(&data_dir);
         Self {
             context,
             whole,

@@ -24,6 +24,8 @@ pub(super) const IMAGE: &str = "image.tar";
 pub(super) const IMAGE_NOTE: &str = "image=";
 /// The beginning of the note with the id that an image had when it was saved.
 pub(super) const ID_NOTE: &str = "id=";
+/// The beginning of the name of a [`Spool`].
+const SPOOL: &str = "site.";
 
 pub(super) fn is_state(snapshot: &Snapshot) -> bool {
     snapshot.notes.iter().any(|note| note == STATE)
@@ -87,9 +89,8 @@ impl Jobs {
         states: &[Snapshot],
         images: &[Snapshot],
     ) -> Outcome<(Snapshot, Vec<String>)> {
-        let directory = self
-            .data_dir
-            .join(format!("jobs/site.{}", job.service.service));
+        let name = format!("{SPOOL}{}", job.service.service);
+        let directory = self.data_dir.join("jobs").join(name);
         let wanted = |state: &State| (state.own_series(), running_images(state));
         let (series, running) = self.context.state.read(wanted).await?;
         let spool = Spool::create(&directory)
@@ -257,7 +258,8 @@ impl<'a> Spool<'a> {
         let written = restic
             .save(
                 &View {
-                    directory: self.0.join("view"),
+                    // A directory in the spool could be created after a cancelled run has removed the spool.
+                    directory: self.0.with_file_name(""),
                     sources: vec![source],
                     emptied: Vec::new(),
                     is_writable: false,
@@ -274,6 +276,16 @@ impl Drop for Spool<'_> {
     fn drop(&mut self) {
         // It may not exist.
         let _ = std::fs::remove_dir_all(self.0);
+    }
+}
+
+/// Removes the copies of the state and of images that a killed engine was about to upload.
+pub(super) fn remove_spools(data_dir: &Path) {
+    let entries = std::fs::read_dir(data_dir.join("jobs"));
+    for entry in entries.into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(SPOOL) {
+            drop(Spool(&entry.path()));
+        }
     }
 }
 

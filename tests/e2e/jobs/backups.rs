@@ -258,6 +258,10 @@ fn a_rollback_with_data_completes_although_its_command_and_its_engine_are_killed
     machine.kill(machine.pids_of("rollback --with-data")[0], "KILL");
     drop(rollback);
     machine.kill_engine();
+    // The kill can also interrupt a backup of the state, which may never run on this machine again.
+    let spool = machine.data().join("jobs/site.interrupted");
+    std::fs::create_dir_all(&spool).expect("the data directory is writable");
+    std::fs::write(spool.join("state"), "key").expect("the data directory is writable");
     machine.run("status").exits(0).says("rolled back to r1");
     machine.run("up -d").exits(1).says("is being rolled back");
 
