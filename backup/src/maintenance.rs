@@ -176,11 +176,11 @@ impl Restic {
     }
 
     /// Removes the expired backups and the leftovers of a series, and all data that no backup needs. No backup may be running.
-    pub async fn free_space(&self, series: &str) -> Result {
+    pub async fn free_space(&self, series: &str, now: Timestamp) -> Result {
         let mut all = self.list().await?;
         // They may be the only intact ones.
         if !all.iter().any(is_damage_record) {
-            mark_expired(&mut all);
+            mark_expired(&mut all, now);
         }
         for backup in &mut all {
             backup.is_complete &= !backup.has(Mark::Expired);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::Timestamp;
 use cluster::compose_spec::{Keep, Schedule};
 use cluster::jobs::{Mark, Snapshot};
+use cluster::limits::BACKUP_CLOCK_ERROR_MS;
 
 use crate::limits::{
     BEFORE_UPDATES, EXPIRED_LIFE_MS, LARGE_LOSS_FACTOR, LAST_GOOD, SMALLEST_COMPARED_BYTES,
@@ -20,11 +21,13 @@ const HOUR_MS: u64 = 3_600_000;
 /// yet expired a week earlier.
 #[must_use]
 pub fn removable<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<&'a Snapshot> {
-    let a_week_ago = old.iter().rposition(|backup| {
-        backup.is_complete
-            && backup.series == new.series
-            && backup.at.plus_ms(EXPIRED_LIFE_MS) <= new.at
-    });
+    let is_own = |backup: &Snapshot| backup.is_complete && backup.series == new.series;
+    // Two backups must agree that the week has passed, because the clock of one may be ahead.
+    let previous = old.iter().rfind(|backup| is_own(backup));
+    let now = previous.map_or(new.at, |previous| previous.at.min(new.at));
+    let a_week_ago = old
+        .iter()
+        .rposition(|backup| is_own(backup) && backup.at.plus_ms(EXPIRED_LIFE_MS) <= now);
     let long_expired = a_week_ago.into_iter().flat_map(|index| {
         expired(
             &old[..index],
@@ -43,11 +46,13 @@ pub fn removable<'a>(old: &'a [Snapshot], new: &'a Snapshot, keep: Keep) -> Vec<
 }
 
 /// Marks the backups that had expired when the last one of their series was made. `all` begins with the oldest snapshot.
-pub fn mark_expired(all: &mut [Snapshot]) {
+pub fn mark_expired(all: &mut [Snapshot], now: Timestamp) {
+    // A backup with a date in the future is not the last one.
+    let latest = now.plus_ms(BACKUP_CLOCK_ERROR_MS);
     let complete = all
         .iter()
         .enumerate()
-        .filter(|(_, backup)| backup.is_complete);
+        .filter(|(_, backup)| backup.is_complete && backup.at <= latest);
     let last_of_series =
         BTreeMap::from_iter(complete.map(|(index, backup)| (&backup.series, index)));
     let found = last_of_series

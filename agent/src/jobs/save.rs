@@ -81,7 +81,7 @@ impl Work {
         {
             Err(Failure { reason, .. }) if backup::is_out_of_space(&reason) => {
                 self.show("removing unused data from the full target".to_owned());
-                if let Err(error) = restic.free_space(series).await {
+                if let Err(error) = restic.free_space(series, api::now()).await {
                     return Err(failed(format!(
                         "{reason}; cannot remove unused data: {error}"
                     )));

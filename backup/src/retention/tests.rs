@@ -146,16 +146,34 @@ fn an_expired_backup_stays_for_a_week_with_its_files() {
         all.retain(|snapshot| !gone.contains(snapshot));
         all.extend([files, new]);
         // A backup expires on the second day after it.
-        assert_eq!(all.len() as u64, 2 * (day + 1).min(9), "day {day}");
+        assert_eq!(all.len() as u64, 2 * (day + 1).min(10), "day {day}");
     }
-    mark_expired(&mut all);
+    let mut ahead = snapshot("9000");
+    ahead.set_retention(keep, ahead.at);
+    all.push(ahead);
+    mark_expired(&mut all, snapshot("700").at);
     let current = all
         .iter()
         .filter(|backup| backup.is_complete && !backup.has(Mark::Expired));
     assert_eq!(
         Vec::from_iter(current.map(|backup| &*backup.id)),
-        ["672", "696"]
+        ["672", "696", "9000"]
     );
+}
+
+#[test]
+fn one_backup_with_a_clock_that_is_ahead_does_not_end_the_week() {
+    let keep = serde_json::from_str(r#"{"last": 1}"#).unwrap();
+    for (old, new, gone) in [
+        ("0 24 48", "9000", ""),
+        ("0 24 48 9000", "72", ""),
+        ("0 24 48 9000", "9024", "24 0"),
+    ] {
+        let (all, new) = (Vec::from_iter(old.split(' ').map(snapshot)), snapshot(new));
+        let found = removable(&all, &new, keep);
+        let ids = Vec::from_iter(found.iter().map(|snapshot| snapshot.id.as_str()));
+        assert_eq!(ids.join(" "), gone, "{old} and {}", new.id);
+    }
 }
 
 #[test]

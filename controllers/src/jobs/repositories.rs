@@ -108,7 +108,7 @@ impl Jobs {
             .list_if_exists(&target.marker())
             .await;
         let mut listing = listed.map_err(refuse)?.unwrap_or_default();
-        backup::mark_expired(&mut listing.snapshots);
+        backup::mark_expired(&mut listing.snapshots, api::now());
         let unreadable = listing.require_whole().err().map(String::from);
         let rank = move |state: &State| {
             let service = name.service();
