@@ -293,11 +293,17 @@ impl GroupView {
         })
     }
 
-    /// Checks that the group still has a quorum after a manager has left it.
+    /// Checks that a manager can become a worker.
     ///
     /// # Errors
-    /// Too many of the other managers are not ready.
-    pub fn check_quorum_without(&self, leaving: NodeId) -> Result<(), Refusal> {
+    /// It would keep its state, because the leader lacks a part of it, or too many of the other managers are not ready.
+    pub fn check_demotion(&self, leaving: NodeId) -> Result<(), Refusal> {
+        if self.has_fault(leaving, ManagerFault::Diverged) {
+            return Err(Refusal::Conflict {
+                message: format!("it {}", ManagerFault::Diverged.text()),
+                hint: Some(RESET_HINT.to_owned()),
+            });
+        }
         if self.voters().all(|node| node != leaving) {
             return Ok(());
         }
@@ -413,7 +419,7 @@ mod tests {
     #[test]
     fn a_manager_cannot_leave_if_that_costs_the_quorum() {
         let check = |letters, expect| {
-            assert_eq!(text(group(letters).check_quorum_without(NodeId(1))), expect);
+            assert_eq!(text(group(letters).check_demotion(NodeId(1))), expect);
         };
         check("vvv", "ok");
         check("Vvv", "ok");

@@ -24,9 +24,7 @@ impl Group {
     pub async fn apply(&self, kind: ChangeKind) -> Result<Applied, Failure> {
         self.check_quorum().await.map_err(Failure::NoQuorum)?;
         if let ChangeKind::Managers(ManagersAction::SetRole(node, Role::Worker)) = kind {
-            self.view()
-                .check_quorum_without(node)
-                .map_err(Failure::Refused)?;
+            self.view().check_demotion(node).map_err(Failure::Refused)?;
         }
         self.share_new_blobs().await.map_err(Failure::NoQuorum)?;
         let request = ChangeKind::Once(u64::from_le_bytes(random()), Box::new(kind));

@@ -78,7 +78,7 @@ fn a_refused_node_counts_as_ahead_only_while_it_is_not_ready() {
 }
 
 #[test]
-fn a_manager_is_behind_only_if_another_one_has_diverged() {
+fn only_a_diverged_manager_is_ahead_of_the_others_and_cannot_be_demoted() {
     use crate::view::{GroupView, ManagerFault};
     for (fault, behind) in [
         (ManagerFault::Diverged, [true, false]),
@@ -90,5 +90,7 @@ fn a_manager_is_behind_only_if_another_one_has_diverged() {
         };
         let found = [1, 2].map(|node| view.is_behind_another(NodeId(node)));
         assert_eq!(found, behind);
+        assert_eq!(view.check_demotion(NodeId(2)).is_err(), behind[0]);
+        assert!(view.check_demotion(NodeId(1)).is_ok());
     }
 }
