@@ -101,6 +101,7 @@ impl Volumes {
         {
             delete(&volumes.dir.join(name))?;
         }
+        host_ops::file::remove_unfinished(&volumes.dir);
         volumes.end_replacements()?;
         Ok(volumes)
     }

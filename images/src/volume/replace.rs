@@ -93,11 +93,11 @@ impl Volumes {
                 continue;
             };
             let plan = fs::read(self.dir.join(&name)).unwrap_or_default();
-            let items: Vec<Item> = serde_json::from_slice(&plan).unwrap_or_default();
+            let mut items: Vec<Item> = serde_json::from_slice(&plan).unwrap_or_default();
             if name.starts_with(FETCH) {
                 drop(self.resume(id, items));
             } else if items.iter().any(Item::lacks_its_disk) {
-                self.switch_reachable(&items);
+                self.switch_reachable(id, &mut items);
                 self.waiting.lock().push((id.to_owned(), items));
             } else if let Err(error) = self.resume(id, items).move_all() {
                 tracing::error!("cannot finish a restore, so the old data stays in use: {error}");
@@ -113,17 +113,17 @@ impl Volumes {
     }
 
     /// Switches the places whose disks are mounted. Services can start on each of them, so a failure undoes no other place.
-    fn switch_reachable(&self, items: &[Item]) {
-        for item in items.iter().filter(|item| !item.lacks_its_disk()) {
-            let is_due = item.has_new_files();
-            let applied = item.apply(self);
-            let synced = if is_due { item.sync() } else { Ok(()) };
-            if let Err(error) = applied.and(synced) {
-                tracing::error!("cannot finish a restore: {error}");
-            }
-            if item.has_new_files() {
-                item.undo_or_log(self);
-            }
+    fn switch_reachable(&self, id: &str, items: &mut Vec<Item>) {
+        let has_failed = |item: &mut Item| !item.lacks_its_disk() && !item.switch_alone(self);
+        let failed = Vec::from_iter(items.extract_if(.., has_failed));
+        if failed.is_empty() {
+            return;
+        }
+        // Services now start on the old files of these places, so they must not be tried again.
+        let recorded = write_plan(&self.dir.join(format!("{SWITCH}{id}")), items)
+            .and_then(|()| self.resume(&format!("{id}-failed"), failed).write_plan());
+        if let Err(error) = recorded {
+            tracing::error!("cannot record a failed restore: {error}");
         }
     }
 
@@ -131,10 +131,10 @@ impl Volumes {
     /// before you use files of the host.
     pub fn continue_restores(&self) -> bool {
         let mut waiting = self.waiting.lock();
-        let complete = waiting.extract_if(.., |(_, items)| {
+        let complete = waiting.extract_if(.., |(id, items)| {
             // In this order, a disk that returns in between is switched by the next call.
             let is_complete = !items.iter().any(Item::lacks_its_disk);
-            self.switch_reachable(items);
+            self.switch_reachable(id, items);
             is_complete
         });
         for (id, items) in complete {
@@ -251,7 +251,7 @@ impl Replacement {
     }
 
     fn write_plan(&self) -> io::Result<()> {
-        host_ops::file::replace(&self.plan(FETCH), &serde_json::to_vec(&self.items)?)
+        write_plan(&self.plan(FETCH), &self.items)
     }
 
     fn add(&mut self, item: Item) -> Result<PathBuf> {
@@ -350,6 +350,13 @@ impl Replacement {
 pub struct Receipt(Vec<(PathBuf, Option<u64>, PathBuf, Kept)>);
 
 impl Receipt {
+    /// Returns whether any place has its new files.
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        let mut witnesses = self.0.iter();
+        witnesses.any(|(place, new, ..)| new.is_some() && inode(place) == *new)
+    }
+
     /// Returns where the old files are, unless there were none; `None` if the new files are not in their places.
     #[must_use]
     pub fn kept(self) -> Option<Vec<Kept>> {
@@ -386,6 +393,10 @@ fn open_parent<'a>(root: &OwnedFd, path: &'a Path) -> io::Result<(OwnedFd, &'a P
         parent = inside::open(root, &way, OFlags::PATH | OFlags::DIRECTORY)?;
     }
     Ok((parent, path.file_name().ok_or(Errno::INVAL)?.as_ref()))
+}
+
+fn write_plan(path: &Path, items: &[Item]) -> io::Result<()> {
+    host_ops::file::replace(path, &serde_json::to_vec(items)?)
 }
 
 fn inode(path: &Path) -> Option<u64> {
@@ -452,6 +463,21 @@ impl Item {
             "cannot keep the data of another service in",
             &self.path(),
         ))
+    }
+
+    /// Applies the item, or else undoes it. Returns whether the new files are in the place.
+    fn switch_alone(&self, volumes: &Volumes) -> bool {
+        let is_due = self.has_new_files();
+        let applied = self.apply(volumes);
+        let synced = if is_due { self.sync() } else { Ok(()) };
+        if let Err(error) = applied.and(synced) {
+            tracing::error!("cannot finish a restore: {error}");
+        }
+        let has_failed = self.has_new_files();
+        if has_failed {
+            self.undo_or_log(volumes);
+        }
+        !has_failed
     }
 
     fn exchange(&self, volumes: &Volumes) -> Result<()> {

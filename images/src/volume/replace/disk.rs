@@ -239,6 +239,7 @@ mod tests {
             new.items[0].undo(&volumes).unwrap();
             drop(new);
             assert_eq!(describe(&place), "700 a=old b=old lost+found", "{count}");
+            assert!(!receipt.has_begun(), "{count}");
             assert_eq!(receipt.kept(), None);
         }
     }
@@ -314,6 +315,28 @@ mod tests {
         assert!(!volumes.continue_restores());
         assert_eq!(describe(&other), "750 a=new b=later lost+found");
         assert_eq!(describe(&place), "700 a=old lost+found");
+    }
+
+    #[test]
+    fn a_failed_exchange_is_not_tried_again_while_another_disk_is_missing() {
+        let top = tempfile::tempdir().unwrap();
+        let (_, mut new, place) = prepare(top.path(), &["a"]);
+        let late = top.path().canonicalize().unwrap().join("late");
+        fill(&late.join("db"), &["a"], "old", 0o700);
+        let staging = new.add_path(&late.join("db"), "x", "-old").unwrap();
+        fill(&staging.join("x"), &["a"], "new", 0o750);
+        let (source, elsewhere) = (new.items[0].new.clone(), top.path().join("elsewhere"));
+        fs::rename(&source, &elsewhere).unwrap();
+        symlink(&elsewhere, &source).unwrap();
+        let receipt = new.receipt();
+        start_without(top.path(), new, &late);
+
+        // The cause of the failure ends, and the engine restarts under a running service.
+        let _ = fs::remove_file(&source).and_then(|()| fs::rename(&elsewhere, &source));
+        assert!(!Volumes::open(top.path()).unwrap().continue_restores());
+        assert_eq!(describe(&place), "700 a=old lost+found");
+        assert_eq!(describe(&late.join("db")), "750 a=new lost+found");
+        assert!(receipt.has_begun() && receipt.kept().is_none());
     }
 
     #[test]
