@@ -97,6 +97,13 @@ impl State {
         Ok(rights)
     }
 
+    /// Returns whether a stack keeps the access to the host that its restricted source has lost, until it is deployed.
+    pub(crate) fn has_revoked_host_access(&self, source: &str, stack: &StackName) -> bool {
+        let host = Permit::host();
+        self.rights_of(stack).kept.contains(&host)
+            && Guest::source(self, source).is_some_and(|guest| !guest.has(&host))
+    }
+
     fn admit_confined(
         &self,
         deployer: Deployer<'_>,

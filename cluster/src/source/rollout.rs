@@ -2,7 +2,9 @@
 
 use super::sync::Status;
 use super::{Followed, SyncState, short_commit};
-use crate::{Guard, RevisionOrigin, Rollout, RolloutProgress, StackName, State, Timestamp};
+use crate::{
+    Guard, Revision, RevisionOrigin, Rollout, RolloutProgress, StackName, State, Timestamp,
+};
 
 impl State {
     /// Describes a service whose only containers are on nodes that are down. Their last statuses still say that they run.
@@ -63,7 +65,15 @@ impl State {
             revision.number > applied.revision
                 && !history.has_content_of_commit(applied.revision, revision)
         });
-        since_commit.any(|revision| revision.note.origin == RevisionOrigin::Rollback)
+        // A rollback to a manual change is itself only a manual change.
+        let leads_behind_commit = |rollback: &Revision| {
+            let earlier = (history.revisions.iter().rev()).filter(|it| it.number < rollback.number);
+            let original = history.original_of(rollback, earlier);
+            original.is_none_or(|original| original.number < applied.revision)
+        };
+        since_commit.any(|revision| {
+            revision.note.origin == RevisionOrigin::Rollback && leads_behind_commit(revision)
+        })
     }
 
     /// Returns the result of the last commit that was applied to a stack.

@@ -20,6 +20,16 @@ fn name(text: &str) -> StackName {
     StackName(text.to_owned())
 }
 
+/// Versions that differ only in their case have the same spec.
+fn request(stack: &str, version: &str) -> ApplyStack {
+    let project = json!({"name": stack, "services": {"web": {"image": version.to_lowercase(), "scale": 0, "network_mode": "none"}}});
+    let spec = StackSpec::from_project(
+        &serde_json::from_value(project).unwrap(),
+        &FileDigests::default(),
+    );
+    ApplyStack::new(spec.unwrap())
+}
+
 impl Bench {
     /// Follows a source whose stacks are all healthy.
     fn new(stacks: &str) -> Self {
@@ -75,22 +85,25 @@ impl Bench {
             .decide_sync(&self.state.sources["infra"], self.now)
     }
 
-    /// Versions that differ only in their case have the same spec.
     fn apply(&mut self, stack: &str, inputs: &str) -> Result<(), Refusal> {
-        let project = json!({"name": stack, "services": {"web": {"image": inputs.to_lowercase(), "scale": 0, "network_mode": "none"}}});
-        let spec = StackSpec::from_project(
-            &serde_json::from_value(project).unwrap(),
-            &FileDigests::default(),
-        );
-        let mut request = ApplyStack {
-            inputs: inputs.to_owned(),
-            ..ApplyStack::new(spec.unwrap())
-        };
+        let mut request = request(stack, inputs);
+        request.inputs = inputs.to_owned();
         request.note.origin = RevisionOrigin::Source {
             source: "infra".into(),
             commit: inputs.into(),
         };
         self.change(ChangeKind::ApplyStack(Box::new(request)))
+    }
+
+    fn roll_back(&mut self, stack: &str) {
+        let history = &self.state.histories[&name(stack)];
+        let note = crate::RevisionNote {
+            origin: RevisionOrigin::Rollback,
+            ..Default::default()
+        };
+        let request = history.restore(&name(stack), history.rollback_target().unwrap(), note);
+        self.change(ChangeKind::ApplyStack(Box::new(request)))
+            .unwrap();
     }
 
     fn revision(&self, stack: &StackName) -> u64 {
@@ -371,6 +384,47 @@ fn a_forwarded_manual_change_needs_a_suspension() {
 }
 
 #[test]
+fn resuming_keeps_only_a_rollback_of_the_commit() {
+    for (manual_versions, steps) in [("", ""), ("3", "+a"), ("3 4", "+a")] {
+        let mut bench = Bench::new("a1");
+        bench.push("a2");
+        bench.converge();
+        bench.act(SourceAction::Suspend(None, Suspension::default()));
+        for version in manual_versions.split_whitespace() {
+            let request = Box::new(request("a", version));
+            bench.change(ChangeKind::ApplyStack(request)).unwrap();
+            let (stack, revision) = (name("a"), bench.revision(&name("a")));
+            let finish = ChangeKind::FinishRollout { stack, revision };
+            bench.change(finish).unwrap();
+        }
+        bench.roll_back("a");
+        bench.act(SourceAction::Resume(None));
+        assert_eq!(bench.converge(), steps, "{manual_versions}");
+    }
+}
+
+#[test]
+fn resuming_applies_a_revocation_even_after_a_rollback() {
+    for (is_revoked, steps) in [(false, ""), (true, "+a")] {
+        let mut bench = Bench::new("");
+        bench.act(SourceAction::Follow(SourceSettings {
+            restricted: true,
+            ..SourceSettings::default()
+        }));
+        bench.act(SourceAction::Permit([Permit::host()].into(), true));
+        for commit in ["a1", "a2"] {
+            bench.push(commit);
+            bench.converge();
+        }
+        bench.act(SourceAction::Suspend(None, Suspension::default()));
+        bench.roll_back("a");
+        bench.act(SourceAction::Permit([Permit::host()].into(), !is_revoked));
+        bench.act(SourceAction::Resume(None));
+        assert_eq!(bench.converge(), steps);
+    }
+}
+
+#[test]
 fn a_new_cluster_version_applies_the_commit_again() {
     let mut bench = Bench::new("a1");
     bench.state.cluster_version = ClusterVersion::PREVIOUS;
@@ -414,15 +468,7 @@ fn a_scheduled_update_gives_way_to_a_rollback_and_to_its_own_failure() {
         }));
         assert_eq!(bench.problems(), "a applying");
         if is_rollback {
-            let history = &bench.state.histories[&name("a")];
-            let note = crate::RevisionNote {
-                origin: RevisionOrigin::Rollback,
-                ..Default::default()
-            };
-            let request = history.restore(&name("a"), history.rollback_target().unwrap(), note);
-            bench
-                .change(ChangeKind::ApplyStack(Box::new(request)))
-                .unwrap();
+            bench.roll_back("a");
         } else {
             bench.act(SourceAction::Reject {
                 stack: name("a"),

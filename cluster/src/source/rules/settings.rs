@@ -40,11 +40,11 @@ impl Step<'_> {
                 find(&mut source, &name, &stack)?.suspension = Some(suspension)
             }
             SourceAction::Resume(stack) => {
-                self.keep_rollbacks(&mut source);
+                self.keep_rollbacks(&name, &mut source);
                 resume(&mut source, &name, stack.as_ref())?;
             }
             SourceAction::EndSuspensions => {
-                self.keep_rollbacks(&mut source);
+                self.keep_rollbacks(&name, &mut source);
                 end_suspensions(&mut source, |until| until.is_some_and(|at| at <= self.at));
             }
             SourceAction::Retry(retry) => self.retry(&mut source, &name, retry)?,
@@ -230,11 +230,12 @@ impl Step<'_> {
     }
 
     /// Resuming undoes manual changes by applying the commit again, but one that was rolled back returns only on request.
-    fn keep_rollbacks(&self, source: &mut Source) {
+    fn keep_rollbacks(&self, source_name: &str, source: &mut Source) {
         let is_suspended = source.suspension.is_some();
         for (name, stack) in &mut source.stacks {
             if (is_suspended || stack.suspension.is_some())
                 && self.state.has_undone_commit(name, stack)
+                && !self.state.has_revoked_host_access(source_name, name)
             {
                 stack.is_outdated = false;
             }
