@@ -248,9 +248,16 @@ fn reloaded(service: &ServiceView) -> Reloaded {
 fn deployed_at(history: &History, service: &str) -> Option<Timestamp> {
     let spec_in = |revision: &Revision| Some(revision.services.get(service)?.spec);
     let spec = spec_in(history.newest()?);
-    let newest_first = history.revisions.iter().rev();
-    let with_spec = newest_first.take_while(|revision| spec_in(revision) == spec);
-    Some(with_spec.last()?.at)
+    let (mut found, mut previous) = (None, None);
+    for revision in &history.revisions {
+        // A rollback brings back contents that were read earlier.
+        let has_read_files = revision.note.origin != RevisionOrigin::Rollback || found.is_none();
+        if spec_in(revision) == spec && previous != spec && has_read_files {
+            found = Some(revision.at);
+        }
+        previous = spec_in(revision);
+    }
+    found
 }
 
 /// Returns when a readable file was last written or replaced. Unlike the modification time, `cp -p` cannot keep this.
