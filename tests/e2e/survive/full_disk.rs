@@ -262,8 +262,11 @@ fn f10_the_only_manager_waits_for_space_when_its_reserve_is_used_up() {
     // Files that an earlier release has written own no free blocks either.
     on_disk("for f in $d/*.redb; do cp --sparse=always $f $d/new && mv $d/new $f; done").ok();
     on_disk("cat /dev/zero >$d/ballast").says("No space left");
+    // If the request still fits but its result does not, the command waits for space.
+    let orc = format!("timeout 30 {}", machine.orc_path());
     eventually("the log needs more space", || {
-        machine.run("stop client").code != 0 || machine.run("start client").code != 0
+        let restart = format!("{orc} stop client && {orc} start client");
+        machine.shell(&restart).code != 0
     });
 
     let engine = machine.engine();
