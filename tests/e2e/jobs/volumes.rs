@@ -1,6 +1,6 @@
 //! Volumes have an identity: services wait for the right one, and retention keeps the backups of earlier ones.
 
-use super::{add_directory, in_box, leaves_nothing, start_box};
+use super::{add_directory, has, in_box, leaves_nothing, put, start_box, store};
 use crate::support::{Cluster, Machine, eventually};
 
 #[test]
@@ -48,6 +48,25 @@ fn backups_of_a_deleted_volume_stay_until_a_command_deletes_them() {
     machine.run(&format!("backup rm -y box {empty}")).ok();
     assert_eq!(kinds(), "false");
     leaves_nothing(machine, "vault");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_backup_of_a_missing_volume_fails_with_that_reason() {
+    let machine = Machine::new("backup-missing");
+    add_directory(&machine, "vault");
+    machine.compose(&store("")).run("up -d --wait").ok();
+    put(&machine, "saved");
+    machine.run("backup run").ok();
+    machine.run("stop").ok();
+    machine
+        .shell("mv \"$ORC_DATA_DIR\"/volumes/shop_data .")
+        .ok();
+    machine.run("start").exits(1).says("is missing on its node");
+    let backup = machine.run("backup run");
+    backup.exits(1).says("the data in `shop_data` is missing");
+    machine.run("backup restore store").ok();
+    has(&machine, "saved");
 }
 
 #[test]

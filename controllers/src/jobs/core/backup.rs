@@ -5,7 +5,9 @@ use cluster::compose_spec::{Backup, Consistency};
 use cluster::health::{Condition, Replica};
 use cluster::jobs::{Action, Cause, Mark, NO_DATA, NoBackup, Save, Snapshot, Step};
 use cluster::limits::FILES_PAUSE_MS;
-use cluster::{DesiredState, Gate, NodeId, RevisionOrigin, Rollout, RunState, Task, Timestamp};
+use cluster::{
+    DesiredState, Gate, NodeId, Place, RevisionOrigin, Rollout, RunState, Task, Timestamp,
+};
 
 use super::run::{Flow, Runner, check_node, ready_replica, skipped};
 use super::{Effect, Reply, Stage};
@@ -152,7 +154,11 @@ impl<'a> Runner<'a> {
         if let Some(home) = state.node_with_data(service) {
             check_node(state, home).map_err(|lost| lost.reason)?;
         }
-        if let Some(place) = state.tasks_of(service).find_map(Task::lost_place) {
+        let missing = |task: &Task| {
+            let volume = task.volumes().find(|name| task.lacks_volume(name));
+            task.lost_place().or(volume.cloned().map(Place::Volume))
+        };
+        if let Some(place) = state.tasks_of(service).find_map(missing) {
             return Err(format!(
                 "the data in `{place}` is missing; see `orc -p {} why`",
                 service.stack
