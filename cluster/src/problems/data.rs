@@ -24,7 +24,7 @@ impl Survey {
 
     /// Checks for volumes that their services have left behind on a node, as after a restore on another node.
     pub(super) fn check_volume_copies(&mut self, state: &State) {
-        let mut stacks = BTreeMap::new();
+        let mut stacks = BTreeMap::<_, Vec<_>>::new();
         for (name, volume) in &state.volumes {
             let is_unused = |node: &&crate::NodeId| {
                 state.is_up(**node) && state.tasks_on(**node).all(|task| !task.may_mount(name))
@@ -42,13 +42,21 @@ impl Survey {
                 && let Some(user) = users.first()
             {
                 let node = state.name_of_node(*node).unwrap_or_default();
-                stacks.entry(user.stack.clone()).or_insert((name, node));
+                stacks
+                    .entry(user.stack.clone())
+                    .or_default()
+                    .push((name, node));
             }
         }
-        for (stack, (name, node)) in stacks {
+        for (stack, copies) in stacks {
+            let texts = copies
+                .iter()
+                .map(|(name, node)| format!("{node} has another copy of volume `{name}`"));
             let message = format!(
-                "{node} has another copy of volume `{name}`, which may contain writes that the copy in use lacks"
+                "{}, which may contain writes that the copy in use lacks",
+                Vec::from_iter(texts).join(", and ")
             );
+            let (name, node) = &copies[0];
             let problem = Problem::new(
                 Kind::VolumeDiverged,
                 Subject::Stack { name: stack },

@@ -35,7 +35,10 @@ fn the_copy_that_a_restore_leaves_on_another_node_is_listed() {
     let manager = cluster.on(1);
     cluster.on(2).install_restic();
     add_directory(manager, "vault");
-    manager.compose(&store("")).run("up -d --wait").ok();
+    let file = store("")
+        .replace("{data: }", "{data: , more: }")
+        .replace("'data:/data'", "'data:/data', 'more:/more'");
+    manager.compose(&file).run("up -d --wait").ok();
     put(manager, "saved");
     manager.run("backup run").ok();
     assert_eq!(problem_kinds(manager), "");
@@ -49,11 +52,12 @@ fn the_copy_that_a_restore_leaves_on_another_node_is_listed() {
     eventually("the old copy is listed", || {
         problem_kinds(manager) == "volume_diverged"
     });
+    manager.run("status").says("shop_data").says("shop_more");
     manager
         .run(&format!("volume export shop_data --node {old} -o old.tar"))
         .ok();
     manager
-        .run(&format!("volume rm shop_data --node {old}"))
+        .run(&format!("volume rm shop_data shop_more --node {old}"))
         .ok();
     assert_eq!(problem_kinds(manager), "");
     has(manager, "saved");
