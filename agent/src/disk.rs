@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::node::{DataDisk, DiskUsageReply};
 use host_ops::file::disk_usage;
-use host_ops::mounts::mount_point;
+use host_ops::mounts::file_system;
 use images::volume::TRASH;
 use runtime::MountSource;
 use rustix::fs::StatVfsMountFlags;
@@ -134,8 +134,8 @@ fn measure_disks(paths: &BTreeSet<PathBuf>, data_dir: &Path) -> BTreeMap<String,
             })
     };
     let mut disks =
-        BTreeSet::from_iter(paths.iter().filter(can_fill).map(|path| mount_point(path)));
-    disks.remove(&mount_point(data_dir));
+        BTreeSet::from_iter(paths.iter().filter(can_fill).map(|path| file_system(path)));
+    disks.remove(&file_system(data_dir));
     disks
         .iter()
         .map(|disk| (disk.display().to_string(), Space::of(disk)))

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use host_ops::mounts::mount_point;
+use host_ops::mounts::file_system;
 use images::volume::{Entry, Volumes};
 
 use crate::limits::TRASH_CLOCK_LAG;
@@ -66,7 +66,7 @@ pub(crate) fn bytes(volumes: &Volumes) -> u64 {
 /// Checks that a directory has room for more bytes. The trash gives up entries if that is enough.
 pub(crate) fn make_room(volumes: &Volumes, directory: &Path, needed: u64) -> Result<(), String> {
     let check = |needed| Space::of(directory).check_room(needed);
-    if check(needed).is_err() && mount_point(directory) == mount_point(volumes.path()) {
+    if check(needed).is_err() && file_system(directory) == file_system(volumes.path()) {
         check(needed.saturating_sub(bytes(volumes)))?;
         log_failure(volumes.purge_oldest_while(|| check(needed).is_err()));
     }

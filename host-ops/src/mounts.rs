@@ -1,10 +1,10 @@
 //! Lists mounts from proc_pid_mountinfo(5). This never blocks, even if a file server is down.
 
 use std::io::{self, BufRead};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub use procfs::process::{MountInfo, MountOptFields};
+use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, statx};
 
 /// Returns the mounts of this process. Of several mounts at one path, the last one is visible.
 pub fn list() -> io::Result<impl Iterator<Item = MountInfo>> {
@@ -15,17 +15,33 @@ pub fn list() -> io::Result<impl Iterator<Item = MountInfo>> {
 /// Returns the top directory of the file system that contains a path, or that would contain it if it were created.
 /// Unlike [`list`], this blocks while a file server is down.
 #[must_use]
+pub fn file_system(path: &Path) -> PathBuf {
+    top_with_same(path, |found| (found.stx_dev_major, found.stx_dev_minor))
+}
+
+/// Like [`file_system`], but also stops at a bind mount from the same file system.
+#[must_use]
 pub fn mount_point(path: &Path) -> PathBuf {
-    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    top_with_same(path, |found| {
+        (found.stx_dev_major, found.stx_dev_minor, found.stx_mnt_id)
+    })
+}
+
+/// Returns the highest ancestor of a path up to which a property stays the same.
+fn top_with_same<T: PartialEq>(path: &Path, property: fn(Statx) -> T) -> PathBuf {
+    let property = |path: &Path| {
+        let found = statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::MNT_ID);
+        found.ok().map(property)
+    };
     let existing = path
         .ancestors()
         .find_map(|path| path.canonicalize().ok())
         .unwrap_or_default();
-    let own_device = device(&existing);
-    let on_device = existing
+    let own = property(&existing);
+    let same = existing
         .ancestors()
-        .take_while(|path| device(path) == own_device);
-    on_device.last().unwrap_or(&existing).to_owned()
+        .take_while(|path| property(path) == own);
+    same.last().unwrap_or(&existing).to_owned()
 }
 
 /// Parses one line. Decodes the mount point, which `procfs` leaves as the kernel has escaped it.

@@ -1,7 +1,8 @@
 //! Decides whether the mounts of a container still lead to their data.
 //!
 //! A node has one record of each mounted directory. A container starts on that directory, on files that a user has put
-//! in its place on the same file system, or on a copy that was made after the last container had exited.
+//! in its place on the same disk, or on a copy that was made after the last container had exited. Each mount of the host
+//! counts as a disk.
 
 use cluster::jobs::Location;
 use cluster::{Consent, Contents, Directory, Place, StackName};
@@ -78,7 +79,7 @@ pub trait DataDisk {
     fn is_deleted(&self, location: &Location, old: &Directory) -> bool;
     /// Returns whether a location is the top of a file system in memory.
     fn is_ram_disk(&self, location: &Location) -> bool;
-    /// Returns whether a file system is mounted at a path.
+    /// Returns whether a disk is mounted at a path.
     fn is_mounted(&self, disk: &str) -> bool;
     /// Creates the directory at a location if it can. The start reports a failure.
     fn create(&mut self, location: &Location);
@@ -92,9 +93,9 @@ pub trait DataDisk {
 pub(crate) enum Loss {
     Replaced,
     Vanished,
-    /// Nothing is mounted at the former mount point of its file system.
+    /// Nothing is mounted at the former mount point of its disk.
     Unmounted(String),
-    /// Another file system has files there, which are no current copy.
+    /// Another disk has files there, which are no current copy.
     OtherDisk,
 }
 

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use cluster::jobs::Location;
 use cluster::{Contents, Directory};
-use host_ops::mounts::mount_point;
+use host_ops::mounts::{file_system, mount_point};
 use images::volume::Volumes;
 
 use super::{ActionResult, Tools, survey};
@@ -179,7 +179,7 @@ impl DataDisk for HostDisk {
 
     fn is_ram_disk(&self, location: &Location) -> bool {
         let path = self.path(location);
-        mount_point(&path) == path
+        file_system(&path) == path
             && rustix::fs::statfs(&path).is_ok_and(|disk| disk.f_type == TMPFS_MAGIC)
     }
 

@@ -73,13 +73,14 @@ impl HostDisk {
     /// If a mount covers the recorded directory, returns whether `path` shows no complete copy of it.
     fn hides_recorded(&self, point: &Path, path: &Path, recorded: &Directory) -> Option<bool> {
         // Two disks at one mount point hide the lower one even from `Hidden`.
-        if point == Path::new(&recorded.disk) && point.parent().is_some() {
-            let disks = mount_points().into_iter().filter(|other| other == point);
-            return (disks.count() > 1).then_some(true);
+        let is_recorded_disk = point == Path::new(&recorded.disk) && point.parent().is_some();
+        let disks = mount_points().into_iter().filter(|other| other == point);
+        if is_recorded_disk && disks.count() > 1 {
+            return Some(true);
         }
         let Ok(hidden) = Hidden::open(point, path) else {
             // In rootless mode, the kernel may not show what a mount hides.
-            return (point == path).then_some(true);
+            return (point == path && !is_recorded_disk).then_some(true);
         };
         let found = self.identify(&Location::Host(hidden.path.display().to_string()));
         matches!(found, Ok(Some(found)) if is_same(recorded, &found))

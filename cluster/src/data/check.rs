@@ -40,7 +40,7 @@ pub struct Directory {
     pub inode: u64,
     /// The creation time in nanoseconds, if the file system records it. Inode numbers are reused.
     pub created_ns: Option<u64>,
-    /// The mount point of its file system.
+    /// The nearest mount point at or above it.
     pub disk: String,
     /// The ID of that file system, if it has one. Some types get another at each boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,7 +48,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Returns whether another directory is on the same file system, as far as that is known.
+    /// Returns whether another directory is on the same mount of the same file system, as far as that is known.
     #[must_use]
     pub fn is_on_disk_of(&self, other: &Self) -> bool {
         self.disk == other.disk

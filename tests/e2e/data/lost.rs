@@ -135,6 +135,53 @@ fn other_files_at_the_path_of_the_data_count_only_if_they_are_a_current_copy() {
 
 #[test]
 #[ignore = "slow"]
+fn a_bind_mount_on_the_host_counts_as_a_disk() {
+    let mut machine = Machine::new("lost-bind");
+    let mount = "mount --bind pool top && mount --bind other above";
+    let services = [
+        ("top", "volumes: ['./top:/data']"),
+        ("below", "volumes: ['./above/db:/data']"),
+    ];
+    machine
+        .shell(&format!("mkdir pool other top above && {mount}"))
+        .ok();
+    machine.compose(&stack(&services)).run("up -d").ok();
+    for (service, _) in services {
+        demo(&machine, service, "write /data/row kept").ok();
+    }
+    machine.run("engine shutdown").ok();
+    machine.reboot();
+    advice(&machine, "why below", "no disk is mounted");
+    let forget = advice(&machine, "why top", "no disk is mounted");
+    machine.run("up -d").exits(1).says("no disk is mounted");
+
+    // The returning mount must not hide what was written without it.
+    machine.run(&forget).ok();
+    assert_eq!(files(&machine, "top", "/data"), "");
+    demo(&machine, "top", "write /data/later kept").ok();
+    machine.run("engine shutdown").ok();
+    machine.reboot();
+    machine.shell(mount).ok();
+    advice(&machine, "why top", "no current copy");
+    assert_eq!(files(&machine, "below", "/data"), "row");
+    machine.shell("umount top").ok();
+    assert_eq!(files(&machine, "top", "/data"), "later");
+
+    // Data that moves behind such a mount is still the same.
+    machine.run("engine shutdown").ok();
+    machine.reboot();
+    machine
+        .shell(&format!(
+            "rm -r pool && mv top pool && mkdir top && {mount}"
+        ))
+        .ok();
+    machine.run("up -d").ok();
+    assert_eq!(files(&machine, "top", "/data"), "later");
+    eventually("the problems end", || problem_kinds(&machine).is_empty());
+}
+
+#[test]
+#[ignore = "slow"]
 fn ordinary_habits_need_no_confirmation() {
     let mut machine = Machine::new("data-habits");
     machine

@@ -25,13 +25,8 @@ const USED: &str = "%used";
 /// Returns whether a directory is a mount point or a subvolume.
 #[must_use]
 pub fn is_disk(path: &Path) -> bool {
-    let Ok(path) = path.canonicalize() else {
-        return false;
-    };
-    let mut mounts = host_ops::mounts::list().into_iter().flatten();
-    path.is_dir()
-        && (host_ops::mounts::mount_point(&path) == path
-            || mounts.any(|mount| mount.mount_point == path))
+    path.canonicalize()
+        .is_ok_and(|path| path.is_dir() && host_ops::mounts::mount_point(&path) == path)
 }
 
 /// Returns whether a directory is such a disk, and would not be empty after its replacement with an empty directory.
