@@ -440,13 +440,15 @@ impl Work {
             let is_waiting = self.node.volumes.continue_restores();
             let receipt = from_json::<Receipt>(&json, "the receipt").ok();
             let has_begun = receipt.as_ref().is_some_and(Receipt::has_begun);
-            match receipt.and_then(Receipt::kept) {
-                None if is_waiting || has_begun => Err(Failure {
-                    verdict: Verdict::Unknown,
-                    ..failed("its node has restarted without one of the disks")
-                }),
-                kept => Ok(kept),
-            }
+            let reason = match receipt.and_then(Receipt::kept) {
+                None if is_waiting => "its node has restarted without one of the disks",
+                None if has_begun => "only a part of the data was replaced",
+                kept => return Ok(kept),
+            };
+            Err(Failure {
+                verdict: Verdict::Unknown,
+                ..failed(reason)
+            })
         })?;
         let text = |kept| match kept {
             Kept::Volume(name) => name,
