@@ -293,17 +293,26 @@ impl GroupView {
         })
     }
 
-    /// Checks that a manager can become a worker.
+    /// Checks that a manager can give up its state.
     ///
     /// # Errors
-    /// It would keep its state, because the leader lacks a part of it, or too many of the other managers are not ready.
-    pub fn check_demotion(&self, leaving: NodeId) -> Result<(), Refusal> {
-        if self.has_fault(leaving, ManagerFault::Diverged) {
+    /// The leader lacks a part of that state.
+    pub fn check_not_diverged(&self, node: NodeId) -> Result<(), Refusal> {
+        if self.has_fault(node, ManagerFault::Diverged) {
             return Err(Refusal::Conflict {
                 message: format!("it {}", ManagerFault::Diverged.text()),
                 hint: Some(RESET_HINT.to_owned()),
             });
         }
+        Ok(())
+    }
+
+    /// Checks that a manager can become a worker.
+    ///
+    /// # Errors
+    /// It has diverged, or too many of the other managers are not ready.
+    pub fn check_demotion(&self, leaving: NodeId) -> Result<(), Refusal> {
+        self.check_not_diverged(leaving)?;
         if self.voters().all(|node| node != leaving) {
             return Ok(());
         }

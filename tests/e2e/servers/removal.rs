@@ -257,3 +257,42 @@ fn a_server_stays_while_it_has_the_only_backups_or_the_repository() {
     servers.on_prod("git rm local --yes").ok();
     remove().exits(0).says("remove node n1");
 }
+
+#[test]
+#[ignore = "downloads an SSH server"]
+fn a_manager_stays_while_it_has_changes_that_the_leader_lacks() {
+    let servers = Servers::new("server-diverged", 4);
+    servers
+        .run("setup prod ssh://deploy@n1,n2,n3,n4 --yes")
+        .ok();
+    let on = |node: usize, script: &str| {
+        let host = servers.cluster.on(node);
+        host.shell(&format!("unset ORC_DATA_DIR; cd /var/lib; {script}"))
+    };
+    let while_both_are_down = |script: &str| {
+        for script in ["orc engine stop", script, "orc ls; true"] {
+            on(1, script).ok();
+            on(2, script).ok();
+        }
+    };
+    let change = |node: usize, value: &str| {
+        let script = format!("orc node set n1 --label state={value}");
+        eventually("there is a leader", || on(node, &script).code == 0);
+    };
+    while_both_are_down("cp -a orc/manager snapshot");
+    change(3, "newer");
+    let remove = || servers.run("remove prod n3 --dry-run");
+    eventually("n3 can be removed", || remove().code == 0);
+
+    on(3, "orc engine stop").ok();
+    while_both_are_down("rm -r orc/manager && mv snapshot orc/manager");
+    change(1, "other");
+    on(3, "orc ls");
+    eventually("the leader knows", || {
+        (on(1, "orc status").stdout).contains("has changes that the leader lacks")
+    });
+    remove()
+        .exits(1)
+        .says("cannot remove manager n3")
+        .says("orc cluster recover");
+}

@@ -127,6 +127,12 @@ impl<'a> Retirement<'a> {
             find(&cluster).ok_or_else(|| Failure::new("the node was removed in the meantime"))?;
         check_other_managers(&node, &cluster)?;
         let (name, managers) = (node.name(), nodes::managers(&cluster).count());
+        if !node.state.is_down()
+            && let Err(refusal) = cluster.group.check_not_diverged(id)
+        {
+            let failure = Failure::new(format!("cannot remove manager {name}: {refusal}"));
+            return Err(failure.hint(refusal.hint().unwrap_or_default()));
+        }
 
         let is_listed =
             |other: &&Node| other.id != id && members.iter().any(|member| member.is(other.id));
