@@ -135,3 +135,24 @@ secrets: {{key: {{file: key}}}}"
     machine.shell("rm app/key").ok();
     oncall("-f app/compose.yaml restart web").ok();
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_restart_by_an_operator_fails_after_a_rollback_to_an_old_secret() {
+    let machine = Machine::new("operator-rollback");
+    let deploy = |key: &str, command: &str| {
+        let web = format!("image: orc/demo, command: {command}, secrets: [key]");
+        machine.file("key", key).compose(&format!(
+            "name: shop\nservices: {{web: {{{web}}}}}\nsecrets: {{key: {{file: key}}}}"
+        ));
+        machine.run("up -d --wait --rollback")
+    };
+    deploy("old", "demo sleep").ok();
+    machine.run("access grant oncall operate shop").ok();
+    machine.run_as("oncall", "restart web").ok();
+    deploy("new", "demo exit 1").exits(1).says("rolled back");
+    machine
+        .run_as("oncall", "restart web")
+        .exits(1)
+        .says("written after the deployment");
+}
