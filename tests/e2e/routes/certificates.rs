@@ -48,9 +48,10 @@ impl<'a> Pebble<'a> {
         machine.file("pebble.json", &settings.to_string());
         let resolver = more["resolver"].as_str().unwrap_or("127.0.0.1:8053");
         let unused = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''";
+        // Pebble would reject nonces at random, and three rejections in a row fail an order.
         let script = format!(
             "pebble-challtestsrv -dns01 127.0.0.1:8053 -management 127.0.0.1:8055 {unused} -defaultIPv4 {target} >dns.log 2>&1 &
-            PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {resolver} >pebble.log 2>&1"
+            PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {resolver} >pebble.log 2>&1"
         );
         let _servers = spawn(machine, &script);
         let ready = format!(
