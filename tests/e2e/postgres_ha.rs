@@ -156,7 +156,11 @@ fn postgres_survives_its_machine_and_is_restored_from_a_dump() {
     let saved = site.sql("SELECT count(*) FROM item").ok().to_owned();
     client.shell("echo RELEASE=2 >>.env").ok();
     site.under_writes(|wait_for_rows| {
-        site.orc("up -d");
+        // One member of etcd is missing too.
+        site.orc("up -d")
+            .exits(1)
+            .says("`db` will keep the previous version");
+        site.orc("up -d --no-deps db");
         eventually("the update waits", || {
             site.orc("why db")
                 .stdout
