@@ -44,7 +44,7 @@ use world::{Setup, World};
 
 /// The number of seeds without `ORC_SIM_SEEDS`.
 const DEFAULT_SEEDS: u64 = 2;
-/// The number of seeds that is sure to reach every fault and effect. `.ci/run` runs that many.
+/// The number of seeds that is sure to reach every fault and effect.
 const SEEDS: u64 = 12;
 
 /// The effects that some run must reach, besides all faults.
