@@ -72,10 +72,10 @@ impl HostDisk {
 
     /// If a mount covers the recorded directory, returns whether `path` shows no complete copy of it.
     fn hides_recorded(&self, point: &Path, path: &Path, recorded: &Directory) -> Option<bool> {
-        // Two disks at one mount point hide the lower one even from `Hidden`.
         let is_recorded_disk = point == Path::new(&recorded.disk) && point.parent().is_some();
-        let disks = mount_points().into_iter().filter(|other| other == point);
-        if is_recorded_disk && disks.count() > 1 {
+        let disks = || mount_points().into_iter().filter(|other| other == point);
+        // Two disks at one mount point hide the lower one even from `Hidden`.
+        if is_recorded_disk && disks().count() > 1 {
             return Some(true);
         }
         let Ok(hidden) = Hidden::open(point, path) else {
