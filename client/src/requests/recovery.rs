@@ -62,11 +62,17 @@ impl Client {
     /// Promotes or demotes a node, and waits until it has its new role. Returns whether that happened in time.
     pub async fn set_role(&mut self, node: NodeId, role: Role, doing: &str) -> Outcome<bool> {
         let (this, own) = (self.describe().await?, self.version().await?.engine_id);
-        self.set_managers(&ManagersAction::SetRole(node, role), doing)
-            .await?;
+        let action = ManagersAction::SetRole(node, role);
+        let answer = self.set_managers(&action, doing).await;
         if own == node.to_string() {
-            return Ok(self.wait_restarted(&this.cluster, Some(role)).await.is_ok());
+            // The engine restarts as soon as it learns its new role, which can overtake its answer.
+            let awaited = answer.is_ok().then_some(role);
+            return match self.wait_restarted(&this.cluster, awaited).await {
+                Ok(now) if now.role != this.role => Ok(true),
+                restarted => answer.map(|()| restarted.is_ok()),
+            };
         }
+        answer?;
         let is_done = |cluster: &ClusterView| {
             let group = &cluster.group;
             let has_role = match role {

@@ -67,6 +67,23 @@ fn f17_a_snapshot_reaches_a_manager_despite_lost_packets() {
     cluster.dissolves();
 }
 
+/// A manager that lags behind learns its new role through its agent, and restarts before its log has the change.
+#[test]
+#[ignore = "slow"]
+fn a_manager_leaves_although_its_restart_overtakes_the_answer() {
+    let cluster = Cluster::with_managers("overtaken", 2, 0);
+    let n2 = cluster.on(2);
+    n2.run("cluster set --election 30s").ok();
+    let rule = "type filter hook input priority 0; iifname eth0 tcp dport 4790 drop";
+    n2.shell(&format!(
+        "nft 'table inet deaf {{ chain in {{ {rule}; }}; }}'"
+    ))
+    .ok();
+    n2.run("leave").ok();
+    n2.shell("nft delete table inet deaf").ok();
+    cluster.dissolves();
+}
+
 /// The rows or the log of the only manager are damaged: it refuses to start and names the repair, and containers keep running.
 #[test]
 fn f08_the_only_manager_refuses_damaged_files() {

@@ -64,7 +64,10 @@ impl Client {
         {
             let own = find_node(&cluster, &self.describe().await?.name)?.node.id;
             let doing = format!("cannot leave cluster {}", cluster.id);
-            self.set_role(own, Role::Worker, &doing).await?;
+            if !self.set_role(own, Role::Worker, &doing).await? {
+                let message = format!("{doing}: this node has not lost its vote yet");
+                return Err(Failure::new(message).hint("see `orc cluster status`, and try again"));
+            }
         }
         if let Some(remote) = self.site.remote() {
             remote.allow_leaving();
