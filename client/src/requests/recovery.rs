@@ -61,19 +61,21 @@ impl Client {
 
     /// Promotes or demotes a node, and waits until it has its new role. Returns whether that happened in time.
     pub async fn set_role(&mut self, node: NodeId, role: Role, doing: &str) -> Outcome<bool> {
-        let (this, own) = (self.describe().await?, self.version().await?.engine_id);
-        let action = ManagersAction::SetRole(node, role);
-        let answer = self.set_managers(&action, doing).await;
-        if own == node.to_string() {
-            // The engine restarts as soon as it learns its new role, which can overtake its answer.
-            let awaited = answer.is_ok().then_some(role);
-            return match self.wait_restarted(&this.cluster, awaited).await {
-                Ok(now) if now.role != this.role => Ok(true),
-                restarted => answer.map(|()| restarted.is_ok()),
-            };
+        if self.node_id().await? == node {
+            return self.set_own_role(node, role, doing).await;
         }
-        answer?;
-        let is_done = |cluster: &ClusterView| {
+        // A manager deletes its state when it gets a worker's certificate, which a removed node would not get.
+        let certificate = |cluster: &ClusterView| {
+            let view = cluster.nodes.iter().find(|view| view.node.id == node)?;
+            let is_ready = view.node.state == NodeState::Ready;
+            view.node.member.certificate.filter(|_| is_ready)
+        };
+        let before = self.cluster().await?;
+        let is_demoted = role == Role::Worker && before.group.members.contains_key(&node);
+        let outdated = certificate(&before).filter(|_| is_demoted);
+        self.set_managers(&ManagersAction::SetRole(node, role), doing)
+            .await?;
+        let has_role = |cluster: &ClusterView| {
             let group = &cluster.group;
             let has_role = match role {
                 Role::Manager => group.members.contains_key(&node) && group.is_ready(node),
@@ -81,7 +83,25 @@ impl Client {
             };
             has_role && group.is_complete()
         };
-        Ok(is_done(&self.wait_for_cluster(is_done).await?))
+        let is_done = |cluster: &ClusterView| {
+            has_role(cluster) && outdated.is_none_or(|old| certificate(cluster) != Some(old))
+        };
+        Ok(has_role(&self.wait_for_cluster(is_done).await?))
+    }
+
+    /// Changes the role of the engine's own node, and waits until the engine has restarted with it.
+    async fn set_own_role(&mut self, node: NodeId, role: Role, doing: &str) -> Outcome<bool> {
+        let before = self.describe().await?;
+        let action = ManagersAction::SetRole(node, role);
+        if let Err(failure) = self.set_managers(&action, doing).await {
+            // The engine restarts as soon as it learns its new role, which can overtake its answer.
+            return match self.wait_restarted(&before.cluster, None).await {
+                Ok(now) if now.role != before.role => Ok(true),
+                _ => Err(failure),
+            };
+        }
+        let restarted = self.wait_restarted(&before.cluster, Some(role)).await;
+        Ok(restarted.is_ok())
     }
 
     /// Returns the cluster as soon as it fulfils a condition, or as it is after ten seconds.

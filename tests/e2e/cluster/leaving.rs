@@ -94,6 +94,32 @@ fn up_says_what_differs_on_a_cluster() {
     cluster.leaves_nothing();
 }
 
+/// Once it is removed, the node could no longer get the certificate with which it deletes its copy of the state.
+#[test]
+#[ignore = "slow"]
+fn a_slow_manager_has_deleted_the_state_before_it_is_removed() {
+    let cluster = Cluster::with_managers("remove-slow", 2, 0);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    n1.run("node drain n2").ok();
+    let rule = "type filter hook output priority 0; oifname eth0 tcp dport 4790 drop";
+    n2.shell(&format!(
+        "nft 'table inet mute {{ chain out {{ {rule}; }}; }}'"
+    ))
+    .ok();
+    std::thread::scope(|scope| {
+        let removal = scope.spawn(|| n1.run("node rm n2"));
+        eventually("n1 is the only manager", || {
+            let roles = n1.run("node ls").stdout;
+            !roles
+                .lines()
+                .any(|line| line.starts_with("n2") && !line.contains("worker"))
+        });
+        n2.shell("nft delete table inet mute").ok();
+        removal.join().expect("the command has ended").ok();
+    });
+    assert!(!n2.data().join("manager").exists());
+}
+
 #[test]
 fn a_connected_node_can_be_removed_once_it_is_drained_and_empty() {
     let cluster = Cluster::with_managers("remove-drained", 2, 0);

@@ -65,8 +65,8 @@ impl Client {
             let own = find_node(&cluster, &self.describe().await?.name)?.node.id;
             let doing = format!("cannot leave cluster {}", cluster.id);
             if !self.set_role(own, Role::Worker, &doing).await? {
-                let message = format!("{doing}: this node has not lost its vote yet");
-                return Err(Failure::new(message).hint("see `orc cluster status`, and try again"));
+                let message = format!("{doing}: this node is not a worker yet");
+                return Err(Failure::new(message).hint("see `orc engine logs`, and try again"));
             }
         }
         if let Some(remote) = self.site.remote() {
