@@ -203,7 +203,11 @@ fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variabl
     for line in ["git suspend infra", "-p shop stop web", "-p shop rollback"] {
         machine.run(line).ok();
     }
-    machine.run("git resume infra").exits(1).says("rolled back");
+    let resumed = machine.run("git resume infra");
+    resumed
+        .exits(1)
+        .says("rolled back")
+        .says("`orc git sync infra`");
     remove_source(machine);
 }
 

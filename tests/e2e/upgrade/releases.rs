@@ -142,10 +142,9 @@ fn a_followed_stack_keeps_its_volumes_and_writable_copies() {
     server.commit("Change");
     check("git sync", "cda2 confstate");
     check("-p shop rollback", "cda1 confoldstate");
-    check(
-        "-p shop down --override; git resume infra; git sync",
-        "cda2 confstate",
-    );
+    machine.run("-p shop down --override").ok();
+    machine.run("git resume infra").exits(1).says("rolled back");
+    check("git sync", "cda2 confstate");
     crate::git::remove_all(&machine, &["shop"]);
 }
 

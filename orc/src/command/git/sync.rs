@@ -253,11 +253,13 @@ fn verdict(view: &SourceView, only: Option<&StackName>, is_brief: bool) -> Outco
         1 => "1 stack is".to_owned(),
         count => format!("{count} stacks are"),
     };
+    let hint = match selected(view, only).any(|(_, stack)| stack.state == SyncState::RolledBack) {
+        true => format!("push a fix, or deploy the commit again with `orc git sync {name}`"),
+        false => format!("the engine keeps syncing the source; see `orc git ls {name}`"),
+    };
     Err(Failure::new(format!(
         "cannot sync `{name}`: {stacks} not healthy at {commit}"
     ))
     .causes(failed.into_iter().filter(|_| !is_brief))
-    .hint(format!(
-        "the engine keeps syncing the source; see `orc git ls {name}`"
-    )))
+    .hint(hint))
 }
