@@ -44,7 +44,8 @@ links() {
 
 measure_orc() {
     quiet "$nodes" up 4
-    quiet on n1 orc cluster init
+    # Swarm does not encrypt either. encryption.sh measures the default.
+    quiet on n1 orc cluster init --encrypted=false
     token=$(on n1 orc cluster token worker -q --uses 100)
     for node in n2 n3 n4; do quiet on $node orc join 10.0.0.11 --token "$token"; done
     for ((r = 0; r < runs; r++)); do
