@@ -208,6 +208,9 @@ fn a_changed_variable_deploys_no_rejected_commit_but_corrects_a_rejected_variabl
         .exits(1)
         .says("rolled back")
         .says("`orc git sync infra`");
+    machine.run("git suspend infra/shop").ok();
+    let resumed = machine.run("git resume infra/shop");
+    resumed.exits(1).says("`orc git sync infra/shop`");
     remove_source(machine);
 }
 

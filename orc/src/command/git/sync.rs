@@ -254,7 +254,10 @@ fn verdict(view: &SourceView, only: Option<&StackName>, is_brief: bool) -> Outco
         count => format!("{count} stacks are"),
     };
     let hint = match selected(view, only).any(|(_, stack)| stack.state == SyncState::RolledBack) {
-        true => format!("push a fix, or deploy the commit again with `orc git sync {name}`"),
+        true => {
+            let stack = only.map(|stack| format!("/{stack}")).unwrap_or_default();
+            format!("push a fix, or deploy the commit again with `orc git sync {name}{stack}`")
+        }
         false => format!("the engine keeps syncing the source; see `orc git ls {name}`"),
     };
     Err(Failure::new(format!(
