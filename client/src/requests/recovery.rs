@@ -77,11 +77,11 @@ impl Client {
             .await?;
         let has_role = |cluster: &ClusterView| {
             let group = &cluster.group;
-            let has_role = match role {
+            let is_as_wanted = match role {
                 Role::Manager => group.members.contains_key(&node) && group.is_ready(node),
                 Role::Worker => !group.members.contains_key(&node),
             };
-            has_role && group.is_complete()
+            is_as_wanted && group.is_complete()
         };
         let is_done = |cluster: &ClusterView| {
             has_role(cluster) && outdated.is_none_or(|old| certificate(cluster) != Some(old))

@@ -109,8 +109,9 @@ fn a_slow_manager_has_deleted_the_state_before_it_is_removed() {
     std::thread::scope(|scope| {
         let removal = scope.spawn(|| n1.run("node rm n2"));
         eventually("n1 is the only manager", || {
-            let roles = n1.run("node ls").stdout;
+            let roles = n1.run("node ls");
             !roles
+                .ok()
                 .lines()
                 .any(|line| line.starts_with("n2") && !line.contains("worker"))
         });

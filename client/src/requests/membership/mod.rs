@@ -64,7 +64,8 @@ impl Client {
         {
             let own = find_node(&cluster, &self.describe().await?.name)?.node.id;
             let doing = format!("cannot leave cluster {}", cluster.id);
-            if !self.set_role(own, Role::Worker, &doing).await? {
+            self.set_role(own, Role::Worker, &doing).await?;
+            if self.describe().await?.role != Role::Worker.to_string() {
                 let message = format!("{doing}: this node is not a worker yet");
                 return Err(Failure::new(message).hint("see `orc engine logs`, and try again"));
             }
