@@ -225,13 +225,8 @@ fn a_collector_whose_host_is_gone_is_found_at_its_new_address() {
     };
     let mut before = accept(&old);
     before.fill_buf().expect("a first line");
-    let drop_packets = "nft 'add table ip gone; add chain ip gone input { type filter hook input priority 0; }; \
-                        add rule ip gone input ip daddr 127.0.0.2 drop'";
-    machine
-        .shell(&format!(
-            "echo 127.0.0.3 logs.test > etc/hosts && {drop_packets}"
-        ))
-        .ok();
+    machine.shell("echo 127.0.0.3 logs.test > etc/hosts").ok();
+    machine.drop_packets("input", "ip daddr 127.0.0.2");
     let first = number(accept(&new).lines().next().expect("a line"));
     before
         .get_ref()
@@ -242,7 +237,7 @@ fn a_collector_whose_host_is_gone_is_found_at_its_new_address() {
         last.is_some_and(|last| first <= last + 1),
         "lines are missing between {last:?} and {first}"
     );
-    machine.shell("nft delete table ip gone").ok();
+    machine.accept_packets();
     machine.leaves_nothing();
 }
 

@@ -101,13 +101,11 @@ fn encrypted_traffic_returns_although_one_side_cannot_begin_a_handshake() {
     let n1 = cluster.on(1);
     n1.compose(&SHOP.replace("n2", "n1")).run("up -d").ok();
     cluster.on(2).answers("10.0.0.12:8080");
-    let ignore = "add table inet own; add chain inet own in { type filter hook input priority 0; }
-                  add rule inet own in udp dport 4791 @th,64,8 1 drop";
-    n1.shell(&format!("nft '{ignore}'")).ok();
+    n1.drop_packets("input", "udp dport 4791 @th,64,8 1");
     cluster.power_off(2);
     cluster.plug_in(2);
     cluster.on(2).run("ls");
     cluster.on(2).answers("10.0.0.12:8080");
-    cluster.on(1).shell("nft delete table inet own").ok();
+    cluster.on(1).accept_packets();
     cluster.leaves_nothing();
 }

@@ -19,9 +19,9 @@ fn a_manager_behind_a_closed_firewall_is_a_problem() {
     let cluster = Cluster::with_managers("closed-manager", 3, 0);
     let leader = cluster.leader(1);
     let closed = leader % 3 + 1;
-    let nft = |rules: &str| _ = cluster.on(closed).shell(&format!("nft '{rules}'")).ok();
-    nft("add table inet own; add chain inet own in { type filter hook input priority 0; }");
-    nft("add rule inet own in iif != lo tcp dport 4790 drop");
+    cluster
+        .on(closed)
+        .drop_packets("input", "iif != lo tcp dport 4790");
     let on_leader = |line: &str| cluster.on(leader).run(line).stdout;
     eventually("the manager is suspect", || {
         on_leader("node ls").contains("suspect")
@@ -29,7 +29,7 @@ fn a_manager_behind_a_closed_firewall_is_a_problem() {
     eventually("the status names the port", || {
         on_leader("status").contains("open TCP port 4790")
     });
-    nft("delete table inet own");
+    cluster.on(closed).accept_packets();
     has_no_problem(&cluster);
 }
 
@@ -40,9 +40,7 @@ fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
     let cluster = Cluster::new("closed-firewall", 1);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
     n1.compose(SHOP).run("up -d --wait").ok();
-    let nft = |rules: &str| _ = n2.shell(&format!("nft '{rules}'")).ok();
-    nft("add table inet own; add chain inet own in { type filter hook input priority 0; }");
-    nft("add rule inet own in udp dport 4791 drop");
+    n2.drop_packets("input", "udp dport 4791");
     let receiver = receiver(&cluster);
     let text = "n1 cannot reach n2 on UDP port 4791";
     n1.run("why").says(text).never_says("everything is running");
@@ -50,11 +48,11 @@ fn a_node_behind_a_closed_firewall_is_named_and_gets_no_connections() {
     eventually("all requests go to the other replica", || {
         (0..10).all(|_| n1.get("10.0.0.11:8080", "/").is_ok())
     });
-    nft("add rule inet own in tcp dport 4790 tcp flags syn drop");
+    n2.drop_packets("input", "tcp dport 4790 tcp flags syn");
     n1.run("cluster status")
         .says("n2 sends heartbeats, but n1 cannot reach it; open TCP port 4790");
 
-    nft("delete table inet own");
+    n2.accept_packets();
     has_no_problem(&cluster);
     let mut answers = std::collections::BTreeSet::new();
     eventually("both replicas answer again", || {

@@ -312,12 +312,14 @@ fn the_status_finds_lost_packets_between_any_two_nodes() {
     cluster.limit_packets(3, 1_400);
     status().says("n3 loses large packets to n2 on UDP port 4790; lower the MTU of its network interface by 96").never_says("n1 loses large packets to n2");
     cluster.limit_packets(3, 1_500);
-    cluster.on(3).shell("nft add table ip wall && nft add chain ip wall in '{ type filter hook input priority 0; ip saddr 10.0.0.12 udp dport 4791 drop; }'").ok();
+    cluster
+        .on(3)
+        .drop_packets("input", "ip saddr 10.0.0.12 udp dport 4791");
     cluster
         .on(1)
         .run("cluster set --encrypted")
         .says("n2 cannot reach n3 on UDP port 4791")
         .never_says("n1 cannot");
-    cluster.on(3).shell("nft delete table ip wall").ok();
+    cluster.on(3).accept_packets();
     cluster.dissolves();
 }

@@ -51,16 +51,13 @@ fn f17_a_snapshot_reaches_a_manager_despite_lost_packets() {
         n1.orc(&["volume", "create", "--label", &label, &format!("v{number}")])
             .ok();
     }
-    let nft = |rules: &str| _ = n2.shell(&format!("nft '{rules}'")).ok();
-    nft(
-        "table inet loss { chain in { type filter hook input priority 0; iifname eth0 numgen inc mod 10 0 drop; }; }",
-    );
+    n2.drop_packets("input", "iifname eth0 numgen inc mod 10 0");
     n1.orc(&["node", "promote", "n2"]).ok();
     assert!(changes_label(n1, 1));
     eventually("n2 has all volumes", || {
         n2.orc(&["volume", "ls", "-q"]).stdout.lines().count() == 24
     });
-    nft("delete table inet loss");
+    n2.accept_packets();
     cluster.becomes_healthy(2, 1);
     // This command watches the volumes, whose list is larger than the window of a stream.
     n1.orc(&["volume", "prune", "-a", "-f"]).ok();
@@ -74,13 +71,9 @@ fn a_manager_leaves_although_its_restart_overtakes_the_answer() {
     let cluster = Cluster::with_managers("overtaken", 2, 0);
     let n2 = cluster.on(2);
     n2.run("cluster set --election 30s").ok();
-    let rule = "type filter hook input priority 0; iifname eth0 tcp dport 4790 drop";
-    n2.shell(&format!(
-        "nft 'table inet deaf {{ chain in {{ {rule}; }}; }}'"
-    ))
-    .ok();
+    n2.drop_packets("input", "iifname eth0 tcp dport 4790");
     n2.run("leave").ok();
-    n2.shell("nft delete table inet deaf").ok();
+    n2.accept_packets();
     cluster.dissolves();
 }
 

@@ -4,6 +4,7 @@ mod background;
 mod browser;
 mod cluster;
 mod docker;
+mod firewall;
 mod follower;
 mod git;
 mod http;
