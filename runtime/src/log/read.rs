@@ -185,7 +185,9 @@ impl Reader {
                 };
                 match &mut self.search {
                     Some(search) => {
-                        self.ready.extend(records.next().as_ref().and_then(gap));
+                        if self.query.marks_gaps {
+                            self.ready.extend(records.next().as_ref().and_then(gap));
+                        }
                         search.scan(&self.partial[..=end], &mut self.ready);
                     }
                     None => self
