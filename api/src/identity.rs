@@ -100,7 +100,7 @@ impl Identity {
             (issued.certificate.0, issued.authority.0, issued.trust);
     }
 
-    /// Returns the dates and the generation of the certificate. A damaged one counts as expired.
+    /// Returns the dates, the generation and the role of the certificate. A damaged one counts as expired.
     #[must_use]
     pub fn status(&self) -> CertificateStatus {
         let (issued_at, expires_at) = pki::life_of(&self.certificate).unwrap_or_default();
@@ -108,6 +108,7 @@ impl Identity {
             generation: self.trust.generation,
             issued_at,
             expires_at,
+            is_manager: self.role == Role::Manager,
         }
     }
 

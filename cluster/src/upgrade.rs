@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{Step, conflict, conflict_with_hint};
 use crate::rows::{Rows, RowsError};
-use crate::{Event, Import, Node, Refusal, State, Timestamp, legacy};
+use crate::{Event, Import, Node, NodeId, Refusal, State, Timestamp, legacy};
 
 /// The first two numbers of a release. Releases that differ only in the third one have the same formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -139,7 +139,7 @@ impl State {
 
     /// Returns whether a node has yet to be upgraded, so that it ignores what is new in its orders.
     #[must_use]
-    pub fn runs_previous_release(&self, node: crate::NodeId) -> bool {
+    pub fn runs_previous_release(&self, node: NodeId) -> bool {
         self.predates(ClusterVersion::CURRENT)
             && self
                 .nodes
@@ -149,7 +149,7 @@ impl State {
 
     /// Returns whether a node would keep a removed volume in its trash. Release 0.5 has none, and a full disk has no room.
     #[must_use]
-    pub fn has_trash(&self, node: crate::NodeId) -> bool {
+    pub fn has_trash(&self, node: NodeId) -> bool {
         let is_full = self.stores.get(&node).is_some_and(|store| store.is_full);
         !self.predates(ClusterVersion::V0_6) && !is_full
     }
@@ -192,6 +192,18 @@ impl Step<'_> {
         if self.state.cluster_version < version {
             self.state.cluster_version = version;
             self.reload_followed_stacks();
+            // A leader of release 0.5 has not recorded the role of a certificate.
+            for id in self
+                .state
+                .wanted_members()
+                .into_iter()
+                .map(NodeId::of_member)
+            {
+                if let Some(certificate) = &mut self.node(id)?.member.certificate {
+                    certificate.is_manager = true;
+                    self.events.insert(Event::Node(id));
+                }
+            }
             self.events.insert(Event::Membership);
         }
         Ok(())

@@ -12,7 +12,7 @@ use api::membership::NodeOptions;
 use api::relay::STALE_HEADER;
 use cluster::jobs::{Call, Repository};
 use cluster::view::ClusterView;
-use cluster::{ManagersAction, NodeId, NodeState, Role, Timestamp};
+use cluster::{ManagersAction, Node, NodeId, NodeState, Role, Timestamp};
 use tokio::time::Instant;
 use tonic::{Code, Response};
 
@@ -60,19 +60,15 @@ impl Client {
     }
 
     /// Promotes or demotes a node, and waits until it has its new role. Returns whether that happened in time.
+    /// It also gives a connected node the time to delete its copy of the state.
     pub async fn set_role(&mut self, node: NodeId, role: Role, doing: &str) -> Outcome<bool> {
         if self.node_id().await? == node {
             return self.set_own_role(node, role, doing).await;
         }
-        // A manager deletes its state when it gets a worker's certificate, which a removed node would not get.
-        let certificate = |cluster: &ClusterView| {
-            let view = cluster.nodes.iter().find(|view| view.node.id == node)?;
-            let is_ready = view.node.state == NodeState::Ready;
-            view.node.member.certificate.filter(|_| is_ready)
-        };
         let before = self.cluster().await?;
-        let is_demoted = role == Role::Worker && before.group.members.contains_key(&node);
-        let outdated = certificate(&before).filter(|_| is_demoted);
+        let is_connected = before
+            .node(node)
+            .is_some_and(|node| node.state == NodeState::Ready);
         self.set_managers(&ManagersAction::SetRole(node, role), doing)
             .await?;
         let has_role = |cluster: &ClusterView| {
@@ -84,7 +80,8 @@ impl Client {
             is_as_wanted && group.is_complete()
         };
         let is_done = |cluster: &ClusterView| {
-            has_role(cluster) && outdated.is_none_or(|old| certificate(cluster) != Some(old))
+            let has_state = cluster.node(node).is_some_and(Node::has_state);
+            has_role(cluster) && !(role == Role::Worker && is_connected && has_state)
         };
         Ok(has_role(&self.wait_for_cluster(is_done).await?))
     }

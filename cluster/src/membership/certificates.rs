@@ -41,6 +41,9 @@ pub struct CertificateStatus {
     pub issued_at: Timestamp,
     /// When it stops being valid.
     pub expires_at: Timestamp,
+    /// Whether it is a manager's. A demoted node deletes its copy of the state before it uses a worker's.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_manager: bool,
 }
 
 /// A change to the certificates.
@@ -104,6 +107,12 @@ impl Node {
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.member.certificate.unwrap_or_default().generation
+    }
+
+    /// Returns whether the node had a copy of the state when it last reported, even if it has been demoted since.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        self.member.certificate.unwrap_or_default().is_manager
     }
 }
 

@@ -34,6 +34,15 @@ pub struct ClusterView {
     pub former_voters: usize,
 }
 
+impl ClusterView {
+    /// Returns the node with this id.
+    #[must_use]
+    pub fn node(&self, id: NodeId) -> Option<&Node> {
+        let mut nodes = self.nodes.iter().map(|view| &view.node);
+        nodes.find(|node| node.id == id)
+    }
+}
+
 /// [`crate::Certificates`] without the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificatesView {

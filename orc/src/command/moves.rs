@@ -96,9 +96,8 @@ pub(crate) async fn rebalance(global: &Global, output: &Output) -> Outcome {
         .unwrap_or(0);
     for step in &moves {
         let task = tasks.iter().find(|view| view.task.id == step.task);
-        let to = cluster.nodes.iter().find(|view| view.node.id == step.to);
-        if let Some((task, to)) = task.zip(to) {
-            let (label, to) = (label(task, &tasks), to.node.name());
+        if let Some((task, to)) = task.zip(cluster.node(step.to)) {
+            let (label, to) = (label(task, &tasks), to.name());
             output.line(&format!(
                 "{label:width$}  {} -> {to}   {}",
                 task.node, step.reason

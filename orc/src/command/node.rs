@@ -4,7 +4,7 @@ pub(super) mod memory;
 mod set;
 
 use client::cluster::view::{ClusterView, GroupView, NodeView};
-use client::cluster::{Availability, MembershipAction, Node, NodeState, Role, Timestamp};
+use client::cluster::{Availability, MembershipAction, Node, NodeState, Role, Task, Timestamp};
 use serde_json::{Value, json};
 
 use super::join::show_done;
@@ -173,25 +173,29 @@ async fn remove(
     output: &Output,
 ) -> Outcome {
     let node = &view.node;
+    let is_running_there = |task: &Task| task.node == node.id && task.is_alive();
     let is_retired = node.state == NodeState::Ready
         && node.member.availability == Availability::Drained
-                && view.volumes.is_empty()
+        && view.volumes.is_empty()
         && client.bind_mounts_on(node.id).await?.is_empty()
-
-        && client.tasks(|task| task.node == node.id && task.is_alive()).await?.is_empty()
+        && client.tasks(is_running_there).await?.is_empty()
         // Its engine could not answer once it is a worker.
         && client.node_id().await? != node.id;
-    if is_retired && node.member.role == Role::Manager {
-        demote(client, node, output).await?;
+    if is_retired {
+        if node.member.role == Role::Manager {
+            client.hand_over_images(Some(node.id), output).await;
+        }
+        client.remove_retired_node(node).await?;
+    } else {
+        let action = MembershipAction::RemoveNode {
+            node: node.id,
+            lose_volumes,
+            force,
+            leaving: false,
+        };
+        let doing = format!("cannot remove node {}", node.name());
+        client.set_membership(&action, &doing).await?;
     }
-    let action = MembershipAction::RemoveNode {
-        node: node.id,
-        lose_volumes,
-        force,
-        leaving: is_retired,
-    };
-    let doing = format!("cannot remove node {}", node.name());
-    client.set_membership(&action, &doing).await?;
     show_done(node.name(), "removed", "", output);
     for key in client.outlook(output).await.unwrap_or_default().ways.keys() {
         let stack = &key.stack;

@@ -101,11 +101,7 @@ fn a_slow_manager_has_deleted_the_state_before_it_is_removed() {
     let cluster = Cluster::with_managers("remove-slow", 2, 0);
     let (n1, n2) = (cluster.on(1), cluster.on(2));
     n1.run("node drain n2").ok();
-    let rule = "type filter hook output priority 0; oifname eth0 tcp dport 4790 drop";
-    n2.shell(&format!(
-        "nft 'table inet mute {{ chain out {{ {rule}; }}; }}'"
-    ))
-    .ok();
+    n2.drop_packets("output", "oifname eth0 tcp dport 4790");
     std::thread::scope(|scope| {
         let removal = scope.spawn(|| n1.run("node rm n2"));
         eventually("n1 is the only manager", || {
@@ -115,9 +111,26 @@ fn a_slow_manager_has_deleted_the_state_before_it_is_removed() {
                 .lines()
                 .any(|line| line.starts_with("n2") && !line.contains("worker"))
         });
-        n2.shell("nft delete table inet mute").ok();
+        n2.accept_packets();
         removal.join().expect("the command has ended").ok();
     });
+    assert!(!n2.data().join("manager").exists());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_manager_that_cannot_delete_the_state_is_not_removed() {
+    let cluster = Cluster::with_managers("remove-stuck", 2, 0);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    n1.run("node drain n2").ok();
+    n2.drop_packets("output", "oifname eth0 tcp dport 4790");
+    n1.run("node rm n2")
+        .exits(1)
+        .says("has not deleted its copy of the cluster's state");
+    assert!(n2.data().join("manager").exists());
+    n2.accept_packets();
+    cluster.becomes_healthy(1, 1);
+    n1.run("node rm n2").ok();
     assert!(!n2.data().join("manager").exists());
 }
 

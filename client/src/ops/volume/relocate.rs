@@ -151,13 +151,7 @@ impl Move<'_> {
     /// Moves the volumes. The inner result says whether the services have started again.
     async fn run(self, board: &Board) -> Outcome<Outcome> {
         let (cluster, moving) = (self.client.clone().cluster().await?, self.plan.moving);
-        let name_of = |id| {
-            cluster
-                .nodes
-                .iter()
-                .find(|view| view.node.id == id)
-                .map_or("", |view| view.node.name())
-        };
+        let name_of = |id| cluster.node(id).map_or("", cluster::Node::name);
         let on = |node| self.client.on_answering(node, name_of(node));
         let (source, target) = (on(moving.from).await?, on(moving.to).await?);
         let stays = |failure: Failure| {

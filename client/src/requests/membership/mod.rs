@@ -12,7 +12,7 @@ use api::membership::{
 use api::token::JoinToken;
 use api::{convert, hex};
 use cluster::view::ClusterView;
-use cluster::{MembershipAction, Role, Timestamp, Token};
+use cluster::{MembershipAction, Node, Role, Timestamp, Token};
 use tokio::time::Instant;
 
 use super::recovery::with_silent_managers;
@@ -62,7 +62,7 @@ impl Client {
         if let (false, Ok(cluster)) = (force, self.cluster().await)
             && cluster.group.members.len() > 1
         {
-            let own = find_node(&cluster, &self.describe().await?.name)?.node.id;
+            let own = self.node_id().await?;
             let doing = format!("cannot leave cluster {}", cluster.id);
             self.set_role(own, Role::Worker, &doing).await?;
             if self.describe().await?.role != Role::Worker.to_string() {
@@ -79,6 +79,35 @@ impl Client {
             .into_inner();
         self.wait_restarted("", None).await?;
         Ok(left)
+    }
+
+    /// Removes a node that is connected and empty. A manager must delete its copy of the state first: it does that when
+    /// it gets a worker's certificate, which a removed node would not get.
+    pub async fn remove_retired_node(&mut self, node: &Node) -> Outcome {
+        let name = node.name();
+        let doing = format!("cannot remove node {name}");
+        if node.member.role == Role::Manager || node.has_state() {
+            let is_demoted = self.set_role(node.id, Role::Worker, &doing).await?;
+            if !is_demoted
+                || self
+                    .cluster()
+                    .await?
+                    .node(node.id)
+                    .is_some_and(Node::has_state)
+            {
+                let message =
+                    format!("{doing}: it has not deleted its copy of the cluster's state yet");
+                let hint = format!("see `orc engine logs` on {name}, and try again");
+                return Err(Failure::new(message).hint(hint));
+            }
+        }
+        let action = MembershipAction::RemoveNode {
+            node: node.id,
+            lose_volumes: false,
+            force: false,
+            leaving: true,
+        };
+        self.set_membership(&action, &doing).await.map(drop)
     }
 
     /// Returns the end of the engine's own log.

@@ -406,7 +406,13 @@ fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
     assert_eq!(run(&mut state, 1, "9.0.0"), None);
     assert!(apply(&mut state, raise.clone()).is_err());
     assert_eq!(run(&mut state, 2, "9.0.0"), Some(ClusterVersion::CURRENT));
+    for node in [1, 2] {
+        let report = CertificatesAction::Report(NodeId(node), Default::default());
+        apply(&mut state, certificates(report)).unwrap();
+    }
     apply(&mut state, raise).unwrap();
+    let has_state = [1, 2].map(|node| state.nodes[&NodeId(node)].has_state());
+    assert_eq!(has_state, [true, false]);
     assert_eq!(run(&mut state, 2, "0.1.0"), None);
     assert_eq!(state.cluster_version, ClusterVersion::CURRENT);
     assert_eq!(

@@ -113,10 +113,7 @@ impl<'a> Retirement<'a> {
         address: &Address,
         add_host: &str,
     ) -> Outcome<Self> {
-        let find = |cluster: &ClusterView| {
-            let view = cluster.nodes.iter().find(|view| view.node.id == id);
-            view.map(|view| view.node.clone())
-        };
+        let find = |cluster: &ClusterView| cluster.node(id).cloned();
         let cluster = nodes::wait(address, |cluster| {
             let node =
                 find(cluster).filter(|node| matches!(node.state, NodeState::Suspect { .. }))?;
@@ -306,23 +303,24 @@ impl<'a> Retirement<'a> {
 
     async fn take_out(&self, client: &mut Client, output: &Output) -> Outcome {
         let (id, is_down) = (self.node.id, self.node.state.is_down());
-        let doing = format!("cannot remove node {}", self.node.name());
         if !is_down && self.node.member.role == Role::Manager {
             client.hand_over_images(Some(id), output).await;
         }
         match self.host.and_then(|host| host.engine.clone()) {
+            _ if is_down => {
+                let action = MembershipAction::RemoveNode {
+                    node: id,
+                    lose_volumes: false,
+                    force: false,
+                    leaving: false,
+                };
+                let doing = format!("cannot remove node {}", self.node.name());
+                client.set_membership(&action, &doing).await.map(drop)
+            }
             // The machine learns that it has left, and can be used again.
-            Some((mut own, _)) if !is_down => return own.leave_cluster(false).await.map(drop),
-            _ if !is_down => _ = client.set_role(id, Role::Worker, &doing).await?,
-            _ => {}
+            Some((mut own, _)) => own.leave_cluster(false).await.map(drop),
+            None => client.remove_retired_node(&self.node).await,
         }
-        let action = MembershipAction::RemoveNode {
-            node: id,
-            lose_volumes: false,
-            force: false,
-            leaving: !is_down,
-        };
-        client.set_membership(&action, &doing).await.map(drop)
     }
 }
 
