@@ -6,7 +6,7 @@ use crate::data::comparison::Guesses;
 use crate::data::database::MANY_WRITERS_LABEL as LABEL;
 use crate::data::storage::Storage;
 use crate::state::EarlierDataRules;
-use crate::{Refusal, ServiceSpec, State, Volume, anonymous_name, has_template};
+use crate::{ServiceSpec, State, Volume, anonymous_name, has_template};
 
 /// The programs of these databases.
 const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mongod redis-server valkey-server sqlservr";
@@ -81,39 +81,6 @@ impl ServiceSpec {
         mounts
             .filter(|mount| self.had_database_at(&mount.target) && self.sharing(mount).is_some())
             .min_by_key(|mount| (self.sharing(mount), !self.is_fixed_mount(mount)))
-    }
-
-    /// Returns the database mount if all replicas share it.
-    pub(super) fn shared_database_mount(&self) -> Option<&Mount> {
-        self.database_mount().filter(|mount| self.is_shared(mount))
-    }
-
-    /// Checks that a number of replicas can share the service's files.
-    ///
-    /// # Errors
-    /// They belong to a database, which a second server would corrupt.
-    pub(super) fn check_writers(&self, service: &str, containers: u32) -> Result<(), Refusal> {
-        if containers <= 1 || self.shared_database_mount().is_none() {
-            return Ok(());
-        }
-        let hint = format!(
-            "run one container; if the application supports more, add `{LABEL}: \"true\"` to `deploy.labels`"
-        );
-        self.refuse_second_server(service, &hint)
-    }
-
-    /// Refuses another server on the files of the service's database, if it has one.
-    pub(super) fn refuse_second_server(&self, service: &str, hint: &str) -> Result<(), Refusal> {
-        let Some(mount) = self.database_mount() else {
-            return Ok(());
-        };
-        Err(Refusal::Conflict {
-            message: format!(
-                "service `{service}` keeps a database in {}, which a second container would corrupt",
-                self.describe_source(mount)
-            ),
-            hint: Some(hint.to_owned()),
-        })
     }
 
     /// Returns whether a one-off with this spec would start the server of its service, and not a tool such as `psql`.

@@ -7,30 +7,26 @@ use crate::stack::rules::run::may_run;
 use crate::{ClusterVersion, ServiceKey, ServiceSpec, State, Task};
 
 /// A running container of another service with the same program and the same database files.
-pub(super) struct RenamedServer<'a> {
+pub(super) struct RenamedServer {
     pub(super) service: String,
-    pub(super) task: &'a Task,
     pub(super) is_removing: bool,
     /// Whether the last applied file had its service.
     pub(super) is_declared: bool,
 }
 
 impl State {
-    /// Returns a container of another stack that runs the server of a service on the same files.
-    pub(super) fn server_in_other_stack(
-        &self,
-        key: &ServiceKey,
-        spec: &ServiceSpec,
-    ) -> Option<&Task> {
-        let mount = spec
-            .database_mount()
-            .filter(|_| !self.predates(ClusterVersion::V0_5))?;
+    /// Returns whether a container of another stack runs the server of a service on the same files.
+    pub(super) fn runs_in_other_stack(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
+        let mount = spec.database_mount();
+        let Some(mount) = mount.filter(|_| !self.predates(ClusterVersion::V0_5)) else {
+            return false;
+        };
         // In a cluster, the same name can mean other files on each node.
         let is_per_node = mount.kind == MountKind::Bind
             || spec.is_global()
             || spec.sharing(mount) == Some(Sharing::Node);
         if key.stack.is_standalone() || is_per_node && self.nodes.len() > 1 {
-            return None;
+            return false;
         }
         let is_rival = |task: &Task| {
             may_run(task)
@@ -39,9 +35,9 @@ impl State {
         };
         // If both run already, a refusal would only block updates.
         if self.tasks_of(key).any(is_rival) {
-            return None;
+            return false;
         }
-        self.tasks.values().find(|task| {
+        self.tasks.values().any(|task| {
             let stack = &task.service.stack;
             *stack != key.stack && !stack.is_standalone() && is_rival(task)
         })
@@ -52,7 +48,7 @@ impl State {
         &'a self,
         key: &'a ServiceKey,
         spec: &'a ServiceSpec,
-    ) -> impl Iterator<Item = RenamedServer<'a>> {
+    ) -> impl Iterator<Item = RenamedServer> {
         let mut candidates = Vec::new();
         if !self.predates(ClusterVersion::V0_4)
             && !key.stack.is_standalone()
@@ -76,15 +72,14 @@ impl State {
             .into_iter()
             .filter(|(name, ..)| *name != key.service);
         others.filter_map(move |(name, other, service)| {
-            let is_rival = |task: &&Task| {
+            let is_rival = |task: &Task| {
                 // Waiting for a container that is about to end does no harm, whatever it runs.
                 let is_server = service.removing || runs_same_server(spec, &task.spec);
                 may_run(task) && is_server && self.shares_database(key, spec, task)
             };
-            let task = self.tasks_of(&other).find(is_rival)?;
-            Some(RenamedServer {
+            let is_running = self.tasks_of(&other).any(is_rival);
+            is_running.then_some(RenamedServer {
                 service: name,
-                task,
                 is_removing: service.removing,
                 is_declared: !service.orphan && !other.stack.is_standalone(),
             })

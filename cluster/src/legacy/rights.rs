@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::access::Guest;
-use crate::apply::conflict_with_hint;
+use crate::apply::conflict;
 use crate::{ApplyStack, HostAccess, Permit, Refusal, ServiceKey, ServiceSpec, State, attributes};
 
 impl State {
@@ -54,17 +54,9 @@ impl State {
                 .filter(|image| !known.contains(image))
                 .map(Permit::for_build)
             {
-                let mut builders = self.users.iter().filter(|(_, user)| user.has(&permit));
-                if let Some((name, _)) =
-                    builders.find(|(_, user)| !user.deploys(stack) || is_privileged())
-                {
-                    return Err(conflict_with_hint(
-                        format!("the image name `{}` belongs to user `{name}`", permit.name),
-                        &format!(
-                            "choose another `image`, or run `orc access revoke {name} {}` and build it again",
-                            permit.for_shell()
-                        ),
-                    ));
+                let mut builders = self.users.values().filter(|user| user.has(&permit));
+                if builders.any(|user| !user.deploys(stack) || is_privileged()) {
+                    return Err(conflict(format!("a user may have built `{}`", permit.name)));
                 }
             }
         }

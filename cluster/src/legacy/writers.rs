@@ -1,10 +1,12 @@
 //! Repeats the refusals of second database servers, because old logs have the refused requests.
+//!
+//! The replay discards their messages, so this only decides whether a request was refused.
 
 use std::sync::Arc;
 
 use compose_spec::Mount;
 
-use super::renamed_server::RenamedServer;
+use crate::apply::conflict;
 use crate::stack::rules::run::{may_run, needs_container};
 use crate::{
     ApplyStack, ChangeKind, ClusterVersion, ComposeLabels, FIRST_SLOT, Refusal, RevisionOrigin,
@@ -14,39 +16,42 @@ use crate::{
 impl State {
     /// Checks a request. A rollback passes, because it must be able to restore whatever ran before.
     pub(super) fn check_writers(&self, kind: &ChangeKind) -> Result<(), Refusal> {
+        match !self.predates(ClusterVersion::V0_3) && self.starts_second_server(kind) {
+            true => Err(conflict("a database would get a second server".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn starts_second_server(&self, kind: &ChangeKind) -> bool {
         match kind {
-            _ if self.predates(ClusterVersion::V0_3) => Ok(()),
             ChangeKind::ApplyStack(request) if request.note.origin != RevisionOrigin::Rollback => {
-                request.sizes().try_for_each(|(name, spec, size)| {
-                    self.check_replicas(name, spec, size)?;
+                request.sizes().any(|(name, spec, size)| {
                     let key = ServiceKey::new(&request.spec.name, name);
-                    self.check_no_compose_server(&key, spec, |labels| !request.displaces(labels))?;
-                    self.check_no_orphan_server(&key, spec, request)?;
-                    if size > 0 && !request.no_start {
-                        self.check_no_other_stack(&key, spec)?;
-                    }
-                    self.check_no_one_off(&key, spec)
+                    self.has_too_many_replicas(spec, size)
+                        || self.has_compose_server(&key, spec, |labels| !request.displaces(labels))
+                        || self.keeps_orphan_server(&key, spec, request)
+                        || size > 0 && !request.no_start && self.runs_in_other_stack(&key, spec)
+                        || self.has_one_off_server(&key, spec)
                 })
             }
-            ChangeKind::Scale { replicas } => replicas.iter().try_for_each(|(key, size)| {
+            ChangeKind::Scale { replicas } => replicas.iter().any(|(key, size)| {
                 let grown = self.service(key).filter(|old| old.replicas < *size);
-                grown.map_or(Ok(()), |old| {
-                    self.check_replicas(&key.service, &old.spec, *size)?;
-                    self.check_no_compose_server(key, &old.spec, |labels| labels.is_one_off)?;
-                    self.check_no_renamed_server(key, old)?;
-                    self.check_no_other_stack(key, &old.spec)?;
-                    self.check_no_one_off(key, &old.spec)
+                grown.is_some_and(|old| {
+                    self.has_too_many_replicas(&old.spec, *size)
+                        || self.has_compose_server(key, &old.spec, |labels| labels.is_one_off)
+                        || self.has_renamed_server(key, old)
+                        || self.runs_in_other_stack(key, &old.spec)
+                        || self.has_one_off_server(key, &old.spec)
                 })
             }),
             ChangeKind::SetRun { services, action } if needs_container(action) => {
-                let mut started = services.iter();
-                started.try_for_each(|key| self.check_start(key, services))
+                services.iter().any(|key| self.has_rival(key, services))
             }
-            ChangeKind::SetReplicaRun { replicas, action } if needs_container(action) => replicas
-                .iter()
-                .try_for_each(|(key, _)| self.check_start(key, &[])),
-            ChangeKind::CreateOneOff { service, spec, .. } => self.check_one_off(service, spec),
-            _ => Ok(()),
+            ChangeKind::SetReplicaRun { replicas, action } if needs_container(action) => {
+                replicas.iter().any(|(key, _)| self.has_rival(key, &[]))
+            }
+            ChangeKind::CreateOneOff { service, spec, .. } => self.one_off_has_rival(service, spec),
+            _ => false,
         }
     }
 
@@ -89,117 +94,77 @@ impl State {
         })
     }
 
-    fn check_replicas(&self, name: &str, spec: &ServiceSpec, count: u32) -> Result<(), Refusal> {
-        match self.protected_mount(spec) {
-            Some(_) => spec.check_writers(name, count),
-            None => Ok(()),
-        }
+    fn has_too_many_replicas(&self, spec: &ServiceSpec, count: u32) -> bool {
+        let mount = self.protected_mount(spec);
+        count > 1 && mount.is_some_and(|mount| spec.is_shared(mount))
     }
 
-    /// Checks the start of an existing container. The same request starts the containers in `together`.
-    fn check_start(&self, key: &ServiceKey, together: &[ServiceKey]) -> Result<(), Refusal> {
+    /// Returns whether an existing container would start beside another server. The same request starts the containers in
+    /// `together`.
+    fn has_rival(&self, key: &ServiceKey, together: &[ServiceKey]) -> bool {
         let Some(service) = self.service(key) else {
-            return Ok(());
+            return false;
         };
         let spec = &*service.spec;
         let Some(labels) = spec.compose_labels() else {
-            self.check_no_compose_server(key, spec, |_| true)?;
-            self.check_no_renamed_server(key, service)?;
-            self.check_no_other_stack(key, spec)?;
-            return self.check_no_one_off(key, spec);
+            return self.has_compose_server(key, spec, |_| true)
+                || self.has_renamed_server(key, service)
+                || self.runs_in_other_stack(key, spec)
+                || self.has_one_off_server(key, spec);
         };
-        let rival = self
+        let has_other = self
             .servers_of(&labels.service, spec, together)
-            .find(|(other, _)| other != key);
-        let renamed = || self.renamed_servers(&labels.service, spec).next();
-        let rival = rival.map(|(_, name)| name);
-        let rival = rival.or_else(|| Some(renamed()?.task.container_name()));
-        match rival.filter(|_| self.is_server(&labels.service, spec)) {
-            Some(name) => refuse_beside(&labels.service, spec, &name),
-            None => Ok(()),
-        }
+            .any(|other| other != *key);
+        let has_renamed = self.renamed_servers(&labels.service, spec).next().is_some();
+        (has_other || has_renamed) && self.is_server(&labels.service, spec)
     }
 
-    /// Refuses to start a stored database that runs under another name. A file may declare both, as `up` allows.
-    fn check_no_renamed_server(&self, key: &ServiceKey, service: &Service) -> Result<(), Refusal> {
-        let mut servers = self.renamed_servers(key, &service.spec);
-        let rival =
-            servers.find(|other| !other.is_removing && (service.orphan || !other.is_declared));
-        rival.map_or(Ok(()), |rival| {
-            refuse_beside(key, &service.spec, &rival.task.container_name())
-        })
+    /// Returns whether a stored database runs under another name. A file may declare both, as `up` allows.
+    fn has_renamed_server(&self, key: &ServiceKey, service: &Service) -> bool {
+        self.renamed_servers(key, &service.spec)
+            .any(|other| !other.is_removing && (service.orphan || !other.is_declared))
     }
 
-    fn check_no_other_stack(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
-        let Some(rival) = self.server_in_other_stack(key, spec) else {
-            return Ok(());
-        };
-        let ServiceKey { stack, service } = &rival.service;
-        let (flag, next) = match self.owner_of(stack) {
-            Some((source, ..)) => (
-                " --override",
-                format!(", and then `orc git resume {source}`"),
-            ),
-            None => ("", String::new()),
-        };
-        let hint = format!(
-            "stack `{stack}` runs a server on these files; give each stack its own volume or directory, or run `orc -p {stack} stop {service}{flag}` first{next}"
-        );
-        spec.refuse_second_server(&key.service, &hint)
-    }
-
-    /// Refuses to start a database while an orphan that the request keeps is running it under its former name.
-    fn check_no_orphan_server(
+    /// Returns whether an orphan that the request keeps is running a database under its former name.
+    fn keeps_orphan_server(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
         request: &ApplyStack,
-    ) -> Result<(), Refusal> {
+    ) -> bool {
         if request.remove_orphans || request.no_start || !request.knows_all_services() {
-            return Ok(());
+            return false;
         }
-        let is_orphan = |server: &RenamedServer<'_>| {
+        self.renamed_servers(key, spec).any(|server| {
             !server.is_removing
                 && !request.spec.services.contains_key(&server.service)
                 && !request.declared_services.contains(&server.service)
-        };
-        let Some(orphan) = self.renamed_servers(key, spec).find(is_orphan) else {
-            return Ok(());
-        };
-        let hint = format!(
-            "service `{}` is no longer in the file, but still runs on these files; add `--remove-orphans` to remove it first",
-            orphan.service
-        );
-        spec.refuse_second_server(&key.service, &hint)
+        })
     }
 
-    /// Refuses to start a service's database while Docker Compose runs it in one of the selected containers.
-    fn check_no_compose_server(
+    /// Returns whether Docker Compose runs a service's database in one of the selected containers.
+    fn has_compose_server(
         &self,
         key: &ServiceKey,
         spec: &ServiceSpec,
         selects: impl Fn(&ComposeLabels) -> bool,
-    ) -> Result<(), Refusal> {
-        let is_selected = |other: &ServiceKey| {
+    ) -> bool {
+        self.servers_of(key, spec, &[]).any(|other| {
             let labels = self
-                .service(other)
+                .service(&other)
                 .and_then(|own| own.spec.compose_labels());
             labels.is_some_and(|labels| selects(&labels))
-        };
-        let rival = self
-            .servers_of(key, spec, &[])
-            .find(|(other, _)| is_selected(other));
-        rival.map_or(Ok(()), |(_, name)| refuse_beside(key, spec, &name))
+        })
     }
 
     /// Returns the containers that are starting or may be running a service's database on the files that a spec has, whoever created
-    /// them. Each has its key and its name.
+    /// them.
     fn servers_of<'a>(
         &'a self,
         key: &'a ServiceKey,
         spec: &'a ServiceSpec,
         starting: &'a [ServiceKey],
-    ) -> impl Iterator<Item = (ServiceKey, String)> + use<'a> {
+    ) -> impl Iterator<Item = ServiceKey> + use<'a> {
         let is_database = self.protected_mount(spec).is_some();
         let stack = self.stacks.get(&key.stack).filter(|_| is_database);
         let stored = stack.into_iter().flat_map(|stack| &stack.services);
@@ -211,15 +176,13 @@ impl State {
         let standalone = self.compose_containers(&key.stack);
         let standalone = standalone.filter(|found| found.labels.service == *key);
         let keys = Vec::from_iter(stored.chain(standalone.map(|found| found.key)));
-        keys.into_iter().filter_map(move |other| {
-            let is_started = starting.contains(&other);
-            let tasks = self.tasks_of(&other);
-            let rival = tasks
+        keys.into_iter().filter(move |other| {
+            let is_started = starting.contains(other);
+            self.tasks_of(other)
                 .filter(|task| is_started || may_run(task))
-                .find(|task| {
+                .any(|task| {
                     self.shares_database(key, spec, task) && self.is_server(key, &task.spec)
-                })?;
-            Some((other.clone(), rival.container_name()))
+                })
         })
     }
 
@@ -255,14 +218,14 @@ impl State {
         tasks.any(|task| self.shares_database(key, spec, task))
     }
 
-    /// Refuses to start a database while `orc run` has started its server.
-    fn check_no_one_off(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
+    /// Returns whether `orc run` has started the server of a database.
+    fn has_one_off_server(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let stack = self
             .stacks
             .get(&key.stack)
             .filter(|_| self.protected_mount(spec).is_some());
         let mut services = stack.iter().flat_map(|stack| &stack.services);
-        let rival = services.find(|(name, other)| {
+        services.any(|(name, other)| {
             other
                 .spec
                 .one_off
@@ -270,35 +233,21 @@ impl State {
                 .is_some_and(|own| own.service == key.service)
                 && self.starts_server(key, &other.spec)
                 && self.is_database_used_by(key, spec, &ServiceKey::new(&key.stack, name))
-        });
-        rival.map_or(Ok(()), |(name, _)| {
-            let hint = format!("end the container `{name}` of `orc run` first");
-            spec.refuse_second_server(&key.service, &hint)
         })
     }
 
-    fn check_one_off(&self, key: &ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
+    /// Returns whether a new one-off would start a database beside another server.
+    fn one_off_has_rival(&self, key: &ServiceKey, spec: &ServiceSpec) -> bool {
         let key = spec
             .one_off
             .as_ref()
             .map(|own| ServiceKey::new(&key.stack, &own.service));
         let Some(key) = key.filter(|key| self.starts_server(key, spec)) else {
-            return Ok(());
+            return false;
         };
-        self.check_no_compose_server(&key, spec, |_| true)?;
-        self.check_no_other_stack(&key, spec)?;
-        if !self.is_database_used_by(&key, spec, &key) {
-            return self.check_no_one_off(&key, spec);
-        }
-        let name = &key.service;
-        let hint = format!(
-            "specify another command, use `orc exec {name}`, or run `orc stop {name}` first"
-        );
-        spec.refuse_second_server(name, &hint)
+        self.has_compose_server(&key, spec, |_| true)
+            || self.runs_in_other_stack(&key, spec)
+            || self.is_database_used_by(&key, spec, &key)
+            || self.has_one_off_server(&key, spec)
     }
-}
-
-fn refuse_beside(key: &ServiceKey, spec: &ServiceSpec, running: &str) -> Result<(), Refusal> {
-    let hint = format!("stop or remove container `{running}` first");
-    spec.refuse_second_server(&key.service, &hint)
 }
