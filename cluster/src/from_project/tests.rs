@@ -44,7 +44,7 @@ fn services_know_whether_their_paths_are_relative_or_writable() {
     let check = |service: &str, relative: bool, keeps: bool| {
         let spec = &stack.services[service];
         assert_eq!(
-            (spec.relative_paths, spec.keeps_paths()),
+            (spec.relative_paths, crate::State::new().keeps_paths(spec)),
             (relative, keeps),
             "{service}"
         );

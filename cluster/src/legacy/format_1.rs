@@ -15,7 +15,7 @@ pub(crate) fn format_1_state(node: Node, mut import: Import, now: Timestamp) -> 
     for stack in import.stacks.values_mut() {
         stack.origin = Some(id);
         for service in stack.services.values_mut() {
-            service.home = service.spec.keeps_paths().then_some(id);
+            service.home = state.keeps_paths(&service.spec).then_some(id);
         }
     }
     let mut step = Step::new(&mut state, now);

@@ -106,16 +106,6 @@ impl ServiceSpec {
         self.mode().is_some_and(|mode| mode.ends_with("-job"))
     }
 
-    /// Returns whether the service mounts paths of the host that it can write to, or that the file gives relative to its
-    /// own directory. See also [`crate::State::keeps_paths`].
-    #[must_use]
-    pub fn keeps_paths(&self) -> bool {
-        let mounts = self.compose.volumes.iter();
-        let mut mounts = mounts.filter(|mount| mount.source.is_some());
-        let writes = mounts.any(|mount| mount.kind == MountKind::Bind && !mount.read_only);
-        !self.is_global() && (self.relative_paths || writes)
-    }
-
     /// Returns whether the service mounts a volume, given by its full name, so that it can write to it.
     #[must_use]
     pub fn writes_to_volume(&self, name: &VolumeName) -> bool {

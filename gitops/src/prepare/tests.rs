@@ -93,7 +93,10 @@ fn a_spec_depends_on_contents_and_not_on_their_directory() {
             at("app", "A=2", "x").services["web"].hash,
             "{web}"
         );
-        assert!(!first.services["web"].keeps_paths(), "{web}");
+        assert!(
+            !cluster::State::new().keeps_paths(&first.services["web"]),
+            "{web}"
+        );
     }
 }
 
