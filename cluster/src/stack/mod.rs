@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The spec of a stack, made from a resolved Compose project.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StackSpec {
     /// The project's name.
     pub name: StackName,
@@ -204,7 +204,7 @@ pub struct VolumeSpec {
 }
 
 /// A stack and its current services.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stack {
     /// The services, including one-offs, orphans and services that are being removed.
     pub services: crate::rows::Table<String, Service>,
@@ -241,26 +241,16 @@ pub struct Stack {
 impl Stack {
     /// Creates an empty stack.
     pub(crate) fn new(version: Version, created_at: Timestamp) -> Self {
-        let (services, networks, volumes) = Default::default();
         Self {
-            services,
-            networks,
-            volumes,
-            removing: false,
             version,
             created_at,
-            config_files: Vec::new(),
-            origin: None,
-            fixed_addresses: BTreeMap::new(),
-            docker_grants: BTreeSet::new(),
-            migrations: BTreeMap::new(),
-            maintenance: None,
+            ..Self::default()
         }
     }
 }
 
 /// A service: its spec, the user's requests, and its allocations.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Service {
     /// The current spec.
     pub spec: Arc<ServiceSpec>,
@@ -355,10 +345,11 @@ pub struct Former {
 }
 
 /// Whether the tasks of a service should run, as requested by the user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
     /// Tasks run.
+    #[default]
     Started,
     /// Containers are stopped and kept (`orc stop`, `orc kill`).
     Stopped(StopOptions),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{NodeId, RevisionNote, RolloutPolicy, StackSpec, StopOptions, Version};
 
 /// The request of `orc up`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ApplyStack {
     /// The spec to apply.
     pub spec: StackSpec,
@@ -95,12 +95,9 @@ pub struct ApplyStack {
 impl ApplyStack {
     /// Creates a request without services, networks and volumes.
     pub(crate) fn empty(name: &crate::StackName) -> Self {
-        let (services, networks, volumes) = Default::default();
         Self::new(StackSpec {
             name: name.clone(),
-            services,
-            networks,
-            volumes,
+            ..StackSpec::default()
         })
     }
 
@@ -109,34 +106,7 @@ impl ApplyStack {
     pub fn new(spec: StackSpec) -> Self {
         Self {
             spec,
-            expected: None,
-            services: Vec::new(),
-            partial: false,
-            declared_services: BTreeSet::new(),
-            fixed_addresses: None,
-            scale: BTreeMap::new(),
-            force_recreate: BTreeSet::new(),
-            newer_images: BTreeSet::new(),
-            renew_volumes: false,
-            no_recreate: false,
-            reloads_files: false,
-            remove_orphans: false,
-            no_start: false,
-            stop_options: StopOptions::default(),
-            config_files: Vec::new(),
-            origin: None,
-            note: RevisionNote::default(),
-            not_started: BTreeSet::new(),
-            rollout: None,
-            inputs: String::new(),
-            without_data: BTreeSet::new(),
-            left_data: Vec::new(),
-            written_paths: BTreeSet::new(),
-            images: BTreeMap::new(),
-            update: None,
-            repeated: BTreeSet::new(),
-            is_withdrawal: false,
-            finds_data: false,
+            ..Self::default()
         }
     }
 

@@ -276,30 +276,8 @@ pub(crate) fn new_service(spec: Arc<ServiceSpec>, request: &ApplyStack) -> Servi
         } else {
             RunState::Started
         },
-        stopped_slots: Default::default(),
-        force_update: 0,
-        kept_tasks: Default::default(),
-        newer_image: false,
-        volume_renewals: 0,
-        slots: Default::default(),
-        skipped: Default::default(),
-        home: None,
-        vips: Default::default(),
-        cached_addresses: Default::default(),
-        host_ports: Default::default(),
-        removing: false,
         stop_options: request.stop_options.clone(),
-        orphan: false,
-        update: None,
-        former: None,
-        restarts_dependents: false,
-        skipped_dependencies: Default::default(),
-        has_migrated: false,
-        undone_revisions: Default::default(),
-        data_check: Default::default(),
-        connections: Default::default(),
-        changed_at: Default::default(),
-        version: Default::default(),
+        ..Service::default()
     }
 }
 
