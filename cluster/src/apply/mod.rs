@@ -271,6 +271,15 @@ impl Step<'_> {
         }
     }
 
+    /// Begins the removal of a service, unless it has begun already.
+    pub(crate) fn begin_removal(&mut self, key: &ServiceKey) {
+        let service = self.state.service(key).filter(|service| !service.removing);
+        if let Some(mut service) = service.cloned() {
+            service.removing = true;
+            self.store_service(key, service);
+        }
+    }
+
     /// Applies `change` to each task of a service. `change` returns whether it changed the task.
     pub(crate) fn change_tasks(
         &mut self,

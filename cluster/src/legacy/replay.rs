@@ -57,15 +57,12 @@ impl Step<'_> {
     /// The container of `orc run` ended with its client.
     fn end_released(&mut self, key: &ServiceKey) {
         let service = self.state.service(key).filter(|service| !service.removing);
-        let Some((mut service, one_off)) =
-            service.and_then(|service| Some((service.clone(), service.spec.one_off.clone()?)))
-        else {
+        let Some(one_off) = service.and_then(|service| service.spec.one_off.clone()) else {
             return;
         };
         let tasks = || self.state.tasks_of(key);
         if one_off.auto_remove || tasks().all(|task| task.status.phase < Phase::Started) {
-            service.removing = true;
-            self.store_service(key, service);
+            self.begin_removal(key);
         } else if tasks().all(|task| task.final_exit().is_none()) {
             self.set_service_run(key, RunState::Stopped(StopOptions::default()));
         }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::up::new_service;
 use crate::access::Deployer;
 use crate::apply::{Step, conflict};
-use crate::{ApplyStack, DesiredState, Gate, Phase, Refusal, Service, ServiceKey, ServiceSpec};
+use crate::{
+    ApplyStack, DesiredState, Gate, Phase, Refusal, Service, ServiceKey, ServiceSpec, Task,
+};
 
 impl Step<'_> {
     pub(crate) fn create_one_off(
@@ -42,8 +44,8 @@ impl Step<'_> {
     /// Handles an `orc run` that exits before its container, for example because its terminal was closed. As in Docker
     /// Compose, the container keeps running. One that was never started is removed.
     pub(crate) fn release_one_off(&mut self, key: &ServiceKey) {
-        let is_left = |service: &&Service| !service.removing && service.spec.one_off.is_some();
-        let service = self.state.service(key).filter(is_left).cloned();
+        let service = self.state.service(key);
+        let is_one_off = service.is_some_and(|service| service.spec.one_off.is_some());
         let has_started = self
             .state
             .tasks_of(key)
@@ -52,42 +54,22 @@ impl Step<'_> {
         let is_starting = self.state.tasks_of(key).any(|task| {
             task.desired == DesiredState::Run && task.gate == Gate::Open && task.problem().is_none()
         });
-        if let Some(service) = service.filter(|_| !has_started && !is_starting) {
-            let removed = Service {
-                removing: true,
-                ..service
-            };
-            self.store_service(key, removed);
+        if is_one_off && !has_started && !is_starting {
+            self.begin_removal(key);
         }
     }
 
     /// Removes a one-off with `--rm` whose container has exited.
     pub(crate) fn end_one_off(&mut self, key: &ServiceKey) {
-        let is_auto_remove = |service: &&Service| {
+        let is_auto_remove = self.state.service(key).is_some_and(|service| {
+            let one_off = service.spec.one_off.as_ref();
             // The leader removes the container of a job, after it has saved its output.
-            !service.removing
-                && service.spec.job_of_run(&key.stack).is_none()
-                && service
-                    .spec
-                    .one_off
-                    .as_ref()
-                    .is_some_and(|one_off| one_off.auto_remove)
-        };
-        let Some(service) = self.state.service(key).filter(is_auto_remove).cloned() else {
-            return;
-        };
-        if self
-            .state
-            .tasks_of(key)
-            .any(|task| task.final_exit().is_some())
-        {
-            self.store_service(
-                key,
-                Service {
-                    removing: true,
-                    ..service
-                },
-            );
+            service.spec.job_of_run(&key.stack).is_none()
+                && one_off.is_some_and(|one_off| one_off.auto_remove)
+        });
+        let has_exited = |task: &Task| task.final_exit().is_some();
+        if is_auto_remove && self.state.tasks_of(key).any(has_exited) {
+            self.begin_removal(key);
         }
     }
 }

@@ -248,18 +248,9 @@ impl Step<'_> {
 
     /// Removes the service of a standalone container whose task is gone, for example with its node.
     pub(crate) fn end_container(&mut self, key: &ServiceKey) {
-        let service = self
-            .state
-            .service(key)
-            .filter(|service| service.spec.standalone().is_some() && !service.removing);
-        if let Some(service) = service.cloned() {
-            self.store_service(
-                key,
-                Service {
-                    removing: true,
-                    ..service
-                },
-            );
+        let service = self.state.service(key);
+        if service.is_some_and(|service| service.spec.standalone().is_some()) {
+            self.begin_removal(key);
         }
     }
 
