@@ -76,7 +76,9 @@ pub fn differences(old: &ServiceSpec, new: &ServiceSpec) -> Vec<Difference> {
                 found.extend(route_file_differences(old, new));
             }
         } else if NAMED.contains(&name.as_str()) {
-            compare_keys(old, new, &mut texts);
+            for (key, old, new) in differing_entries(old, new) {
+                texts.push(format!("{key} {}", verb(old, new)));
+            }
         } else if HIDDEN.contains(&name.as_str()) || name.starts_with("x-") {
             texts.push(verb(old, new).to_owned());
         } else {
@@ -231,44 +233,32 @@ fn verb(old: Option<&Value>, new: Option<&Value>) -> &'static str {
     }
 }
 
-/// Names the keys that differ, without their values.
-fn compare_keys(old: Option<&Value>, new: Option<&Value>, texts: &mut Vec<String>) {
-    let empty = Map::new();
-    let object = |value: Option<&'_ Value>| value.and_then(Value::as_object).cloned();
-    let (old, new) = (
-        object(old).unwrap_or_default(),
-        object(new).unwrap_or(empty),
-    );
-    let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    for key in keys {
-        let (old, new) = (old.get(key), new.get(key));
-        if old != new {
-            texts.push(format!("{key} {}", verb(old, new)));
-        }
-    }
+/// Returns the keys at which two objects differ, each with its old and its new value.
+fn differing_entries<'a>(
+    old: Option<&'a Value>,
+    new: Option<&'a Value>,
+) -> Vec<(&'a String, Option<&'a Value>, Option<&'a Value>)> {
+    let [old, new] = [old, new].map(|value| value.and_then(Value::as_object));
+    let keys = BTreeSet::from_iter(old.into_iter().chain(new).flat_map(Map::keys));
+    let entries = keys.into_iter().map(|key| {
+        let [old, new] = [old, new].map(|object| object.and_then(|object| object.get(key)));
+        (key, old, new)
+    });
+    entries.filter(|(_, old, new)| old != new).collect()
 }
 
 /// Adds the differences between two values. `path` names them within their attribute.
 fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, texts: &mut Vec<String>) {
-    let empty = Value::Object(Map::new());
     match (old, new) {
         (Some(Value::Object(_)), Some(Value::Object(_)) | None)
         | (None, Some(Value::Object(_))) => {
-            let (old, new) = (old.unwrap_or(&empty), new.unwrap_or(&empty));
-            let keys = |value: &Value| {
-                value
-                    .as_object()
-                    .map(|map| map.keys().cloned().collect::<Vec<_>>())
-            };
-            let keys: BTreeSet<String> =
-                [old, new].into_iter().filter_map(keys).flatten().collect();
-            for key in keys.iter().filter(|key| old.get(key) != new.get(key)) {
+            for (key, old, new) in differing_entries(old, new) {
                 let path = if path.is_empty() {
                     key.clone()
                 } else {
                     format!("{path}.{key}")
                 };
-                compare(&path, old.get(key), new.get(key), texts);
+                compare(&path, old, new, texts);
             }
         }
         (Some(Value::Array(_)), Some(Value::Array(_)) | None) | (None, Some(Value::Array(_))) => {
@@ -287,25 +277,17 @@ fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, texts: &mut Vec
 }
 
 fn compare_lists(path: &str, old: Option<&Value>, new: Option<&Value>, texts: &mut Vec<String>) {
-    let entries = |list: Option<&Value>| -> BTreeMap<String, Value> {
+    let [old, new] = [old, new].map(|list| {
         let list = list.and_then(Value::as_array).into_iter().flatten();
-        list.map(|entry| (short(entry), entry.clone())).collect()
-    };
-    let (old, new) = (entries(old), entries(new));
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let before = texts.len();
-    for name in names {
-        let (old, new) = (old.get(name), new.get(name));
-        if old != new {
-            texts.push(
-                format!("{path} {name} {}", verb(old, new))
-                    .trim_start()
-                    .to_owned(),
-            );
-        }
-    }
-    if texts.len() == before {
+        Value::Object(list.map(|entry| (short(entry), entry.clone())).collect())
+    });
+    let entries = differing_entries(Some(&old), Some(&new));
+    if entries.is_empty() {
         texts.push(format!("{path} order changed").trim_start().to_owned());
+    }
+    for (name, old, new) in entries {
+        let text = format!("{path} {name} {}", verb(old, new));
+        texts.push(text.trim_start().to_owned());
     }
 }
 
