@@ -277,20 +277,6 @@ impl State {
             .filter_map(|id| self.tasks.get(id))
     }
 
-    /// Returns the tasks of a node, by id.
-    pub fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
-        self.lookup
-            .tasks_of_node(node)
-            .filter_map(|id| self.tasks.get(id))
-    }
-
-    /// Returns the tasks with an interface in a network, by id.
-    pub fn tasks_in(&self, network: &NetworkName) -> impl Iterator<Item = &Task> {
-        self.lookup
-            .tasks_of_network(network)
-            .filter_map(|id| self.tasks.get(id))
-    }
-
     /// Returns the services that use a network, including those that are being removed.
     pub fn services_in(&self, network: &NetworkName) -> impl Iterator<Item = &ServiceKey> {
         self.lookup.services_of_network(network)
@@ -355,16 +341,6 @@ impl State {
     pub fn is_vacant(&self, network: &NetworkName) -> bool {
         let mut tasks = self.tasks_in(network);
         tasks.all(|task| task.is_at_rest() && self.reconnects(task))
-    }
-
-    /// Returns the services that lack a task for at least one slot.
-    pub fn services_short_of_tasks(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.lookup.lacking_tasks()
-    }
-
-    /// Returns the services that are being updated a few tasks at a time.
-    pub fn services_updating(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.lookup.updating()
     }
 
     /// Returns the services in the same stack that depend on this one.

@@ -270,14 +270,6 @@ impl Index {
             .map(|(_, id)| id)
     }
 
-    pub(crate) fn tasks_of_node(&self, node: NodeId) -> impl Iterator<Item = &TaskId> {
-        self.by_node.get(&node).into_iter().flatten()
-    }
-
-    pub(crate) fn tasks_of_network(&self, network: &NetworkName) -> impl Iterator<Item = &TaskId> {
-        self.by_network.get(network).into_iter().flatten()
-    }
-
     pub(crate) fn services_of_network(
         &self,
         network: &NetworkName,
@@ -289,16 +281,8 @@ impl Index {
         self.dependents.get(service).into_iter().flatten()
     }
 
-    pub(crate) fn lacking_tasks(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.vacant.keys()
-    }
-
     pub(crate) fn undecided(&self) -> impl Iterator<Item = &StackName> {
         self.undecided.iter()
-    }
-
-    pub(crate) fn updating(&self) -> impl Iterator<Item = &ServiceKey> {
-        self.updating.iter()
     }
 }
 
@@ -334,6 +318,18 @@ impl State {
         ids.filter_map(|id| self.tasks.get(id))
     }
 
+    /// Returns the tasks of a node, by id.
+    pub fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
+        let ids = self.lookup.by_node.get(&node).into_iter().flatten();
+        ids.filter_map(|id| self.tasks.get(id))
+    }
+
+    /// Returns the tasks with an interface in a network, by id.
+    pub fn tasks_in(&self, network: &NetworkName) -> impl Iterator<Item = &Task> {
+        let ids = self.lookup.by_network.get(network).into_iter().flatten();
+        ids.filter_map(|id| self.tasks.get(id))
+    }
+
     /// Returns the exclusive tasks of a node.
     #[must_use]
     pub fn exclusive_tasks(&self, node: NodeId) -> BTreeSet<TaskId> {
@@ -354,6 +350,16 @@ impl State {
     #[must_use]
     pub fn used_addresses(&self, network: &NetworkName) -> Option<&AddressSet> {
         self.lookup.addresses.get(network)?.used()
+    }
+
+    /// Returns the services that lack a task for at least one slot.
+    pub fn services_short_of_tasks(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.lookup.vacant.keys()
+    }
+
+    /// Returns the services that are being updated a few tasks at a time.
+    pub fn services_updating(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.lookup.updating.iter()
     }
 
     /// Returns the services whose old version runs until the new one is prepared.
