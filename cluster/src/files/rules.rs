@@ -91,13 +91,8 @@ impl Step<'_> {
             }
         }
         self.record_migrations(request, migrations);
-        let mut sources = self.state.sources.iter();
-        let owner =
-            sources.find(|(_, source)| source.stacks.get(name).is_some_and(|stack| stack.is_owned));
-        if let Some((source, revision)) = owner
-            .map(|(source, _)| source.clone())
-            .zip(newest(self.state))
-        {
+        let owner = self.state.owner_of(name).map(|(source, ..)| source.clone());
+        if let Some((source, revision)) = owner.zip(newest(self.state)) {
             // The stack still runs its commit.
             self.change_followed(source, name, |stack| {
                 stack
