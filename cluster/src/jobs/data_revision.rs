@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::Snapshot;
 use crate::{
     FIRST_SLOT, History, MigrationKind, Place, Revision, Rollout, RunState, Service, ServiceKey,
-    ServiceSpec, StackSpec, State, Task,
+    StackSpec, State, Task,
 };
 
 impl State {
@@ -146,19 +146,15 @@ impl State {
 
     /// Returns the names of the migrations that must run again, because a new spec gives a service other storage.
     pub(crate) fn migrations_for_new_storage(&self, new: &StackSpec) -> BTreeSet<String> {
-        let written = |spec: &ServiceSpec| {
-            let mounts = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
-            Vec::from_iter(mounts.filter_map(|mount| spec.location_of(mount)))
-        };
         let moved = self
             .services_of_revision(&new.name)
             .filter(|(key, service)| {
-                let before = written(&service.spec);
+                let before = Vec::from_iter(service.spec.written_locations());
                 let mut after = new
                     .services
                     .get(&key.service)
                     .into_iter()
-                    .flat_map(|spec| written(spec));
+                    .flat_map(|spec| spec.written_locations());
                 after.any(|location| !before.contains(&location))
             });
         let migrations = moved.flat_map(|(key, _)| self.migrations_of_data(&key));
@@ -253,8 +249,7 @@ impl State {
         let Some(spec) = self.service(key).map(|service| &service.spec) else {
             return BTreeSet::new();
         };
-        let written = spec.compose.volumes.iter().filter(|mount| !mount.read_only);
-        let places = Vec::from_iter(written.filter_map(|mount| spec.location_of(mount)));
+        let places = Vec::from_iter(spec.written_locations());
         let mut clients = self.with_dependents(self.users_of_data(key, &places));
         // A migration without `depends_on` does not say which database it uses.
         let services = self.services_of_revision(&key.stack);

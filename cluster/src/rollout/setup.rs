@@ -61,21 +61,17 @@ impl StackSpec {
         if dependencies.any(|on| on.condition != Condition::CompletedSuccessfully) {
             return false;
         }
-        let written = Vec::from_iter(spec.locations().filter(|(_, is_read_only)| !is_read_only));
+        let written = Vec::from_iter(spec.written_locations());
         let servers = self
             .services
             .iter()
             .filter(|(name, _)| !self.is_awaited(name));
         let mut shared = Vec::from_iter(servers.flat_map(|(_, server)| server.locations()));
-        shared.retain(|(read, _)| {
-            written
-                .iter()
-                .any(|(target, _)| contains(read, target) || contains(target, read))
-        });
+        shared.retain(|(read, _)| written.iter().any(|target| read.meets(target)));
         // A migration may mount the whole project, of which a server reads one file.
         let is_output = |read: &Location| {
             matches!(read, Location::Volume(..))
-                || written.iter().any(|(target, _)| contains(read, target))
+                || written.iter().any(|target| read.way_to(target).is_some())
         };
         shared.iter().any(|(read, _)| is_output(read))
             && shared.iter().all(|(_, is_read_only)| *is_read_only)
@@ -87,16 +83,5 @@ impl ServiceSpec {
     pub(crate) fn locations(&self) -> impl Iterator<Item = (Location, bool)> {
         let mounts = self.compose.volumes.iter();
         mounts.filter_map(|mount| Some((self.location_of(mount)?, mount.read_only)))
-    }
-}
-
-fn contains(outer: &Location, inner: &Location) -> bool {
-    let is_below = |outer: &String, inner: &String| std::path::Path::new(inner).starts_with(outer);
-    match (outer, inner) {
-        (Location::Volume(a, outer), Location::Volume(b, inner)) => {
-            a == b && is_below(outer, inner)
-        }
-        (Location::Host(outer), Location::Host(inner)) => is_below(outer, inner),
-        _ => false,
     }
 }

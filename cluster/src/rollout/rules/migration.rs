@@ -175,7 +175,7 @@ impl State {
             // Unlike `up`, a rollback gives new containers the anonymous volumes of the old ones.
             let mut anonymous = self.attached_volumes(&key, None);
             anonymous.any(|(_, volume)| !volume.removing && !self.is_unwritten(&volume.spec.name))
-                || spec.locations().any(|(_, is_read_only)| !is_read_only)
+                || spec.written_locations().next().is_some()
         };
         let finds_data = |spec: &Arc<ServiceSpec>| {
             let dependencies = spec.compose.depends_on.keys();
