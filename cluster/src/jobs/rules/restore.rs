@@ -75,20 +75,22 @@ impl Step<'_> {
         if restore.is_in_place {
             held.remove(&key.service);
         }
-        // A finished migration must not run again, and a one-off ends by itself.
-        held.retain(|key| {
-            let runs = |own: &Service| {
-                own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
-            };
-            let tasks = Vec::from_iter(self.state.tasks_of(key));
-            let is_done =
-                !tasks.is_empty() && tasks.iter().all(|task| self.state.has_completed(task));
-            self.state.service(key).is_some_and(runs) && !is_done
-        });
+        held.retain(|key| self.needs_stop(key));
         for service in &held {
             self.set_service_run(service, RunState::Stopped(StopOptions::default()));
         }
         held
+    }
+
+    /// Returns whether a service must stop before data is replaced. Stopping a finished migration would make it run
+    /// again later, and a one-off ends by itself.
+    pub(super) fn needs_stop(&self, key: &ServiceKey) -> bool {
+        let runs = |own: &Service| {
+            own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
+        };
+        let tasks = Vec::from_iter(self.state.tasks_of(key));
+        let is_done = !tasks.is_empty() && tasks.iter().all(|task| self.state.has_completed(task));
+        self.state.service(key).is_some_and(runs) && !is_done
     }
 
     /// Makes the node of a restore the home of the data. An old node keeps its copy.

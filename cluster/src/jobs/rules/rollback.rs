@@ -167,7 +167,7 @@ impl Step<'_> {
         // The data must go where the containers of the old revision will look for it.
         self.keep_places(&mut plan.request);
         let mut running = Vec::new();
-        for (name, service) in &existing.services {
+        for name in existing.services.keys() {
             let key = ServiceKey::new(stack, name);
             if self.state.is_being_restored(&key) {
                 return Err(conflict_with_hint(
@@ -175,16 +175,7 @@ impl Step<'_> {
                     "try again when the restore has ended",
                 ));
             }
-            let is_active = service.run == RunState::Started
-                && !service.removing
-                && service.spec.one_off.is_none();
-            // Stopping a finished migration would make it run again later.
-            let has_finished = self.state.tasks_of(&key).next().is_some()
-                && self
-                    .state
-                    .tasks_of(&key)
-                    .all(|task| self.state.has_completed(task));
-            if is_active && !has_finished {
+            if self.needs_stop(&key) {
                 running.push(key);
             }
         }
