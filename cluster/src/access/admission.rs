@@ -199,7 +199,8 @@ impl State {
     pub(crate) fn unpermitted_stack(&self, spec: &StackSpec) -> StackSpec {
         let mut unpermitted = spec.clone();
         for service in unpermitted.services.values_mut() {
-            std::sync::Arc::make_mut(service).compose = self.unpermitted(service).into_owned();
+            let compose = attributes::permitted::without_permitted(&service.compose);
+            std::sync::Arc::make_mut(service).compose = compose;
         }
         unpermitted
     }

@@ -1,6 +1,5 @@
 //! Finds the services that give whoever controls them as much as root has.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -110,11 +109,6 @@ impl Privilege {
 }
 
 impl State {
-    /// Returns the part of a service that the attribute table decides on.
-    pub(crate) fn unpermitted<'a>(&self, spec: &'a ServiceSpec) -> Cow<'a, compose_spec::Service> {
-        Cow::Owned(permitted::without_permitted(&spec.compose))
-    }
-
     /// Returns what makes control over a service as good as root.
     pub(crate) fn privilege(&self, key: &ServiceKey, spec: &ServiceSpec) -> Option<Privilege> {
         self.privilege_despite(self.rights_of(&key.stack), key, spec)
@@ -127,7 +121,7 @@ impl State {
         key: &ServiceKey,
         spec: &ServiceSpec,
     ) -> Option<Privilege> {
-        let found = attributes::of_service(&self.unpermitted(spec));
+        let found = attributes::of_service(&permitted::without_permitted(&spec.compose));
         let attribute = found.iter().find(|found| !found.is_of_build());
         let mut volumes = spec.volumes.values().filter_map(|name| {
             let declared = self.stacks.get(&key.stack).into_iter();
@@ -164,7 +158,8 @@ impl State {
         spec: &ServiceSpec,
     ) -> Option<Privilege> {
         self.privilege_despite(rights, key, spec).or_else(|| {
-            let attribute = user_namespace::obstacles(&self.unpermitted(spec)).next()?;
+            let unpermitted = permitted::without_permitted(&spec.compose);
+            let attribute = user_namespace::obstacles(&unpermitted).next()?;
             let (key, access) = (key.clone(), Access::HostUsers(attribute));
             Some(Privilege { key, access })
         })
