@@ -73,18 +73,11 @@ impl Step<'_> {
     }
 
     pub(crate) fn node_down(&mut self, id: NodeId, version: Version) -> Result<(), Refusal> {
-        let Some(node) = self.state.nodes.get_mut(&id) else {
-            return Err(Refusal::NotFound {
-                object: format!("node {id}"),
-            });
-        };
+        let node = self.node(id)?;
         check_version(|| format!("node {id}"), version, node.version)?;
         if !node.state.is_down() {
-            (node.state, node.member.moved_tasks) = (NodeState::Down { since: self.at }, 0);
-            node.version = self.version;
-            self.touch_node(id);
-            self.touch_tasks_on(id);
-            self.excuse_faults_beside(id);
+            let lease = node.lease;
+            self.set_liveness(id, NodeState::Down { since: self.at }, lease)?;
         }
         Ok(())
     }
