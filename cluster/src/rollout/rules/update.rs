@@ -121,22 +121,12 @@ impl Step<'_> {
                     false => self.skip_previous_migration(key, &mut service),
                 }
             }
-            UpdateStep::Finish | UpdateStep::Withdraw => {
-                service.update = match service.update.take() {
-                    Some(Update {
-                        state: UpdateState::RollingBack(reason),
-                        started_at,
-                        previous_spec,
-                        failed,
-                    }) => Some(Update {
-                        state: UpdateState::RolledBack(reason),
-                        started_at,
-                        previous_spec,
-                        failed,
-                    }),
-                    _ => None,
-                };
-            }
+            UpdateStep::Finish | UpdateStep::Withdraw => match &update.state {
+                UpdateState::RollingBack(reason) => {
+                    update.state = UpdateState::RolledBack(reason.clone());
+                }
+                _ => service.update = None,
+            },
         }
         let is_finished = service.update.is_none();
         self.store_service(key, service);
