@@ -160,10 +160,7 @@ impl State {
             let revision = history
                 .revision(snapshot.revision)
                 .filter(|revision| revision.at <= snapshot.at && snapshot.repository().is_none())?;
-            let spec = history
-                .specs
-                .get(&revision.services.get(&key.service)?.spec)?;
-            location_at(spec, target)
+            location_at(history.spec_in(revision, &key.service)?, target)
         };
         let former = former_location();
         let spec = &self.service(key)?.spec;

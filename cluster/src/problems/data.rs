@@ -123,10 +123,7 @@ impl Survey {
         for (key, service) in state.services_of_revision(stack) {
             let name = &key.service;
             let had_backups = |revision: &Revision| {
-                let spec = revision
-                    .services
-                    .get(name)
-                    .and_then(|old| history.specs.get(&old.spec));
+                let spec = history.spec_in(revision, name);
                 spec.is_some_and(|spec| spec.backup().is_some())
             };
             // A rollback that ends the backups is a `BackupMissing`.

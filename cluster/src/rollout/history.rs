@@ -162,6 +162,11 @@ impl History {
             .find(|revision| revision.number == number)
     }
 
+    /// Returns whether the newest revision has this number.
+    pub(crate) fn has_newest(&self, number: u64) -> bool {
+        self.newest().is_some_and(|newest| newest.number == number)
+    }
+
     /// Returns whether the newest revision is still being applied.
     #[must_use]
     pub fn is_rolling_out(&self) -> bool {
@@ -191,6 +196,11 @@ impl History {
             let spec = self.specs.get(&service.spec)?;
             Some((name, spec, service.image.as_ref()))
         })
+    }
+
+    /// Returns the spec of a service in a revision.
+    pub(crate) fn spec_in(&self, revision: &Revision, service: &str) -> Option<&Arc<ServiceSpec>> {
+        self.specs.get(&revision.services.get(service)?.spec)
     }
 
     /// Returns the request that restores a revision with its exact images. The stack then runs nothing else.

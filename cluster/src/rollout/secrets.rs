@@ -102,7 +102,7 @@ impl History {
             .all(|(key, old)| newest.networks.get(key).is_none_or(|new| new == old));
         let has_same_volumes = (revision.volumes.iter())
             .all(|(key, old)| newest.volumes.get(key).is_none_or(|new| new == old));
-        let spec = self.specs.get(&newest.services.get(name)?.spec)?;
+        let spec = self.spec_in(newest, name)?;
         (has_same_networks && has_same_volumes).then_some(&**spec)
     }
 }

@@ -11,8 +11,7 @@ impl History {
     #[must_use]
     pub fn choice_on_rollback(&self, name: &str) -> Option<OnRollback> {
         let revisions = self.revisions.iter().rev();
-        let mut specs =
-            revisions.filter_map(|revision| self.specs.get(&revision.services.get(name)?.spec));
+        let mut specs = revisions.filter_map(|revision| self.spec_in(revision, name));
         specs.find_map(|spec| spec.compose.on_rollback().ok()?)
     }
 

@@ -63,8 +63,7 @@ impl History {
     /// Returns whether a revision has succeeded, but can still fail because the engine is watching it.
     #[must_use]
     pub fn is_watched(&self, revision: &Revision) -> bool {
-        let is_newest = |newest: &Revision| newest.number == revision.number;
-        self.assessment.watch.is_some() && self.newest().is_some_and(is_newest)
+        self.assessment.watch.is_some() && self.has_newest(revision.number)
     }
 
     /// Returns the services that do not count for the newest revision, because they were failing before it.

@@ -186,10 +186,7 @@ impl Step<'_> {
         let history = self.state.histories.get_mut(name);
         let is_current = |history: &&mut History| {
             let has_failed = history.is_undecided() && history.assessment.watch.is_none();
-            (history.is_rolling_out() || has_failed)
-                && history
-                    .newest()
-                    .is_some_and(|newest| newest.number == revision)
+            (history.is_rolling_out() || has_failed) && history.has_newest(revision)
         };
         let Some(history) = history.filter(is_current) else {
             return Err(conflict(format!(

@@ -101,12 +101,11 @@ impl Step<'_> {
         if matches!(step, RolloutStep::Fail(_)) {
             self.reopen_rollout(name, revision, true);
         }
-        let history = self.state.histories.get_mut(name).filter(|history| {
-            history.is_rolling_out()
-                && history
-                    .newest()
-                    .is_some_and(|newest| newest.number == revision)
-        });
+        let history = self
+            .state
+            .histories
+            .get_mut(name)
+            .filter(|history| history.is_rolling_out() && history.has_newest(revision));
         let guard = history
             .and_then(|history| history.guard.as_mut())
             .ok_or_else(stale)?;

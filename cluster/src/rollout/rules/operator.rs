@@ -120,18 +120,13 @@ impl State {
         let history = self.histories.get(&key.stack);
         history.into_iter().flat_map(move |history| {
             let revisions = history.revisions.iter().rev();
-            revisions.filter_map(move |revision| {
-                history
-                    .specs
-                    .get(&revision.services.get(&key.service)?.spec)
-            })
+            revisions.filter_map(move |revision| history.spec_in(revision, &key.service))
         })
     }
 
     /// Returns a service's spec in the newest revision, which outlasts `orc down`.
     fn last_spec(&self, key: &ServiceKey) -> Option<&Arc<ServiceSpec>> {
         let history = self.histories.get(&key.stack)?;
-        let service = history.newest()?.services.get(&key.service)?;
-        history.specs.get(&service.spec)
+        history.spec_in(history.newest()?, &key.service)
     }
 }

@@ -45,7 +45,7 @@ impl Step<'_> {
     /// Turns a watch back into a rollout, so that its revision can fail or be paused.
     pub(crate) fn reopen_rollout(&mut self, name: &StackName, revision: u64, needs_guard: bool) {
         let history = self.state.histories.get_mut(name);
-        let Some(history) = history.filter(|history| is_newest(history, revision)) else {
+        let Some(history) = history.filter(|history| history.has_newest(revision)) else {
             return;
         };
         let Some(watch) = history.assessment.watch.take() else {
@@ -66,7 +66,7 @@ impl Step<'_> {
         step: Supervision,
     ) -> Result<(), Refusal> {
         let history = self.state.histories.get(name);
-        let history = history.filter(|history| is_newest(history, revision));
+        let history = history.filter(|history| history.has_newest(revision));
         let is_undecided = history.is_some_and(History::is_undecided);
         let is_watched = history.is_some_and(|history| history.assessment.watch.is_some());
         let has_failed = history.is_some_and(|history| history.phase() == RolloutPhase::Failed);
@@ -251,10 +251,4 @@ fn retry(task: &mut Task, crashed: &BTreeSet<crate::TaskId>) -> bool {
 
 fn ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<crate::TaskId> {
     tasks.map(|task| task.id).collect()
-}
-
-fn is_newest(history: &History, revision: u64) -> bool {
-    history
-        .newest()
-        .is_some_and(|newest| newest.number == revision)
 }
