@@ -212,17 +212,10 @@ impl PublishedPort {
             && self.protocol == other.protocol
             && match (self.host_ip, other.host_ip) {
                 (Some(a), Some(b)) => {
-                    a == b || is_any(a) && same_family(a, b) || is_any(b) && same_family(a, b)
+                    let has_wildcard = a.is_unspecified() || b.is_unspecified();
+                    a == b || has_wildcard && a.is_ipv4() == b.is_ipv4()
                 }
                 _ => true,
             }
     }
-}
-
-fn is_any(address: std::net::IpAddr) -> bool {
-    address.is_unspecified()
-}
-
-fn same_family(a: std::net::IpAddr, b: std::net::IpAddr) -> bool {
-    a.is_ipv4() == b.is_ipv4()
 }

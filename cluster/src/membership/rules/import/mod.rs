@@ -9,8 +9,7 @@ use crate::apply::{Step, conflict_with_hint};
 use crate::index::Index;
 use crate::membership::import::Import;
 use crate::stack::rules::conflict::node_conflict;
-use crate::view::PublishedPort;
-use crate::{Candidate, Event, NodeId, Refusal, Role, Service, StackName, State, Task, Touched};
+use crate::{Candidate, Event, NodeId, Refusal, Role, StackName, State, Task, Touched};
 
 impl Step<'_> {
     /// Adds the stacks of a node to the state. The caller has checked them with [`check_import`].
@@ -222,19 +221,17 @@ fn node_conflicts(state: &State, node: NodeId, import: &Import) -> BTreeSet<Stri
 }
 
 fn port_conflicts(state: &State, import: &Import) -> Vec<String> {
-    let ports_of = |service: &Service| -> BTreeSet<PublishedPort> { service.claimed_ports() };
     let taken: Vec<_> = state
         .services()
         .flat_map(|(key, service)| {
-            ports_of(service)
-                .into_iter()
-                .map(move |port| (key.clone(), port))
+            let ports = service.claimed_ports().into_iter();
+            ports.map(move |port| (key.clone(), port))
         })
         .collect();
     let mut conflicts = Vec::new();
     for (stack, value) in &import.stacks {
         for (name, service) in &value.services {
-            let own = ports_of(service);
+            let own = service.claimed_ports();
             let both = taken
                 .iter()
                 .find(|(_, port)| own.iter().any(|own| own.collides_with(port)));
