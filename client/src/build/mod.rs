@@ -18,6 +18,7 @@ use crate::client::{Client, refusal};
 use crate::failure::{Failure, Outcome};
 use crate::limits::{FAILED_STEP_BYTES, FAILED_STEP_LINES};
 use crate::project::docker_config_text;
+use crate::project::files::DiskFiles;
 use crate::report::Report;
 
 pub use bases::link_builds;
@@ -101,48 +102,34 @@ pub struct Finished {
 }
 
 impl BuildOptions {
-    /// Builds the image. Problems of the Dockerfile go to `report`.
-    ///
-    /// # Errors
-    /// The Dockerfile cannot be read, or a step fails. If `report` has received the reason, the failure has no message.
-    pub async fn run(
-        &self,
-        client: &mut Client,
-        files: &dyn Files,
-        report: &dyn Report,
-        observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
-    ) -> Outcome<Finished> {
-        self.run_on_nodes(client, || files, report, observe).await
-    }
-
-    /// Does the same with the files of the disk. Unlike `run`, it can move between threads.
+    /// Like [`BuildOptions::run`], with the default access to the disk.
     pub async fn run_on_disk(
         &self,
         client: &mut Client,
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
-        let files = crate::project::files::DiskFiles::default();
-        self.run_on_nodes(client, || &files, report, observe).await
+        let files = DiskFiles::default();
+        self.run(client, &files, report, observe).await
     }
 
-    async fn run_with<'f>(
+    async fn run_with(
         &self,
         client: &mut Client,
-        files: impl Fn() -> &'f dyn Files,
+        files: &DiskFiles,
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
         // The engine keeps the files of remote contexts as long as the streams are open.
         let (local, mut held) = self.with_local_contexts(client).await?;
         let fetched = local.fetch_files(client, &held).await?;
-        let (file, text) = local.read_dockerfile(&fetched.or(files()), report)?;
+        let (file, text) = local.read_dockerfile(&fetched.or(files), report)?;
         let shown = self.display_path(&local.context, &file);
         let mut sources = self.own_sources();
         let id = sources.sources.add(&file, shown.clone(), text.clone());
         let node = client.target.map(|node| format!("node {node}"));
         let host = node.or(client.site.host().map(str::to_owned));
-        let mut request = local.request(host.is_none(), shown, text, &file, &fetched.or(files()));
+        let mut request = local.request(host.is_none(), shown, text, &file, &fetched.or(files));
         if let Some(host) = host {
             client
                 .send_directories(&host, &mut request, &mut held)

@@ -5,12 +5,12 @@
 
 use api::node::BuildStep;
 use cluster::{Availability, Node, NodeState, Role};
-use compose_spec::Files;
 
 use super::{BuildEvent, BuildOptions, Finished};
 use crate::Client;
 use crate::failure::Outcome;
 use crate::ops::transfer;
+use crate::project::files::DiskFiles;
 use crate::report::{Messages, Report};
 use crate::status::nodes::Nodes;
 
@@ -48,10 +48,14 @@ impl BuildOptions {
     }
 
     /// Builds each platform on a node of that kind if there is one, and the others here. This node gets all images.
-    pub(super) async fn run_on_nodes<'f>(
+    /// Problems of the Dockerfile go to `report`.
+    ///
+    /// # Errors
+    /// The Dockerfile cannot be read, or a step fails. If `report` has received the reason, the failure has no message.
+    pub async fn run(
         &self,
         client: &mut Client,
-        files: impl Fn() -> &'f dyn Files,
+        files: &DiskFiles,
         report: &dyn Report,
         observe: &mut (dyn FnMut(BuildEvent<'_>) + Send),
     ) -> Outcome<Finished> {
@@ -80,9 +84,7 @@ impl BuildOptions {
                 }
                 other => observe(other),
             };
-            let built = part
-                .run_with(&mut there, &files, report, &mut observe)
-                .await;
+            let built = part.run_with(&mut there, files, report, &mut observe).await;
             parts.push((format!("#{}", units::processor(&platform)), built?));
         }
         let mut all = match here.platforms.is_empty() {
@@ -91,7 +93,7 @@ impl BuildOptions {
                 self.fetch(client, &first, "").await?;
                 first
             }
-            false => here.run_with(client, &files, report, observe).await?,
+            false => here.run_with(client, files, report, observe).await?,
         };
         for (suffix, part) in parts {
             self.fetch(client, &part, &suffix).await?;
