@@ -9,10 +9,10 @@ mod squashfs;
 mod tests;
 
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
-use api::limits::CHUNK_BYTES;
+use api::chunks::ChunkWriter;
 use api::node::{Image, ImageBytes};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -153,7 +153,7 @@ pub(super) async fn send(
     let thread = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
         .spawn(move || {
-            let mut to = BufWriter::with_capacity(CHUNK_BYTES, Parts(parts));
+            let mut to = ChunkWriter::new(parts, |data| ImageBytes { data });
             // The result must be there before the engine sees the end of the archive.
             let _ = report.send(write(&mut to).and_then(|()| to.flush()));
         });
@@ -165,22 +165,5 @@ pub(super) async fn send(
             Err(Failure::new(doing).because(&error))
         }
         _ => loaded,
-    }
-}
-
-struct Parts(mpsc::Sender<ImageBytes>);
-
-impl Write for Parts {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let data = bytes[..bytes.len().min(CHUNK_BYTES)].to_vec();
-        let count = data.len();
-        self.0
-            .blocking_send(ImageBytes { data })
-            .map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(count)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
