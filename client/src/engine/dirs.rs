@@ -93,7 +93,8 @@ impl Dirs {
                 true => Path::new("/run"),
                 false => context.runtime_dir.as_deref().unwrap_or(Path::new("/tmp")),
             };
-            run = runtime_dir.join(format!("orc-{:016x}", fnv64(data.as_os_str().as_bytes())));
+            let hash = cluster::stable_hash(data.as_os_str().as_bytes().iter().copied());
+            run = runtime_dir.join(format!("orc-{hash:016x}"));
         }
         Self { data, run }
     }
@@ -183,13 +184,6 @@ impl Dirs {
 
 fn fits_sockets(run: &Path) -> bool {
     run.as_os_str().len() + LONGEST_BELOW <= limits::SOCKET_PATH_BYTES
-}
-
-/// Hashes a path with FNV-1a, which is stable across versions.
-fn fnv64(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    })
 }
 
 #[cfg(test)]

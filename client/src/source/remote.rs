@@ -1,6 +1,5 @@
 //! The URL of a source.
 
-use std::io::Read;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -126,10 +125,7 @@ pub fn split_credentials(url: &str) -> (String, Option<String>, Option<String>) 
 
 /// Creates the secret of a webhook.
 pub fn new_secret() -> Outcome<String> {
-    let mut bytes = [0; 20];
-    let random =
-        std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
-    random.doing(|| "cannot create a secret".to_owned())?;
+    let bytes = host_ops::random::bytes::<20>().doing(|| "cannot create a secret".to_owned())?;
     Ok(api::hex::encode(&bytes))
 }
 
