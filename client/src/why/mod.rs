@@ -308,12 +308,7 @@ impl Explainer<'_> {
             return;
         };
         let image = task.spec.compose.image.clone().unwrap_or_default();
-        let id: String = container
-            .image
-            .trim_start_matches("sha256:")
-            .chars()
-            .take(12)
-            .collect();
+        let id = crate::ops::transfer::short(&container.image);
         stages.push(stage("image", StageState::Ok, format!("{image} ({id})")));
         if view.waits.is_none() {
             let replica = self.health.replica(self.service, view);

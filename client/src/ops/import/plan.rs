@@ -151,16 +151,7 @@ impl Import<'_> {
             let Some((name, layers)) = name.zip(self.source.layers(container).await) else {
                 continue;
             };
-            let request = api::node::ImageListRequest {
-                reference: Some(name.clone()),
-                with_config: true,
-            };
-            let own = self
-                .client
-                .node
-                .image_list(self.client.request(request))
-                .await;
-            let own = own.ok().and_then(|reply| reply.into_inner().images.pop());
+            let own = self.client.image_details(&name).await.ok().flatten();
             let config =
                 own.and_then(|image| serde_json::from_slice::<Value>(&image.config_json).ok());
             if config.is_some_and(|config| config["rootfs"]["diff_ids"] != json!(layers)) {

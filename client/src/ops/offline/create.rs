@@ -200,10 +200,7 @@ async fn tag_digests(client: &mut Client, names: &mut BTreeMap<String, String>) 
 /// Archives keep no digests, so `redis:7@sha256:12ab` travels as `redis:sha256-12ab`.
 fn tag_for_digest(image: &str) -> Option<String> {
     let (name, digest) = image.split_once('@')?;
-    let repository = name
-        .rsplit_once(':')
-        .filter(|(_, tag)| !tag.contains('/'))
-        .map_or(name, |(repository, _)| repository);
+    let (repository, _) = crate::docker::image::split(name);
     Some(format!("{repository}:{}", digest.replace(':', "-")))
 }
 

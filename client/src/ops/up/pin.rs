@@ -146,7 +146,7 @@ async fn due_pulls(
 ) -> Outcome<BTreeMap<String, bool>> {
     let mut pulls = BTreeMap::new();
     for (tag, spec) in specs {
-        if let Some(always) = must_pull(spec, find(client, tag).await?.as_ref()) {
+        if let Some(always) = must_pull(spec, client.image_details(tag).await?.as_ref()) {
             *pulls.entry(tag.clone()).or_default() |= always;
         }
     }
@@ -172,7 +172,9 @@ pub(super) async fn exists(
         .ids()
         .filter(|id| !used.contains(id) && !id.contains('@'))
     {
-        if find(client, id).await?.is_none() && find_on_any_node(client, id).await?.is_none() {
+        if client.image_details(id).await?.is_none()
+            && find_on_any_node(client, id).await?.is_none()
+        {
             return Ok(false);
         }
     }
@@ -234,10 +236,6 @@ pub(super) fn tag_of(spec: &ServiceSpec) -> Option<String> {
         .filter(|image| !units::is_built_in_image(image))
 }
 
-async fn find(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
-    client.image_details(tag).await
-}
-
 /// Returns the newest image of the managers with the one that has it, or else the newest of all nodes. A worker must not
 /// be able to override a name.
 async fn find_anywhere(
@@ -254,7 +252,7 @@ async fn find_anywhere(
 async fn find_on_any_node(client: &mut Client, tag: &str) -> Outcome<Option<Image>> {
     let (mut found, all) = (Vec::new(), client.site.is_node().then_some("all"));
     for (_, mut node) in Nodes::select(client, all).await?.clients() {
-        found.extend(find(&mut node, tag).await?);
+        found.extend(node.image_details(tag).await?);
     }
     Ok(found.into_iter().max_by_key(|image| image.named_at_ms))
 }
@@ -313,7 +311,7 @@ async fn for_processors(
                     .await?
                     .1
             }
-            false => find(client, &format!("{tag}#{processor}")).await?,
+            false => client.image_details(&format!("{tag}#{processor}")).await?,
         };
         let variant = variant
             .filter(|own| crate::docker::image::document(own)["architecture"] == **processor);
