@@ -243,7 +243,8 @@ impl Nodes<'_> {
     }
 }
 
-async fn ask_for_files(
+/// Returns what a node has in a place, or `None` if it cannot tell.
+pub(crate) async fn ask_for_files(
     mut client: Client,
     place: Place,
     is_checkout: bool,

@@ -43,6 +43,7 @@ use crate::report::Report;
 use crate::status::watch::StackWatch;
 use crate::{Client, Kind, Reply, Site};
 
+pub(crate) use data_survey::ask_for_files;
 pub use one_off::RunImages;
 pub(crate) use orphans::request_without;
 pub use orphans::{remove as remove_orphans, remove_exited_runs};

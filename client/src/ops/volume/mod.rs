@@ -6,7 +6,7 @@ mod stream;
 mod users;
 
 use api::limits::CHUNK_BYTES;
-use api::node::{VolumePart, VolumePath, VolumeSendRequest};
+use api::node::{VolumePart, VolumeSendRequest};
 use cluster::view::{Resources, VolumeView};
 use cluster::{
     ApplyStack, DataAction, Node, NodeId, Place, ResourceAction, ServiceKey, VolumeName,
@@ -77,7 +77,7 @@ impl Client {
             .get(&put.spec.name)
             .map_or(&[][..], Vec::as_slice);
         for home in hidden_homes(homes, &put.spec) {
-            let Place::Checkout(name, path) = &home.place else {
+            let Place::Checkout(name, _) = &home.place else {
                 continue;
             };
             let mut is_written = false;
@@ -86,15 +86,9 @@ impl Client {
                 .nodes()
                 .filter(|node| [*node, NodeId::EACH].contains(&home.node))
             {
-                let mut client = self.with_data(&resources, node).await?;
-                let reply = client
-                    .node
-                    .volume_written(client.request(VolumePath {
-                        name: name.0.clone(),
-                        path: path.clone(),
-                    }))
-                    .await;
-                is_written |= !reply.is_ok_and(|reply| !reply.get_ref().is_written);
+                let client = self.with_data(&resources, node).await?;
+                let reply = super::up::ask_for_files(client, home.place.clone(), true).await;
+                is_written |= reply.is_none_or(|reply| reply.is_written);
             }
             places.extend((!is_written).then(|| home.place.clone()));
         }
