@@ -240,11 +240,18 @@ pub fn container<'a>(
     })
 }
 
+/// Returns the tasks of a service; none if the stack or the service does not exist.
+pub(crate) fn tasks_of<'a>(
+    view: Option<&'a StackView>,
+    name: &str,
+) -> impl Iterator<Item = &'a TaskView> + use<'a> {
+    let service = view.and_then(|view| view.services.get(name));
+    service.into_iter().flat_map(|found| found.tasks.values())
+}
+
 /// Fails if a service has a paused container. No start would resume it, so it would only seem to run.
 pub(crate) fn refuse_paused(view: &StackView, service: &str) -> Outcome {
-    let tasks = view.services.get(service).into_iter();
-    let mut tasks = tasks.flat_map(|service| service.tasks.values());
-    match tasks.any(is_paused) {
+    match tasks_of(Some(view), service).any(is_paused) {
         true => Err(
             Failure::new(format!("cannot start `{service}`: it is paused"))
                 .hint(format!("resume it with `orc unpause {service}`")),

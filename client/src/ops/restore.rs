@@ -9,6 +9,7 @@ use crate::Client;
 use crate::convergence::Goal;
 use crate::failure::{Failure, Outcome};
 use crate::limits::RESTORED_START;
+use crate::pick::tasks_of;
 use crate::report::{Messages, Report};
 use crate::requests::membership::find_node;
 use crate::status::watch::StackWatch;
@@ -56,8 +57,7 @@ pub fn warnings(view: Option<&StackView>, key: &ServiceKey, snapshot: &Snapshot)
             emptied.join("` and `")
         ));
     }
-    let service = view.and_then(|view| view.services.get(&key.service));
-    let mut tasks = service.iter().flat_map(|service| service.tasks.values());
+    let mut tasks = tasks_of(view, &key.service);
     if let Some(place) = tasks.find_map(|view| view.task.lost_place()) {
         warnings.push(format!("if `{place}` belongs on a disk that is not mounted, mount that first; it would hide the restored files later"));
     }

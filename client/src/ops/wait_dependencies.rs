@@ -5,6 +5,7 @@ use cluster::view::StackView;
 use super::scope::{is_alive, required_goal};
 use super::wait::WaitCondition;
 use crate::convergence::Goal;
+use crate::pick::tasks_of;
 use crate::report::Report;
 
 /// Returns the condition of a start, followed by the required `depends_on` conditions among its services.
@@ -57,11 +58,7 @@ pub(super) fn warn_of_optional(
         .filter(|(name, _)| condition.names.contains(*name));
     for (name, service) in services {
         for (needed, dependency) in &service.spec.compose.depends_on {
-            let tasks = view
-                .services
-                .get(needed)
-                .into_iter()
-                .flat_map(|found| found.tasks.values());
+            let tasks = tasks_of(Some(view), needed);
             let mut failures = tasks.filter_map(|view| view.failed_condition(dependency.condition));
             if let Some(failure) = failures.next().filter(|_| !dependency.required) {
                 output.warning(&format!(

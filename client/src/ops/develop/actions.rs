@@ -16,6 +16,7 @@ use crate::limits::BUILD_LINE_BYTES;
 use crate::ops::build::build_all;
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::up::{self, Options, Up};
+use crate::pick::tasks_of;
 use crate::project;
 use crate::project::files::DiskFiles;
 use crate::project::stack_request::StackRequest;
@@ -138,11 +139,7 @@ impl Built {
         .await?;
         // A job that the service depends on, such as a seed or a reset, has done its work.
         let is_finished = |name: &String| {
-            let service = up.watch.view().and_then(|view| view.services.get(name));
-            let mut tasks = service
-                .iter()
-                .flat_map(|service| service.tasks.values())
-                .peekable();
+            let mut tasks = tasks_of(up.watch.view(), name).peekable();
             tasks.peek().is_some() && tasks.all(|view| view.task.has_completed())
         };
         let rebuilt = &self.options.services;

@@ -111,13 +111,7 @@ impl<'a> Worker<'a> {
     }
 
     fn tasks(&self) -> impl Iterator<Item = &TaskView> {
-        let service = self
-            .watch
-            .view()
-            .and_then(|view| view.services.get(self.name));
-        let tasks = service
-            .into_iter()
-            .flat_map(|service| service.tasks.values());
+        let tasks = pick::tasks_of(self.watch.view(), self.name);
         tasks.filter(|view| view.task.container().is_some() && !view.is_node_down)
     }
 

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::Up;
 use crate::convergence::Goal;
 use crate::ops::wait::WaitCondition;
+use crate::pick::tasks_of;
 use crate::report::Report;
 use crate::report::event::{Action, Event, Object};
 use crate::report::progress::Status;
@@ -76,9 +77,4 @@ pub(super) fn report_outcome(
             }
         }
     }
-}
-
-fn tasks_of<'a>(view: Option<&'a StackView>, name: &str) -> impl Iterator<Item = &'a TaskView> {
-    let service = view.and_then(|view| view.services.get(name));
-    service.into_iter().flat_map(|found| found.tasks.values())
 }

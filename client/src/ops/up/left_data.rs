@@ -13,6 +13,7 @@ use cluster::view::{ServiceView, StackView};
 use super::data_survey::Nodes;
 use crate::Client;
 use crate::failure::{Failure, Outcome};
+use crate::pick::tasks_of;
 use crate::report::{Messages, Report};
 
 const UPGRADE_GUIDE: &str =
@@ -124,9 +125,7 @@ impl Check<'_> {
     }
 
     fn tasks_of(&self, service: &str) -> impl Iterator<Item = &Task> {
-        let view = self.before.and_then(|view| view.services.get(service));
-        let tasks = view.into_iter().flat_map(|view| view.tasks.values());
-        tasks
+        tasks_of(self.before, service)
             .filter(|view| !view.is_node_down)
             .map(|view| &view.task)
     }

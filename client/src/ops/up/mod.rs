@@ -38,6 +38,7 @@ use super::wait::{self, WaitCondition};
 use super::wait_dependencies::{warn_of_optional, with_dependencies};
 use crate::convergence::Goal;
 use crate::failure::Outcome;
+use crate::pick::tasks_of;
 use crate::project::stack_request::StackRequest;
 use crate::report::Report;
 use crate::status::watch::StackWatch;
@@ -287,10 +288,7 @@ impl Up {
             .warn_of_containers(condition, watch.view(), output))
         .await;
         for name in &condition.names {
-            let service = watch.view().and_then(|view| view.services.get(name));
-            let tasks = service
-                .into_iter()
-                .flat_map(|service| service.tasks.values());
+            let tasks = tasks_of(watch.view(), name);
             let mut exits = tasks.filter_map(|task| task.task.final_exit());
             if let Some(exit) = exits.find(|exit| exit.code != 0) {
                 let code = exit.code;

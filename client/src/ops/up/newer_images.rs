@@ -9,6 +9,7 @@ use compose_spec::PullPolicy;
 
 use crate::Client;
 use crate::failure::Outcome;
+use crate::pick::tasks_of;
 use crate::report::Report;
 use crate::requests::image_names::Managers;
 
@@ -139,9 +140,7 @@ pub(super) fn waits_for_other_image(
     name: &str,
     spec: &ServiceSpec,
 ) -> bool {
-    let service = before.and_then(|view| view.services.get(name));
-    let tasks = service.iter().flat_map(|service| service.tasks.values());
-    let mut stuck = tasks
+    let mut stuck = tasks_of(before, name)
         .map(|view| &view.task)
         .filter(|task| task.is_wanted() && task.container().is_none() && task.problem().is_some());
     stuck.any(|task| {
@@ -159,10 +158,7 @@ pub(super) fn name_of(spec: &ServiceSpec) -> Option<String> {
 
 /// Returns the ids of the images that a service's containers were created from.
 pub(super) fn used<'a>(before: Option<&'a StackView>, service: &str) -> BTreeSet<&'a str> {
-    let service = before.and_then(|view| view.services.get(service));
-    let tasks = service
-        .into_iter()
-        .flat_map(|service| service.tasks.values());
+    let tasks = tasks_of(before, service);
     let images = tasks.filter_map(|task| Some(task.task.container()?.image.as_str()));
     images.filter(|id| !id.is_empty()).collect()
 }

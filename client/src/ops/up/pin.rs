@@ -14,6 +14,7 @@ use crate::Client;
 use crate::failure::Outcome;
 use crate::ops::images::BuiltImages;
 use crate::ops::transfer;
+use crate::pick::tasks_of;
 use crate::report::Report;
 use crate::requests::image_names::Managers;
 use crate::status::nodes::Nodes;
@@ -160,11 +161,7 @@ pub(super) async fn exists(
     name: &str,
     image: &PinnedImage,
 ) -> Outcome<bool> {
-    let services = before
-        .into_iter()
-        .filter_map(|view| view.services.get(name));
-    let tasks = services.flat_map(|service| service.tasks.values());
-    let containers = tasks
+    let containers = tasks_of(before, name)
         .filter(|view| !view.is_node_down)
         .filter_map(|view| view.task.container());
     let used = BTreeSet::from_iter(containers.map(|container| container.image.as_str()));

@@ -87,8 +87,7 @@ impl super::Up {
                 let has_slot = spec.is_global() || rank(view) <= size.unwrap_or(spec.replicas());
                 put.no_recreate || is_same && has_slot
             };
-            let tasks = view.services.get(name).into_iter();
-            let mut tasks = tasks.flat_map(|service| service.tasks.values());
+            let mut tasks = pick::tasks_of(Some(view), name);
             if tasks.any(|view| pick::is_paused(view) && stays(view)) {
                 pick::refuse_paused(view, name)?;
             }

@@ -15,6 +15,7 @@ use super::Up;
 use crate::Reply;
 use crate::failure::Outcome;
 use crate::ops::volume;
+use crate::pick::tasks_of;
 use crate::report::Report;
 use crate::status::compose_containers::{self, ComposeContainer};
 use crate::status::watch::StackWatch;
@@ -100,7 +101,7 @@ impl Up {
     ) -> Outcome {
         let stack = StackName::standalone().0;
         let mut watch = StackWatch::open(&mut self.client, &stack).await?;
-        if is_alive(watch.view(), container.handle) {
+        if tasks_of(watch.view(), container.handle).any(|view| view.task.is_alive()) {
             prepared.stopped.push(container.handle.clone());
         }
         let stop = RunAction::Stop(put.stop_options.clone());
@@ -148,16 +149,9 @@ impl Up {
     }
 }
 
-fn is_alive(standalone: Option<&StackView>, handle: &str) -> bool {
-    let service = standalone.and_then(|view| view.services.get(handle));
-    service.is_some_and(|service| service.tasks.values().any(|view| view.task.is_alive()))
-}
-
 /// Returns whether there is no reason to wait any longer. If the container's node is down, the copy fails instead.
 fn has_stopped(standalone: Option<&StackView>, handle: &str) -> bool {
-    let service = standalone.and_then(|view| view.services.get(handle));
-    let mut tasks = service.into_iter().flat_map(|own| own.tasks.values());
-    tasks.all(|view| view.task.is_fully_stopped() || view.is_node_down)
+    tasks_of(standalone, handle).all(|view| view.task.is_fully_stopped() || view.is_node_down)
 }
 
 /// Returns a generation of anonymous volumes that a slot does not have yet.

@@ -8,6 +8,7 @@ use super::{Up, newer_images, selected_services};
 use crate::failure::Outcome;
 use crate::ops::scope::{awaits_dependencies, is_alive};
 use crate::ops::wait::WaitCondition;
+use crate::pick::tasks_of;
 use crate::report::Report;
 
 impl Up {
@@ -78,11 +79,7 @@ impl Up {
         };
         let mut mixed = newest.clone();
         for name in services {
-            let tasks = view
-                .services
-                .get(name)
-                .into_iter()
-                .flat_map(|service| service.tasks.values());
+            let tasks = tasks_of(Some(view), name);
             let running = tasks.map(|view| &view.task).find(|task| task.is_serving());
             let earlier = history.revisions.iter().rev().skip(1).find_map(|revision| {
                 let (service, task) = revision.services.get(name).zip(running)?;
