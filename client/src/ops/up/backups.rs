@@ -11,12 +11,7 @@ use crate::report::Report;
 
 /// `before` is the stack before the request.
 pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output: &dyn Report) {
-    for (name, spec) in put
-        .spec
-        .services
-        .iter()
-        .filter(|(name, _)| put.selects(name))
-    {
+    for (name, spec) in super::selected_specs(put) {
         for warning in put.spec.backup_warnings(name, &put.config_files) {
             output.warning(&warning);
         }
@@ -32,11 +27,7 @@ pub(super) fn warn_of_gaps(before: Option<&StackView>, put: &ApplyStack, output:
 /// Points to the backups of each service that is about to get new, empty storage. Failures are ignored, because the
 /// check of the targets reports them.
 pub(super) async fn mention_earlier(client: &mut Client, put: &ApplyStack, output: &dyn Report) {
-    let services = put
-        .spec
-        .services
-        .iter()
-        .filter(|(name, _)| put.selects(name));
+    let services = super::selected_specs(put);
     let saved =
         Vec::from_iter(services.filter_map(|(name, spec)| Some((name, spec, spec.backup()?))));
     if saved.is_empty() {

@@ -14,11 +14,7 @@ use crate::report::Report;
 
 /// Says which services will talk to Docker, and so will not see the containers of orc.
 pub(super) fn mention_sockets(dirs: &Dirs, put: &ApplyStack, output: &dyn Report) {
-    let services = put
-        .spec
-        .services
-        .iter()
-        .filter(|(name, spec)| put.selects(name) && !spec.compose.use_api_socket);
+    let services = super::selected_specs(put).filter(|(_, spec)| !spec.compose.use_api_socket);
     for (name, spec) in services {
         let mut sources = spec
             .compose
@@ -49,12 +45,7 @@ pub(super) async fn check_running_project(
     };
     let stack = &put.spec.name;
     let running = daemon.compose_containers(Some(&stack.0), output).await;
-    let selected = put
-        .spec
-        .services
-        .iter()
-        .filter(|(name, _)| put.selects(name));
-    let own = selected
+    let own = super::selected_specs(put)
         .flat_map(|(_, spec)| &spec.compose.volumes)
         .filter(|mount| mount.kind == MountKind::Bind && !mount.read_only);
     // Sockets and devices are meant to be shared.

@@ -136,12 +136,7 @@ impl Check<'_> {
 
     /// Spares most requests any question to a node. `has_final_images` says that all their IDs are resolved.
     fn may_move_data(&self, put: &ApplyStack, has_final_images: bool) -> bool {
-        let mut selected = put
-            .spec
-            .services
-            .iter()
-            .filter(|(name, _)| put.selects(name));
-        selected.any(|(name, new)| {
+        super::selected_specs(put).any(|(name, new)| {
             let Some(ServiceView {
                 spec: old, tasks, ..
             }) = self.before.and_then(|view| view.services.get(name))

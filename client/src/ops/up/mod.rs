@@ -29,8 +29,8 @@ mod waiting;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::ApplyStack;
 use cluster::view::StackView;
+use cluster::{ApplyStack, ServiceSpec};
 use compose_spec::Loaded;
 
 use super::images::{BuildPolicy, BuiltImages, NeededImages, Platforms};
@@ -359,6 +359,12 @@ fn services_without_image(put: &ApplyStack) -> BTreeSet<String> {
             .is_none_or(|spec| spec.image_id.is_none())
     });
     names
+}
+
+/// Returns the services that a request is about, with their specs.
+pub(crate) fn selected_specs(put: &ApplyStack) -> impl Iterator<Item = (&String, &ServiceSpec)> {
+    let services = put.spec.services.iter().map(|(name, spec)| (name, &**spec));
+    services.filter(|(name, _)| put.selects(name))
 }
 
 /// Returns the services that a request is about.

@@ -61,12 +61,7 @@ impl super::Up {
         let Some(view) = self.watch.view().filter(|_| !put.no_start) else {
             return Ok(());
         };
-        for (name, spec) in put
-            .spec
-            .services
-            .iter()
-            .filter(|(name, _)| put.selects(name))
-        {
+        for (name, spec) in super::selected_specs(put) {
             let size = put.scale.get(name).copied();
             let stored = view.services.get(name).map(|service| &service.spec);
             // The hash omits the names of volumes and networks.

@@ -24,8 +24,7 @@ pub(super) struct Checked {
 }
 
 fn routed(put: &ApplyStack) -> impl Iterator<Item = (&String, &ServiceSpec)> {
-    let services = put.spec.services.iter().map(|(name, spec)| (name, &**spec));
-    services.filter(|(name, spec)| put.selects(name) && spec.has_routes())
+    super::selected_specs(put).filter(|(_, spec)| spec.has_routes())
 }
 
 /// Refuses routes whose ports another program uses. Returns `None` for a request without routes.

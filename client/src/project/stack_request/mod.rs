@@ -120,12 +120,7 @@ impl StackRequest {
 
     /// Returns the services that the request applies.
     fn services(&self) -> impl Iterator<Item = (&String, &compose_spec::Service)> {
-        let services = self.put.spec.services.iter();
-        let asked =
-            |name: &String| self.put.services.is_empty() || self.put.services.contains(name);
-        services
-            .filter(move |(name, _)| asked(name))
-            .map(|(name, service)| (name, &service.compose))
+        crate::ops::up::selected_specs(&self.put).map(|(name, service)| (name, &service.compose))
     }
 
     /// Rejects host ports that are in use and addresses that this host does not have, before any container starts. Warns
