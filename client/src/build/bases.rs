@@ -14,10 +14,7 @@ pub fn link_builds(loaded: &Loaded, project: &mut Project, files: &dyn Files) {
         .iter()
         .filter(|(_, service)| service.build.is_some());
     let names = built.map(|(name, service)| {
-        let own = service
-            .image
-            .clone()
-            .unwrap_or_else(|| project.image_name(name));
+        let own = super::image_of(project, name, service);
         let tags = service.build.iter().flat_map(|build| &build.tags);
         (
             name.clone(),

@@ -48,7 +48,7 @@ pub async fn warn_of_live_data(
         if data.is_empty() {
             continue;
         }
-        let image = (service.image.clone()).unwrap_or_else(|| project.image_name(name));
+        let image = super::image_of(project, name, service);
         let sources = client.build_sources(image).await.sources;
         let dockerfile = context.join(build.dockerfile.as_deref().unwrap_or("Dockerfile"));
         let ignore = read_ignore_file(&context, &dockerfile, &DiskFiles::default());

@@ -26,7 +26,7 @@ pub use context::{absolute_context, is_remote};
 pub(crate) use files::read_ignore_file;
 pub use live_data::warn_of_live_data;
 
-pub(crate) use service::{IMAGE_CONTEXT, name_images};
+pub(crate) use service::{IMAGE_CONTEXT, image_of, name_images};
 pub use service::{agents, in_build_order};
 
 /// Describes an image to build.

@@ -48,10 +48,7 @@ impl BuildOptions {
                 .unwrap_or_else(|| secret.source.clone());
             secrets.insert(id, read_secret(loaded, project, &secret.source, files)?);
         }
-        let name = spec
-            .image
-            .clone()
-            .unwrap_or_else(|| project.image_name(service));
+        let name = image_of(project, service, spec);
         Ok(Some(Self {
             name: service.to_owned(),
             context: absolute_context(
@@ -88,6 +85,12 @@ impl BuildOptions {
             ..Self::default()
         }))
     }
+}
+
+/// Returns the name of a service's image: the one in the file, or else the default for a build.
+pub(crate) fn image_of(project: &Project, name: &str, service: &compose_spec::Service) -> String {
+    let given = service.image.clone();
+    given.unwrap_or_else(|| project.image_name(name))
 }
 
 /// Adds `sha256:` to an image id that lacks it. No name consists of 64 hexadecimal digits.

@@ -93,10 +93,7 @@ impl NeededImages<'_> {
             if service.build.is_none() {
                 continue;
             }
-            let image = service
-                .image
-                .clone()
-                .unwrap_or_else(|| project.image_name(name));
+            let image = crate::build::image_of(project, name, service);
             let private = client.site.private_image_name(&image);
             let may_pull = service.image.is_some() && private.is_none();
             let image = private.unwrap_or(image);

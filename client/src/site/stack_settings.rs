@@ -37,12 +37,9 @@ impl Site {
             .filter(|(_, service)| service.build.is_some())
         {
             query.always_builds |= service.pull_policy.as_deref() == Some("build");
-            query.images.insert(
-                service
-                    .image
-                    .clone()
-                    .unwrap_or_else(|| project.image_name(name)),
-            );
+            query
+                .images
+                .insert(crate::build::image_of(project, name, service));
             let tags = service.build.iter().flat_map(|build| &build.tags);
             query.images.extend(tags.cloned());
         }

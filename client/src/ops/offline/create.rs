@@ -137,10 +137,7 @@ async fn get_images(
         .iter()
         .filter(|(_, service)| service.provider.is_none())
     {
-        let image = service
-            .image
-            .clone()
-            .unwrap_or_else(|| project.image_name(name));
+        let image = crate::build::image_of(project, name, service);
         let image = units::variant(&image, service.platform.as_deref());
         let policy = service.pull_policy.as_deref();
         if service.build.is_none() && policy != Some("never") {
