@@ -6,6 +6,7 @@ use cluster::view::{ServiceView, StackView, TaskView};
 use cluster::{ContainerState, RunState};
 
 use crate::failure::{Failure, Outcome};
+use crate::ops::scope::reachable;
 use crate::project::Stack;
 
 /// Returns the name of a replica: `web-2`.
@@ -267,11 +268,9 @@ pub(crate) fn is_paused(view: &TaskView) -> bool {
 
 /// Adds the running services that restart with these according to the stored stack, directly or indirectly.
 pub fn with_restarting_dependents(view: &StackView, names: &[String]) -> Vec<String> {
-    let mut found = names.to_vec();
-    let mut next = 0;
-    while let Some(dependency) = found.get(next).cloned() {
+    let found = reachable(names, |dependency| {
         let restarts = |service: &ServiceView| {
-            let depends = service.spec.compose.depends_on.get(&dependency);
+            let depends = service.spec.compose.depends_on.get(dependency);
             depends.is_some_and(|depends| depends.restart)
                 && !service.removing
                 && service.run == RunState::Started
@@ -280,34 +279,20 @@ pub fn with_restarting_dependents(view: &StackView, names: &[String]) -> Vec<Str
             .services
             .iter()
             .filter(|(_, service)| restarts(service));
-        let new: Vec<String> = dependents
-            .map(|(name, _)| name.clone())
-            .filter(|name| !found.contains(name))
-            .collect();
-        found.extend(new);
-        next += 1;
-    }
-    found
+        dependents.map(|(name, _)| name.clone()).collect()
+    });
+    Vec::from_iter(found)
 }
 
 /// Adds the existing dependencies of these services, direct and indirect.
 pub fn with_dependencies(view: &StackView, names: &[String]) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    let mut next: Vec<&String> = names.iter().collect();
-    while let Some(name) = next.pop() {
-        let Some(service) = view.services.get(name) else {
-            continue;
-        };
-        if found.insert(name.clone()) {
-            let needed = service
-                .spec
-                .compose
-                .depends_on
-                .iter()
-                .filter(|(_, dependency)| dependency.required);
-            next.extend(needed.map(|(name, _)| name));
-        }
-    }
+    let mut found = reachable(names, |name| {
+        let service = view.services.get(name).into_iter();
+        let all = service.flat_map(|service| &service.spec.compose.depends_on);
+        let needed = all.filter(|(_, dependency)| dependency.required);
+        needed.map(|(name, _)| name.clone()).collect()
+    });
+    found.retain(|name| view.services.contains_key(name));
     found
 }
 

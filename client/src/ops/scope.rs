@@ -259,7 +259,11 @@ impl Scope {
     }
 }
 
-fn reachable(names: &[String], mut next: impl FnMut(&str) -> Vec<String>) -> BTreeSet<String> {
+/// Returns these names and all that `next` leads to, directly or indirectly.
+pub(crate) fn reachable(
+    names: &[String],
+    mut next: impl FnMut(&str) -> Vec<String>,
+) -> BTreeSet<String> {
     let (mut found, mut open) = (BTreeSet::new(), names.to_vec());
     while let Some(name) = open.pop() {
         if !found.contains(&name) {
