@@ -180,10 +180,7 @@ impl NeededImages<'_> {
                 private.push(image);
             }
         }
-        match private.is_empty() {
-            true => Ok(()),
-            false => transfer::pull(&Nodes::local(client), &private, false, output).await,
-        }
+        transfer::pull(&Nodes::local(client), &private, false, output).await
     }
 
     fn policy<'a>(&'a self, service: &'a Service) -> Option<&'a str> {

@@ -59,9 +59,7 @@ pub fn unknown_bases(service: &str) -> Failure {
 pub async fn pull(client: &mut Client, all: &[Replacement], output: &dyn Report) -> Outcome {
     let sources = BTreeSet::from_iter(all.iter().filter_map(Replacement::source));
     let sources = Vec::from_iter(sources);
-    if !sources.is_empty() {
-        transfer::pull(&Nodes::local(client), &sources, false, output).await?;
-    }
+    transfer::pull(&Nodes::local(client), &sources, false, output).await?;
     for source in sources {
         client.check_signature(source).await?;
     }

@@ -30,6 +30,9 @@ pub async fn pull(
     always: bool,
     output: &dyn Report,
 ) -> Outcome {
+    if references.is_empty() {
+        return Ok(());
+    }
     let images = references
         .iter()
         .map(|name| (name.clone(), always))

@@ -135,18 +135,8 @@ impl super::Up {
                 missing.insert(image);
             }
         }
-        match missing.is_empty() {
-            true => Ok(()),
-            false => {
-                transfer::pull(
-                    &Nodes::local(&self.client),
-                    &Vec::from_iter(missing),
-                    false,
-                    output,
-                )
-                .await
-            }
-        }
+        let missing = Vec::from_iter(missing);
+        transfer::pull(&Nodes::local(&self.client), &missing, false, output).await
     }
 }
 
