@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::global::Global;
 use crate::output::Output;
-use crate::output::form::{Form, OptionalForm};
+use crate::output::form::{Form, FormatFlag};
 use crate::output::table::Table;
 use crate::project::{self, Stack};
 use client::docker::container::{About, Row, images_of, row_ports};
@@ -38,7 +38,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "quiet")]
     services: bool,
     #[command(flatten)]
-    format: OptionalForm,
+    format: Option<FormatFlag>,
     /// Only show containers in this state
     #[arg(long, value_name = "STATE", value_parser = STATES)]
     status: Vec<String>,
@@ -107,7 +107,7 @@ pub(crate) async fn list(
     client.warn_if_stale(output);
     let pulls = client.pulls().await;
     let now = Timestamp(now_ms());
-    let format = (args.format.0.clone()).unwrap_or_else(|| configured_format(output));
+    let format = chosen_format(args, output);
     // Scripts expect one container per replica; only the table also shows successors that wait.
     let for_users = !args.quiet && !args.services && variant.is_none() && format.is_table();
     let (mut rows, mut pending) = (Vec::new(), Vec::new());
@@ -175,7 +175,7 @@ fn or_table<E>(
     table: impl FnOnce() -> String,
     output: &Output,
 ) -> Result<String, E> {
-    if text.is_err() && args.format.0.is_none() {
+    if text.is_err() && args.format.is_none() {
         output.warning(
             "ignoring `psFormat` in Docker's `config.json`: it uses a field that orc lacks",
         );
@@ -184,8 +184,11 @@ fn or_table<E>(
     text
 }
 
-/// Returns `psFormat` from Docker's configuration file, or the table if there is none.
-fn configured_format(output: &Output) -> Form {
+/// Returns the value of `--format`, or else `psFormat` from Docker's configuration file, or else the table.
+fn chosen_format(args: &Args, output: &Output) -> Form {
+    if let Some(flag) = &args.format {
+        return flag.format.clone();
+    }
     let config = client::project::docker_settings();
     Form::parse(config["psFormat"].as_str().unwrap_or_default()).unwrap_or_else(|reason| {
         output.warning(&format!(

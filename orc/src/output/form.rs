@@ -3,7 +3,6 @@
 
 mod functions;
 
-use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use gotmpl::TemplateError;
 
@@ -162,32 +161,12 @@ impl clap::FromArgMatches for Form {
     }
 }
 
-/// The value of `--format`, or `None` if the user did not pass the flag.
-#[derive(Clone, Debug)]
-pub(crate) struct OptionalForm(pub(crate) Option<Form>);
-
-impl clap::Args for OptionalForm {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        <Form as clap::Args>::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Self::augment_args(command)
-    }
-}
-
-impl clap::FromArgMatches for OptionalForm {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let is_given = matches.value_source("format") == Some(ValueSource::CommandLine);
-        Ok(Self(
-            matches.get_one("format").filter(|_| is_given).cloned(),
-        ))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
+/// The same flag for a command that must know whether the user has passed it, as `Option<FormatFlag>`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct FormatFlag {
+    /// Output format: `table`, `json`, `jsonl`, or a Go template
+    #[arg(long, value_name = "FORMAT", default_value = "table", value_parser = Form::parse)]
+    pub(crate) format: Form,
 }
 
 impl Template {
