@@ -83,10 +83,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             tokio::time::sleep(INTERVAL).await;
             continue;
         }
-        let rows: Vec<Row> = tasks
+        let rows: Vec<Value> = tasks
             .iter()
             .filter(|task| nodes.client(task).is_some())
-            .map(|task| Row::new(task, &before, &now, args.no_trunc))
+            .map(|task| row(task, &before, &now, args.no_trunc))
             .collect();
         print(&rows, &args.format, live, output)?;
         let complete = output.missing(&nodes.failures_of("cannot measure", tasks));
@@ -98,100 +98,64 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     }
 }
 
-/// A row of the table.
-struct Row {
-    id: String,
-    name: String,
-    cpu: String,
-    memory: String,
-    memory_share: String,
-    network: String,
-    block: String,
-    pids: String,
+/// The headings of the table, each with its field of a [`row`].
+const COLUMNS: [(&str, &str); 8] = [
+    ("CONTAINER ID", "ID"),
+    ("NAME", "Name"),
+    ("CPU %", "CPUPerc"),
+    ("MEM USAGE / LIMIT", "MemUsage"),
+    ("MEM %", "MemPerc"),
+    ("NET I/O", "NetIO"),
+    ("BLOCK I/O", "BlockIO"),
+    ("PIDS", "PIDs"),
+];
+
+/// Returns an object with the fields of docker compose.
+fn row(
+    task: &TaskView,
+    before: &BTreeMap<String, Usage>,
+    now: &BTreeMap<String, Usage>,
+    whole: bool,
+) -> Value {
+    let id = task.task.id.to_string();
+    let usage = now.get(&id).cloned().unwrap_or_default();
+    let limit = usage.memory_limit_bytes.unwrap_or_default();
+    let shown = if whole {
+        id.clone()
+    } else {
+        id.chars().take(12).collect()
+    };
+    json!({
+        "BlockIO": sizes(SizeStyle::Docker, usage.read_bytes, usage.written_bytes),
+        "CPUPerc": percent(cpu_share(before.get(&id), &usage)),
+        "Container": shown,
+        "ID": shown,
+        "MemPerc": percent(ratio(usage.memory_bytes, limit)),
+        "MemUsage": sizes(SizeStyle::DockerMemory, usage.memory_bytes, limit),
+        "Name": task.container_name,
+        "NetIO": sizes(SizeStyle::Docker, usage.received_bytes, usage.sent_bytes),
+        "PIDs": usage.pids.to_string(),
+    })
 }
 
-impl Row {
-    fn new(
-        task: &TaskView,
-        before: &BTreeMap<String, Usage>,
-        now: &BTreeMap<String, Usage>,
-        whole: bool,
-    ) -> Self {
-        let id = task.task.id.to_string();
-        let usage = now.get(&id).cloned().unwrap_or_default();
-        let limit = usage.memory_limit_bytes.unwrap_or_default();
-        let shown = if whole {
-            id.clone()
-        } else {
-            id.chars().take(12).collect()
-        };
-        Self {
-            cpu: percent(cpu_share(before.get(&id), &usage)),
-            id: shown,
-            name: task.container_name.clone(),
-            memory: format!(
-                "{} / {}",
-                SizeStyle::DockerMemory.format(usage.memory_bytes),
-                SizeStyle::DockerMemory.format(limit)
-            ),
-            memory_share: percent(ratio(usage.memory_bytes, limit)),
-            network: format!(
-                "{} / {}",
-                SizeStyle::Docker.format(usage.received_bytes),
-                SizeStyle::Docker.format(usage.sent_bytes)
-            ),
-            block: format!(
-                "{} / {}",
-                SizeStyle::Docker.format(usage.read_bytes),
-                SizeStyle::Docker.format(usage.written_bytes)
-            ),
-            pids: usage.pids.to_string(),
-        }
-    }
-
-    /// Returns an object with the fields of docker compose.
-    fn object(&self) -> Value {
-        json!({
-            "BlockIO": self.block, "CPUPerc": self.cpu, "Container": self.id, "ID": self.id, "MemPerc": self.memory_share,
-            "MemUsage": self.memory, "Name": self.name, "NetIO": self.network, "PIDs": self.pids,
-        })
-    }
+fn sizes(style: SizeStyle, first: u64, second: u64) -> String {
+    format!("{} / {}", style.format(first), style.format(second))
 }
 
-fn print(rows: &[Row], form: &Form, live: bool, output: &Output) -> Outcome {
+fn print(rows: &[Value], form: &Form, live: bool, output: &Output) -> Outcome {
     let table = || table(rows).fitting(output.width(), &["CONTAINER ID", "MEM %", "BLOCK I/O"]);
     match form {
         Form::Table if live => output.redraw(&table().render_within(output.width())),
         Form::Table => output.table(&table()),
-        _ => form.objects(&Vec::from_iter(rows.iter().map(Row::object)), output)?,
+        _ => form.objects(rows, output)?,
     }
     Ok(())
 }
 
-fn table(rows: &[Row]) -> Table {
-    let headings = [
-        "CONTAINER ID",
-        "NAME",
-        "CPU %",
-        "MEM USAGE / LIMIT",
-        "MEM %",
-        "NET I/O",
-        "BLOCK I/O",
-        "PIDS",
-    ];
-    let mut table = Table::new(&headings);
+fn table(rows: &[Value]) -> Table {
+    let mut table = Table::new(&COLUMNS.map(|(heading, _)| heading));
     for row in rows {
-        let cells = [
-            &row.id,
-            &row.name,
-            &row.cpu,
-            &row.memory,
-            &row.memory_share,
-            &row.network,
-            &row.block,
-            &row.pids,
-        ];
-        table.row(cells.into_iter().cloned());
+        table.row(COLUMNS.map(|(_, field)| row[field].as_str().unwrap_or_default().to_owned()));
     }
     table
 }
