@@ -1,6 +1,5 @@
 //! `orc secret`: secrets and configs for services that declare them as `external`.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use client::Client;
@@ -193,16 +192,8 @@ async fn wait_for_users(
 /// Reads at most one byte more than the engine accepts, so that it explains the limit.
 fn read(file: &Path) -> Outcome<Vec<u8>> {
     let limit = client::api::limits::MAX_BLOB_BYTES as u64 + 1;
-    let mut content = Vec::new();
-    let read = match file == Path::new("-") {
-        true => std::io::stdin()
-            .lock()
-            .take(limit)
-            .read_to_end(&mut content),
-        false => std::fs::File::open(file)
-            .and_then(|opened| opened.take(limit).read_to_end(&mut content)),
-    };
-    read.doing(|| format!("cannot read `{}`", file.display()))?;
+    let doing = || format!("cannot read `{}`", file.display());
+    let content = crate::input::read(file, limit).doing(doing)?;
     match content.is_empty() {
         true => Err(Failure::new(format!("`{}` is empty", file.display()))),
         false => Ok(content),
