@@ -3,7 +3,7 @@
 mod context;
 mod range;
 
-use client::cluster::view::StackView;
+use client::cluster::view::{ServiceView, StackView};
 use host_ops::line_pattern::LinePattern;
 
 use self::context::{ContextFilter, Counter, GroupPrinter};
@@ -295,9 +295,9 @@ async fn follow(
     }
 }
 
-/// The state of the containers whose logs are followed.
+/// The state of the containers that a command follows.
 #[derive(Debug, PartialEq, Eq)]
-enum Following {
+pub(super) enum Following {
     Running,
     /// No container runs yet, for this reason.
     Blocked(String),
@@ -316,7 +316,11 @@ fn state(view: Option<&StackView>, wanted: impl Fn(&str, u32) -> bool) -> Follow
             (1..=service.replicas.max(1)).chain(service.tasks.values().map(|task| task.task.slot));
         slots.any(|slot| wanted(name, slot))
     });
-    let selected: Vec<_> = selected.collect();
+    state_of(&Vec::from_iter(selected))
+}
+
+/// Returns the state of these services' containers.
+pub(super) fn state_of(selected: &[(&String, &ServiceView)]) -> Following {
     let active: Vec<_> = selected
         .iter()
         .filter(|(_, service)| activity::is_active(service))

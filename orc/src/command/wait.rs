@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use client::cluster::view::{ServiceView, TaskView};
+use client::cluster::view::TaskView;
 use client::cluster::{Exit, StopOptions, TaskId, Timestamp};
 
 use super::lifecycle;
+use super::logs::{self, Following};
 use crate::global::Global;
 use crate::output::Output;
 use client::exec_session;
 use client::failure::{Failure, Outcome};
 use client::ops::lifecycle::{OneOffs, Target};
-use client::status::activity;
 
 /// Flags of `orc wait`.
 #[derive(Debug, clap::Args)]
@@ -71,24 +71,13 @@ fn last_exit(task: &TaskView) -> Option<&Exit> {
 
 /// Returns why none of the services runs, if so. Fails if none will start without another command.
 fn obstacle(target: &Target, names: &[String]) -> Outcome<Option<String>> {
-    let active: Vec<_> = target
-        .views()
-        .filter(|(_, service)| activity::is_active(service))
-        .collect();
-    if active.is_empty() {
-        let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
-        let message = format!("no containers of {} to wait for", names.join(" or "));
-        return Err(Failure::new(message).hint("start them with `orc up -d`"));
+    match logs::state_of(&Vec::from_iter(target.views())) {
+        Following::Running => Ok(None),
+        Following::Blocked(reason) => Ok(Some(reason)),
+        Following::Removing | Following::Stopped => {
+            let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
+            let message = format!("no containers of {} to wait for", names.join(" or "));
+            Err(Failure::new(message).hint("start them with `orc up -d`"))
+        }
     }
-    let reason = |(name, service): &(&String, &ServiceView)| {
-        Some(format!(
-            "waiting for `{name}`: {}",
-            activity::inactive_reason(service)?
-        ))
-    };
-    Ok(active
-        .iter()
-        .map(reason)
-        .collect::<Option<Vec<String>>>()
-        .map(|reasons| reasons.join("\n")))
 }
