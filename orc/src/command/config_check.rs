@@ -24,20 +24,12 @@ pub(crate) enum RunsOn {
     Cluster,
 }
 
-impl From<RunsOn> for Target {
-    fn from(on: RunsOn) -> Self {
-        match on {
-            RunsOn::Node => Self::Node,
-            RunsOn::Cluster => Self::Cluster,
-        }
-    }
-}
-
 /// Returns the site of the command, unless `--target` asks about any engine of a kind.
 pub(crate) fn site(on: Option<RunsOn>, global: &Global) -> Outcome<Site> {
     match on {
         None if global.has_engine()? => global.site().cloned(),
-        on => Ok(Site::any(on.unwrap_or(RunsOn::Node).into())),
+        None | Some(RunsOn::Node) => Ok(Site::any(Target::Node)),
+        Some(RunsOn::Cluster) => Ok(Site::any(Target::Cluster)),
     }
 }
 
