@@ -159,10 +159,7 @@ pub(crate) fn report(mut error: clap::Error, words: &[OsString]) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         (ErrorKind::InvalidSubcommand, Some(name), _) => {
-            raw::stderr(&error::render(
-                &suggest::unknown_command(words, &name),
-                false,
-            ));
+            raw::stderr(&error::render(&suggest::unknown_command(words, &name)));
             return ExitCode::from(USAGE);
         }
         (ErrorKind::UnknownArgument, _, Some(flag)) => {

@@ -147,7 +147,7 @@ fn child(dirs: &Dirs, idle: Option<Duration>, output: &Output) -> Outcome {
     });
     match result {
         Err(failure) if !ready => {
-            raw::stdout(error::render(&failure, false).as_bytes());
+            raw::stdout(error::render(&failure).as_bytes());
             Err(Failure::Exit(1))
         }
         Err(failure) => {

@@ -8,11 +8,11 @@ use super::table::wrap_lines;
 use client::failure::{Failure, Problem};
 
 /// Returns the text of a failure; empty if the reason was already printed.
-pub(crate) fn render(failure: &Failure, color: bool) -> String {
-    render_within(failure, color, None)
+pub(crate) fn render(failure: &Failure) -> String {
+    render_within(failure, false, None)
 }
 
-/// Like [`render`], but breaks lines between words after at most `width` characters.
+/// Like [`render`], but can add colors, and breaks lines between words after at most `width` characters.
 pub(crate) fn render_within(failure: &Failure, color: bool, width: Option<usize>) -> String {
     match failure {
         Failure::Exit(_) => String::new(),
@@ -77,19 +77,19 @@ mod tests {
             .because(&inner)
             .hint("run `orc` as root");
         let expect = "error: cannot open the lock `/x`\n  caused by: Permission denied (os error 13)\nhint: run `orc` as root\n";
-        assert_eq!(render(&failure, false), expect);
+        assert_eq!(render(&failure), expect);
         assert!(
-            render(&failure, true).starts_with("\u{1b}["),
+            render_within(&failure, true, None).starts_with("\u{1b}["),
             "colours on request"
         );
-        assert_eq!(render(&Failure::Exit(3), false), "");
+        assert_eq!(render(&Failure::Exit(3)), "");
         let long = Failure::new("cannot pull the image of service `web`").causes(["a".to_owned()]);
         let expect = "error: cannot pull the image\n    of service `web`\n  a\n";
         assert_eq!(render_within(&long, false, Some(30)), expect);
         let foreign = Failure::new("\u{1b}c")
             .causes(["\u{1b}c".to_owned()])
             .hint("\u{1b}c");
-        assert!(!render(&foreign, false).contains('\u{1b}'));
+        assert!(!render(&foreign).contains('\u{1b}'));
     }
 
     #[test]

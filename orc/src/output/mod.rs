@@ -215,7 +215,7 @@ impl Output {
 
     /// Prints the reason why the command failed.
     pub(crate) fn failure(&self, failure: &Failure) {
-        let plain = error::render(failure, false);
+        let plain = error::render(failure);
         if self.is_reported(Level::Error, plain.trim_start_matches("error: ")) {
             return;
         }
