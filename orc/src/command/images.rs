@@ -73,9 +73,7 @@ pub(crate) async fn list(
             };
             let name = task.task.spec.compose.image.as_deref().unwrap_or_default();
             let found = by_id.get(&container.image);
-            let processor = found
-                .map(|(_, processor)| processor.as_str())
-                .filter(|name| !name.is_empty());
+            let processor = found.map(|(_, processor)| processor.as_str());
             let of_node = || format!("linux/{}", processor.unwrap_or(client::architecture()));
             uses.push(Use {
                 container: &task.container_name,
