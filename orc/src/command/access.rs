@@ -214,15 +214,9 @@ fn parse_rights(words: &[String]) -> Outcome<User> {
 
 async fn grant(user: &str, rights: &[String], global: &Global, output: &Output) -> Outcome {
     if let Err(reason) = check_user_name(user) {
-        output.failure(
-            &Failure::new(format!(
-                "`{}` is not a valid user name",
-                user.escape_debug()
-            ))
-            .hint(reason),
-        );
+        let message = format!("`{}` is not a valid user name", user.escape_debug());
         // This is the code of other invalid arguments.
-        return Err(Failure::Exit(2));
+        return Err(Failure::new(message).hint(reason).code(2));
     }
     let action = Action::Grant {
         user: user.to_owned(),
