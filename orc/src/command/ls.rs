@@ -7,12 +7,11 @@ use client::cluster::Timestamp;
 use client::cluster::view::StackView;
 use serde_json::json;
 
-use super::ps::name_filter;
 use crate::global::Global;
 use crate::output::Output;
 use crate::output::form::Form;
 use crate::output::table::Table;
-use client::failure::Outcome;
+use client::failure::{Failure, Outcome};
 use client::limits::NODE_ANSWER;
 use client::now_ms;
 use client::status::task_text::describe;
@@ -38,7 +37,8 @@ pub(crate) struct Args {
 
 /// Prints the stacks.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let names = name_filter(&args.filter)?;
+    let names = args.filter.iter().map(|filter| name_filter(filter));
+    let names = names.collect::<Outcome<Vec<_>>>()?;
     let mut client = global.connect().await?;
     let now = Timestamp(now_ms());
     let is_running = |status: &str| {
@@ -103,6 +103,12 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
         format => format.array(&Vec::from_iter(stacks.iter().map(object)), output)?,
     }
     Ok(())
+}
+
+/// Reads `--filter name=TEXT`, the only filter for lists of stacks.
+fn name_filter(filter: &str) -> Outcome<&str> {
+    let unknown = || Failure::new(format!("cannot filter by `{filter}`")).hint("use `name=TEXT`");
+    filter.strip_prefix("name=").ok_or_else(unknown)
 }
 
 /// A row of the table.

@@ -12,7 +12,7 @@ use crate::output::form::{Form, FormatFlag};
 use crate::output::table::Table;
 use crate::project::{self, Stack};
 use client::docker::container::{About, Row, images_of, row_ports};
-use client::failure::{Failure, Outcome};
+use client::failure::Outcome;
 use client::now_ms;
 use client::pick::{self, Selection};
 use client::status::pulls::Pulls;
@@ -321,19 +321,6 @@ fn ports(row: &Row<'_>) -> String {
         .map(task_text::port)
         .collect::<Vec<_>>()
         .join(", ")
-}
-
-/// Reads `--filter name=TEXT`, the only filter for lists of stacks.
-pub(crate) fn name_filter(filters: &[String]) -> Outcome<Vec<&str>> {
-    let name = |filter: &'_ String| match filter.split_once('=') {
-        Some(("name", _)) => Ok(()),
-        _ => Err(Failure::new(format!("cannot filter by `{filter}`")).hint("use `name=TEXT`")),
-    };
-    filters.iter().try_for_each(name)?;
-    Ok(filters
-        .iter()
-        .filter_map(|filter| Some(filter.split_once('=')?.1))
-        .collect())
 }
 
 #[cfg(test)]
