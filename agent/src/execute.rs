@@ -29,7 +29,7 @@ use crate::blobs::fetch;
 use crate::chain;
 use crate::core::translate::network_id;
 use crate::core::{
-    Action, ActionId, CheckOutput, Failure, FailureKind, LogAuthor, Outcome, Record,
+    Action, ActionId, CheckOutput, Failure, FailureKind, Input, LogAuthor, Outcome, Record,
 };
 use crate::limits::{HEALTH_OUTPUT_BYTES, HEAVY_ACTIONS, PROBES, SLOW_ACTION_MS};
 use crate::logins::StoredLogins;
@@ -141,7 +141,7 @@ impl Executor {
                         Err(_) => {
                             // Other actions must not wait for one that hangs.
                             drop((turn, scarce_turn));
-                            let _ = tools.events.send(Event::Slow(id)).await;
+                            let _ = tools.events.send(Event::Input(Input::Slow(id))).await;
                             work.await
                         }
                     }
@@ -151,7 +151,10 @@ impl Executor {
                 tracing::debug!(action = id.0, "failed: {}", failure.message);
             }
             // The receiver is dropped only when the agent stops.
-            let _ = tools.events.send(Event::Done(id, result)).await;
+            let _ = tools
+                .events
+                .send(Event::Input(Input::Done(id, result)))
+                .await;
         });
     }
 
@@ -294,7 +297,10 @@ impl Tools {
     async fn watch(&self, id: ActionId, task: TaskId) -> ActionResult {
         let container = &task.to_string();
         match self.runtime.wait_main_process(container).await {
-            Ok(()) => drop(self.events.send(Event::MainProcessExited(id)).await),
+            Ok(()) => {
+                let input = Input::MainProcessExited(id);
+                let _ = self.events.send(Event::Input(input)).await;
+            }
             Err(error) => {
                 tracing::debug!(action = id.0, "its exit is noticed late: {}", chain(&error))
             }

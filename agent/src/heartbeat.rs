@@ -201,7 +201,7 @@ impl Heartbeats {
             // The receiver is dropped only when the agent stops.
             let _ = self
                 .events
-                .send(Event::News(Input::Leased(grant.tasks.clone(), left_ms)))
+                .send(Event::Input(Input::Leased(grant.tasks.clone(), left_ms)))
                 .await;
         }
         self.link.send_modify(|link| link.lease = Some(grant));

@@ -308,7 +308,8 @@ impl Agent {
     /// Stops all containers, dependents first, and waits for them. Afterwards this agent starts nothing. The next agent
     /// starts the containers that have a restart policy.
     pub async fn stop_containers(&self) {
-        if self.node.events.send(run::Event::ShutDown).await.is_ok() {
+        let event = run::Event::Input(crate::core::Input::ShutDown);
+        if self.node.events.send(event).await.is_ok() {
             self.node.events.closed().await;
         }
     }

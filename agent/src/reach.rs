@@ -119,7 +119,7 @@ pub(crate) async fn watch_nodes(
             };
             let all = &*silent.borrow_and_update() | &*blocked.borrow_and_update();
             // The receiver is dropped only when the agent stops.
-            let _ = events.send(Event::News(Input::Unreachable(all))).await;
+            let _ = events.send(Event::Input(Input::Unreachable(all))).await;
         }
     };
     tokio::join!(biased; report, stand_in, probe_paths(&peers, &net, &timeout, &blocked));

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use cluster::{NodeId, TaskId, Timestamp};
+use cluster::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
 
-use crate::core::{ActionId, AgentCore, Failure, Input, Outcome, Output, Update};
+use crate::core::{AgentCore, Input, Output, Update};
 use crate::execute::Executor;
 use crate::limits::{EVENTS, EVENTS_AT_ONCE, QUIET_MS};
 use crate::outbox::Outbox;
@@ -17,22 +17,8 @@ use crate::store::Store;
 pub(crate) enum Event {
     /// The manager sent assignments.
     Assigned(Update, Option<cluster::Position>),
-    /// An action completed.
-    Done(ActionId, Result<Outcome, Failure>),
-    /// The main process of a watched container exited.
-    MainProcessExited(ActionId),
-    /// An action takes unusually long.
-    Slow(ActionId),
-    /// A user paused or unpaused a container.
-    Paused(TaskId, bool),
-    /// A user sent a signal to a container.
-    Signalled(TaskId, i32),
-    /// An event of the cluster that is never stored: a lease, nodes that do not answer, or weights.
-    News(Input),
-    /// The host goes down.
-    ShutDown,
-    /// Docker's API has refused a request of a container.
-    Refused(TaskId, String),
+    /// An input that goes to the core as it is.
+    Input(Input),
     /// A user wants to see the objects of this node.
     Look(Viewer),
 }
@@ -149,14 +135,7 @@ impl Loop {
                     }
                     Input::Assigned(Box::new(update))
                 }
-                Event::Done(id, result) => Input::Done(id, result),
-                Event::MainProcessExited(id) => Input::MainProcessExited(id),
-                Event::Slow(id) => Input::Slow(id),
-                Event::Paused(task, paused) => Input::Paused(task, paused),
-                Event::Signalled(task, signal) => Input::Signalled(task, signal),
-                Event::Refused(task, request) => Input::Refused(task, request),
-                Event::ShutDown => Input::ShutDown,
-                Event::News(input) => input,
+                Event::Input(input) => input,
                 Event::Look(viewer) => {
                     viewers.push(viewer);
                     return None;

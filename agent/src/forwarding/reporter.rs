@@ -82,7 +82,7 @@ impl Reporter {
         if let Some(task) = self.task {
             let warning = Input::LogWarning(task, self.failure.clone());
             // The receiver is dropped only when the agent stops.
-            let _ = self.events.send(Event::News(warning)).await;
+            let _ = self.events.send(Event::Input(warning)).await;
         }
     }
 }

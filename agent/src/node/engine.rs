@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::NodeService;
 use crate::build::Builder;
-use crate::core::AgentCore;
+use crate::core::{AgentCore, Input};
 use crate::execute::Tools;
 use crate::run::Event;
 
@@ -75,8 +75,9 @@ impl NodeService {
 
     /// Records that Docker's API has refused a request of a task, for `orc why`.
     pub fn note_refusal(&self, task: TaskId, request: String) {
+        let input = Input::Refused(task, request);
         // A busy agent hears of the next one.
-        let _ = self.events.try_send(Event::Refused(task, request));
+        let _ = self.events.try_send(Event::Input(input));
     }
 
     /// Reads the core. Returns nothing if the agent has stopped.

@@ -52,7 +52,10 @@ impl NodeService {
 
     async fn set_weights(&self, weights: Weights) {
         // An agent that is stopping changes no rules.
-        let _ = self.events.send(Event::News(Input::Weights(weights))).await;
+        let _ = self
+            .events
+            .send(Event::Input(Input::Weights(weights)))
+            .await;
     }
 
     async fn read_all(&self, queries: Vec<(TaskId, Metric)>) -> Readings {

@@ -8,6 +8,7 @@ use tonic::Status;
 use super::command::task_id;
 use super::status;
 use crate::backend::Backend;
+use crate::core::Input;
 use crate::run::Event;
 
 /// Sends a signal to the main process of a container, and reports it.
@@ -22,8 +23,9 @@ pub(super) async fn signal(
         .await
         .map_err(|error| status(&error))?;
     if let Ok(id) = task.parse::<TaskId>() {
+        let input = Input::Signalled(id, request.signal);
         // An agent that is stopping reports nothing more.
-        let _ = events.send(Event::Signalled(id, request.signal)).await;
+        let _ = events.send(Event::Input(input)).await;
     }
     Ok(Done {})
 }
@@ -42,8 +44,9 @@ pub(super) async fn pause(
     };
     done.map_err(|error| status(&error))?;
     if let Ok(id) = task.parse::<TaskId>() {
+        let input = Input::Paused(id, request.paused);
         // If this agent is stopping, the next one finds the container paused.
-        let _ = events.send(Event::Paused(id, request.paused)).await;
+        let _ = events.send(Event::Input(input)).await;
     }
     Ok(Done {})
 }
