@@ -317,7 +317,7 @@ impl AgentCore {
                     .and_then(|assigned| assigned.networks.get(&name));
                 let assigned_spec = assigned_spec.map(network_spec);
                 if let Some(shared) = self.networks.get_mut(&name) {
-                    shared.done(id, result.map(|_| spec), now);
+                    shared.done(result.map(|_| spec), now);
                     // The spec may have changed during the action.
                     if assigned_spec.is_some()
                         && shared
@@ -338,13 +338,13 @@ impl AgentCore {
                         Outcome::Path(path) => Some(path),
                         _ => None,
                     });
-                    shared.done(id, path, now);
+                    shared.done(path, now);
                     self.touched.tasks.extend(shared.users());
                 }
                 self.touched.volumes.insert(name);
             }
             Owner::Endpoints => {
-                self.endpoint_sync.finished(id, result, now);
+                self.endpoint_sync.finished(result, now);
                 self.endpoints_applied();
             }
         }

@@ -189,7 +189,6 @@ impl AgentCore {
             Step::Nothing => {}
             Step::Wait(at) => wake = Some(at),
             Step::Report => {
-                shared.mark_reported();
                 if is_assigned {
                     self.removed.networks.push(name.clone());
                 }
@@ -201,10 +200,7 @@ impl AgentCore {
                     }
                     _ => Action::RemoveNetwork(name.clone()),
                 };
-                let id = self.begin(Owner::Network(name.clone(), spec), action, outputs);
-                if let Some(shared) = self.networks.get_mut(name) {
-                    shared.begin(id, operation);
-                }
+                self.begin(Owner::Network(name.clone(), spec), action, outputs);
             }
         }
         self.timers.set(&Key::Network(name.clone()), wake);
@@ -228,8 +224,7 @@ impl AgentCore {
         match changes.balancer {
             Some(balancer) => {
                 let action = Action::SetBalance(Box::new(balancer));
-                let id = self.begin(Owner::Endpoints, action, outputs);
-                self.endpoint_sync.begin(id);
+                self.begin(Owner::Endpoints, action, outputs);
             }
             None => self.touched.tasks.extend(&self.awaiting_endpoints),
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cluster::{Problem, TaskId, Timestamp};
 
-use super::action::{ActionId, Failure, FailureKind};
+use super::action::{Failure, FailureKind};
 use crate::limits::RETRY;
 
 /// The last failure, and when to retry.
@@ -76,7 +76,7 @@ pub(crate) enum RetryWait {
 #[derive(Clone, Debug)]
 pub(crate) struct Shared<T> {
     state: State<T>,
-    in_progress: Option<(ActionId, Operation)>,
+    in_progress: Option<Operation>,
     retry: Option<RetryState>,
     /// Tasks that use it or wait for it.
     users: BTreeSet<TaskId>,
@@ -142,9 +142,8 @@ impl<T> Shared<T> {
 
     /// Returns what tasks need to know, or `None` while it cannot be used.
     pub(crate) fn ready(&self) -> Option<&T> {
-        let is_removing = |(_, operation)| operation == Operation::Remove;
         match &self.state {
-            _ if self.in_progress.is_some_and(is_removing) => None,
+            _ if self.in_progress == Some(Operation::Remove) => None,
             State::Ready(value) => Some(value),
             State::Absent | State::Unknown => None,
         }
@@ -185,8 +184,9 @@ impl<T> Shared<T> {
         self.is_reported = false;
     }
 
-    /// Returns the next step. `removing`: it must be removed once it has no users. `has_spec`: it can be created.
-    pub(crate) fn next(&self, removing: bool, has_spec: bool, now: Timestamp) -> Step {
+    /// Returns the next step, which the caller must take. `removing`: it must be removed once it has no users.
+    /// `has_spec`: it can be created.
+    pub(crate) fn next(&mut self, removing: bool, has_spec: bool, now: Timestamp) -> Step {
         if self.in_progress.is_some() {
             return Step::Nothing;
         }
@@ -196,6 +196,7 @@ impl<T> Shared<T> {
                 return if self.is_reported {
                     Step::Nothing
                 } else {
+                    self.is_reported = true;
                     Step::Report
                 };
             }
@@ -204,30 +205,18 @@ impl<T> Shared<T> {
             _ => return Step::Nothing,
         };
         match self.retry.as_ref().and_then(|retry| retry.wait(now)) {
-            None => Step::Do(operation),
+            None => {
+                self.in_progress = Some(operation);
+                Step::Do(operation)
+            }
             Some(RetryWait::Until(at)) => Step::Wait(at),
             Some(RetryWait::Forever) => Step::Nothing,
         }
     }
 
-    /// Notes that its removal is being reported.
-    pub(crate) fn mark_reported(&mut self) {
-        self.is_reported = true;
-    }
-
-    /// Notes that an operation has begun.
-    pub(crate) fn begin(&mut self, id: ActionId, operation: Operation) {
-        self.in_progress = Some((id, operation));
-    }
-
     /// Handles the end of an operation. `result` holds what tasks need to know about a created object.
-    pub(crate) fn done(
-        &mut self,
-        id: ActionId,
-        result: Result<Option<T>, Failure>,
-        now: Timestamp,
-    ) {
-        let Some((_, operation)) = self.in_progress.take_if(|(action, _)| *action == id) else {
+    pub(crate) fn done(&mut self, result: Result<Option<T>, Failure>, now: Timestamp) {
+        let Some(operation) = self.in_progress.take() else {
             return;
         };
         match (operation, result) {

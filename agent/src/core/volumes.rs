@@ -83,10 +83,7 @@ impl AgentCore {
         match shared.next(may_remove, !removing && is_needed, now) {
             Step::Nothing => {}
             Step::Wait(at) => wake = Some(at),
-            Step::Report => {
-                shared.mark_reported();
-                self.removed.volumes.push(name.clone());
-            }
+            Step::Report => self.removed.volumes.push(name.clone()),
             Step::Do(operation) => {
                 let action = match operation {
                     Operation::Create => {
@@ -99,10 +96,7 @@ impl AgentCore {
                             .and_then(|assigned| assigned.volumes.get(name)),
                     ),
                 };
-                let id = self.begin(Owner::Volume(name.clone()), action, outputs);
-                if let Some(shared) = self.volumes.get_mut(name) {
-                    shared.begin(id, operation);
-                }
+                self.begin(Owner::Volume(name.clone()), action, outputs);
             }
         }
         self.timers.set(&Key::Volume(name.clone()), wake);

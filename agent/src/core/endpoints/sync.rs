@@ -12,7 +12,7 @@ use overlay_net::{BalancerSpec, Conflict, Names, Protocol, ZoneChanges};
 
 use super::NodeView;
 use super::routes::RoutePlan;
-use crate::core::action::{ActionId, Failure, Outcome};
+use crate::core::action::{Failure, Outcome};
 use crate::limits::RETRY;
 
 /// The last updates of names and ports.
@@ -22,8 +22,8 @@ pub(crate) struct EndpointSync {
     last: u64,
     /// The number of the last update that was applied.
     applied: u64,
-    /// The action that applies an update, with the update's number.
-    in_progress: Option<(ActionId, u64)>,
+    /// Whether an action is applying the last update.
+    is_applying: bool,
     balancer: Option<BalancerSpec>,
     names: BTreeMap<ServiceKey, BTreeMap<NetworkName, Names>>,
     routes: Arc<RoutePlan>,
@@ -100,7 +100,7 @@ impl EndpointSync {
 
     /// Returns whether an update is needed, and none is in progress.
     pub(crate) fn is_due(&self) -> bool {
-        self.is_stale && self.in_progress.is_none()
+        self.is_stale && !self.is_applying
     }
 
     pub(crate) fn retry_at(&self) -> Option<Timestamp> {
@@ -112,8 +112,8 @@ impl EndpointSync {
         (self.balancer, self.is_stale, self.retry_at) = (None, true, None);
     }
 
-    /// Computes the next update. The caller applies the changes, and calls [`EndpointSync::begin`] for a changed
-    /// load balancer.
+    /// Computes the next update. The caller applies the changes, and calls [`EndpointSync::finished`] after
+    /// it has changed the load balancer.
     pub(crate) fn update(&mut self, view: &NodeView<'_>) -> Changes {
         self.last += 1;
         self.is_stale = false;
@@ -142,6 +142,7 @@ impl EndpointSync {
             self.applied = self.last;
         } else {
             self.balancer = Some(balancer.clone());
+            self.is_applying = true;
             changes.balancer = Some(balancer);
         }
         changes
@@ -149,27 +150,14 @@ impl EndpointSync {
 
     /// Returns a changed plan for the proxy, as soon as the firewall lets it reach the services.
     pub(crate) fn take_routes(&mut self) -> Option<Arc<RoutePlan>> {
-        (self.in_progress.is_none() && std::mem::take(&mut self.has_new_routes))
-            .then(|| self.routes.clone())
-    }
-
-    /// Notes the action that changes the load balancer.
-    pub(crate) fn begin(&mut self, id: ActionId) {
-        self.in_progress = Some((id, self.last));
+        (!self.is_applying && std::mem::take(&mut self.has_new_routes)).then(|| self.routes.clone())
     }
 
     /// Handles the end of the action. An update counts as applied even if it failed, because containers that must
     /// stop cannot wait for it. The load balancer is changed again later.
-    pub(crate) fn finished(
-        &mut self,
-        id: ActionId,
-        result: Result<Outcome, Failure>,
-        now: Timestamp,
-    ) {
-        let Some((_, update)) = self.in_progress.take_if(|(action, _)| *action == id) else {
-            return;
-        };
-        self.applied = update;
+    pub(crate) fn finished(&mut self, result: Result<Outcome, Failure>, now: Timestamp) {
+        self.is_applying = false;
+        self.applied = self.last;
         self.conflicts = match result {
             Ok(Outcome::Balanced(conflicts)) => conflicts,
             Err(failure) => {
