@@ -3,9 +3,10 @@
 use ::core::net::{IpAddr, Ipv4Addr};
 use cluster::compose_spec::Hook;
 use cluster::{Health, OnUnhealthy, PreStopReport, Task, Timestamp};
+use runtime::ExecConfig;
 
 use super::LocalTask;
-use super::health::Due;
+use super::health::CheckKind;
 use super::restart::Policy;
 use super::stop::SIGKILL;
 use crate::core::action::{
@@ -23,14 +24,22 @@ impl LocalTask {
         if let Some(due) = monitor.due() {
             self.wake_at(due);
         }
-        Some(match check? {
-            Due::Run(exec) => Action::RunCheck(self.id, Box::new(exec)),
-            Due::Probe { probe, timeout_ms } => Action::Probe(
+        let check = check?;
+        Some(match check.kind {
+            CheckKind::Run(args) => Action::RunCheck(
+                self.id,
+                Box::new(ExecConfig {
+                    args,
+                    timeout_ms: Some(check.timeout_ms),
+                    ..ExecConfig::default()
+                }),
+            ),
+            CheckKind::Probe(probe) => Action::Probe(
                 self.id,
                 Box::new(ProbeRequest {
                     address: self.address(),
                     probe,
-                    timeout_ms,
+                    timeout_ms: check.timeout_ms,
                 }),
             ),
         })

@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 
 use cluster::{CheckResult, Health, Probe, ServiceSpec, Timestamp};
 use images::HealthCheck as ImageCheck;
-use runtime::ExecConfig;
 use serde::{Deserialize, Serialize};
 
 use super::restart::duration_ms;
@@ -47,13 +46,6 @@ pub enum CheckKind {
     Run(Vec<String>),
     /// Probes the container from outside.
     Probe(Probe),
-}
-
-/// A check that is due.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Due {
-    Run(ExecConfig),
-    Probe { probe: Probe, timeout_ms: u64 },
 }
 
 impl Check {
@@ -112,21 +104,6 @@ impl Check {
                 .filter(|retries| *retries > 0)
                 .unwrap_or(HEALTH_RETRIES),
         })
-    }
-
-    fn due(&self) -> Due {
-        let timeout_ms = self.timeout_ms;
-        match &self.kind {
-            CheckKind::Run(args) => Due::Run(ExecConfig {
-                args: args.clone(),
-                timeout_ms: Some(timeout_ms),
-                ..ExecConfig::default()
-            }),
-            CheckKind::Probe(probe) => Due::Probe {
-                probe: probe.clone(),
-                timeout_ms,
-            },
-        }
     }
 }
 
@@ -228,12 +205,12 @@ impl Monitor {
     }
 
     /// Begins the next check if it is due.
-    pub(crate) fn begin(&mut self, now: Timestamp) -> Option<Due> {
+    pub(crate) fn begin(&mut self, now: Timestamp) -> Option<Check> {
         if self.probing || now < self.next {
             return None;
         }
         self.probing = true;
-        Some(self.check.due())
+        Some(self.check.clone())
     }
 
     /// Handles the result of a check that began at `began`.
