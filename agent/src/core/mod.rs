@@ -193,14 +193,6 @@ impl AgentCore {
         outputs
     }
 
-    /// Returns the ids of the tasks that have a container on this node.
-    pub fn containers(&self) -> impl Iterator<Item = TaskId> {
-        self.tasks
-            .iter()
-            .filter(|(_, local)| local.has_container())
-            .map(|(id, _)| *id)
-    }
-
     /// Returns the published ports that only the other nodes of the cluster serve, with the reasons.
     #[must_use]
     pub fn port_problems_of_node(&self) -> Vec<String> {
@@ -208,11 +200,5 @@ impl AgentCore {
             Some(assigned) if assigned.nodes.len() > 1 => self.endpoint_sync.node_problems(),
             _ => Vec::new(),
         }
-    }
-
-    /// Returns whether no action is in progress, and no task or network is left on this node.
-    #[must_use]
-    pub fn is_idle(&self) -> bool {
-        self.tasks.is_empty() && self.networks.is_empty() && self.owners.is_empty()
     }
 }

@@ -441,7 +441,7 @@ impl Bench {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.core.is_idle()
+        self.core.tasks.is_empty() && self.core.networks.is_empty() && self.core.owners.is_empty()
     }
 
     /// Clears the log of outputs.
