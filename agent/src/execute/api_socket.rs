@@ -38,7 +38,8 @@ impl Tools {
         }
         // The engine of a user without subordinate ids has no other user to offer.
         let is_system = || {
-            Origin::from_labels(&config.labels).is_ok_and(|origin| origin.service.stack.is_system())
+            Origin::from_labels(&config.labels)
+                .is_some_and(|origin| origin.service.stack.is_system())
         };
         if self
             .proxies
@@ -49,7 +50,7 @@ impl Tools {
         {
             config.user = None;
         }
-        if let Ok(origin) = Origin::from_labels(&config.labels)
+        if let Some(origin) = Origin::from_labels(&config.labels)
             && origin.service.stack.is_copy()
         {
             let limit = crate::limits::SEARCHED_FOR_SOCKETS;

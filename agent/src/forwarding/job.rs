@@ -106,7 +106,7 @@ impl Job {
 }
 
 pub(super) fn service_of(config: &ContainerConfig) -> Option<cluster::ServiceKey> {
-    Some(Origin::from_labels(&config.labels).ok()?.service)
+    Some(Origin::from_labels(&config.labels)?.service)
 }
 
 pub(super) fn hostname() -> String {

@@ -12,7 +12,7 @@ use crate::core::translate::database;
 impl LocalTask {
     /// Takes over a container that was found on the node.
     pub(crate) fn adopt(&mut self, found: Found, record: Option<Record>, now: Timestamp) {
-        let origin = Origin::from_labels(&found.config.labels).ok();
+        let origin = Origin::from_labels(&found.config.labels);
         let origin = origin.map(|origin| Origin {
             database: origin
                 .database

@@ -124,18 +124,11 @@ impl LogAuthor {
 }
 
 impl Origin {
-    /// Reads the label of a container.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the container was not created by an agent, or by one with another format.
-    pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Origin, String> {
-        let text = labels
-            .get(ORIGIN_LABEL)
-            .ok_or_else(|| format!("it has no label `{ORIGIN_LABEL}`"))?;
+    /// Reads the label of a container. Returns `None` if it was not created by an agent, or by one with another format.
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<Origin> {
+        let text = labels.get(ORIGIN_LABEL)?;
         // `from_str` would compile a second deserializer for every Compose type.
-        serde_json::from_slice(text.as_bytes())
-            .map_err(|error| format!("its label `{ORIGIN_LABEL}`: {error}"))
+        serde_json::from_slice(text.as_bytes()).ok()
     }
 
     /// Finds the writable copies of a container of orc 0.1, which has listed them with the others.
