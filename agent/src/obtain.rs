@@ -13,7 +13,7 @@ use images::{Credentials, Digest, Error, Image, ImageStore, PullPolicy, PullProg
 
 use crate::logins::StoredLogins;
 use crate::peers::{From, Peers};
-use crate::pull::pull;
+use crate::pull::on_own_thread;
 use crate::pull_tracker::{PullTracker, Transfer};
 
 /// The places that images come from.
@@ -48,7 +48,7 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Request<P> {
     ///
     /// # Errors
     ///
-    /// Fails as [`ImageStore::ensure`] does.
+    /// Fails as [`ImageStore::ensure`] does, and if the only image of the name is not for the wanted processor.
     pub(crate) async fn obtain(&self, policy: PullPolicy) -> Result<Image, Error> {
         // A container must not outlive its image in a power failure.
         crate::build::flush(self.images.clone()).await;
@@ -74,17 +74,29 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Sources for Request
         if let Some(logins) = self.stored_logins.as_ref().filter(|_| may_ask_registry) {
             credentials = logins.add_to(credentials, &reference).await;
         }
-        let progress = self.progress.clone();
-        let progress = move |news: &PullProgress, transfer| progress(news, transfer);
+        let tracked = self.tracker.track(&reference);
+        let report = self.progress.clone();
+        let progress = move |news: PullProgress| report(&news, tracked.record(&news));
         let images = self.images.clone();
-        pull(
-            images,
-            reference,
-            policy,
-            credentials,
-            &self.tracker,
-            progress,
-        )
+        on_own_thread(async move || {
+            let image = images
+                .ensure(&reference, policy, &credentials, progress)
+                .await?;
+            match reference.split_once('#') {
+                Some((name, wanted))
+                    if units::emulator(&image.processor, &units::processor(wanted)).is_some() =>
+                {
+                    Err(Error::Malformed {
+                        what: format!("image `{name}`"),
+                        reason: format!(
+                            "it is for `linux/{}`, and not for `linux/{wanted}`",
+                            image.processor
+                        ),
+                    })
+                }
+                _ => Ok(image),
+            }
+        })
         .await
     }
 

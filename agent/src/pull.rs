@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use images::{Credentials, Error, Image, ImageStore, PullPolicy, PullProgress, Reference};
+use images::{Credentials, Error, Image, ImageStore, PullPolicy, Reference};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
 use crate::core::Failure;
-use crate::pull_tracker::{PullTracker, Transfer};
 
 /// The pulls for tasks in progress, by reference and pull policy.
 #[derive(Default)]
@@ -41,43 +40,6 @@ impl Pulls {
         }
         result
     }
-}
-
-/// Pulls an image if the policy requires it.
-///
-/// # Errors
-///
-/// Fails as [`ImageStore::ensure`] does, and if the only image of the name is not for the wanted processor.
-pub(crate) async fn pull(
-    images: ImageStore,
-    reference: String,
-    policy: PullPolicy,
-    credentials: Credentials,
-    tracker: &PullTracker,
-    progress: impl Fn(&PullProgress, Transfer) + Send + Sync + 'static,
-) -> Result<Image, Error> {
-    let tracked = tracker.track(&reference);
-    let progress = move |news: PullProgress| progress(&news, tracked.record(&news));
-    on_own_thread(async move || {
-        let image = images
-            .ensure(&reference, policy, &credentials, progress)
-            .await?;
-        match reference.split_once('#') {
-            Some((name, wanted))
-                if units::emulator(&image.processor, &units::processor(wanted)).is_some() =>
-            {
-                Err(Error::Malformed {
-                    what: format!("image `{name}`"),
-                    reason: format!(
-                        "it is for `linux/{}`, and not for `linux/{wanted}`",
-                        image.processor
-                    ),
-                })
-            }
-            _ => Ok(image),
-        }
-    })
-    .await
 }
 
 /// Asks the registry for the current digest of a reference.
