@@ -10,11 +10,10 @@ use std::path::Path;
 
 use images::snapshot::{self, OverlayMount};
 use ipnet::Ipv4Net;
-use overlay_net::{
-    BalancerSpec, EndpointSpec, GatewayMode, Net, NetConfig, NetworkSpec, NetworkV4, PortForward,
-    Protocol,
-};
+use overlay_net::{BalancerSpec, Net, NetConfig, NetworkV4, PortForward, Protocol};
 use rustix::mount::{MountFlags, mount};
+
+use crate::core::translate::{plain_endpoint, plain_network};
 
 /// The probe's working directory, which [`mount_scratch`] covers with an empty tmpfs.
 const SCRATCH: &str = "/tmp";
@@ -55,34 +54,8 @@ pub async fn create_network() -> overlay_net::Result<()> {
         is_translated: false,
         key: None,
     };
-    let network = NetworkSpec {
-        id: NAME.to_owned(),
-        v4: Some(NetworkV4 { subnet, gateway }),
-        further_subnets: Vec::new(),
-        v6: None,
-        internal: false,
-        mtu: None,
-        is_encrypted: false,
-        enable_icc: true,
-        lan: None,
-        masquerade: true,
-        reach4: GatewayMode::Nat,
-        reach6: GatewayMode::Nat,
-    };
-    let endpoint = EndpointSpec {
-        network: NAME.to_owned(),
-        interface: "eth0".to_owned(),
-        addr4: Some(member),
-        addr6: None,
-        mac: None,
-        gateway_priority: 0,
-        sysctls: Default::default(),
-        link_local: Default::default(),
-        open_ports: Default::default(),
-        is_kept_from_host: false,
-        is_kept_from_nodes: false,
-        is_router: false,
-    };
+    let network = plain_network(NAME, NetworkV4 { subnet, gateway });
+    let endpoint = plain_endpoint(NAME, "eth0", member);
     let balancer = BalancerSpec {
         published: vec![PortForward {
             host_ip: None,

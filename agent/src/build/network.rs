@@ -1,14 +1,14 @@
 //! The network of builds: steps reach what this host reaches, and nothing reaches them. With `build.network`, they get a
 //! second interface in a network of a stack.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use dockerfile::{Diagnostic, Network, Run, Step};
 use ipnet::Ipv4Net;
-use overlay_net::{DnsView, EndpointSpec, GatewayMode, NetworkSpec, NetworkV4};
+use overlay_net::{DnsView, EndpointSpec, NetworkSpec, NetworkV4};
 use runtime::{ContainerConfig, InjectedFile};
 
 use super::leftovers::Running;
@@ -16,7 +16,7 @@ use super::run::file;
 use super::{Build, Builder, failed};
 use crate::chain;
 use crate::core::translate::files::resolver_file;
-use crate::core::translate::network_id;
+use crate::core::translate::{network_id, plain_endpoint, plain_network};
 
 /// The network that all builds share. Names of the networks of users begin with a letter or a digit.
 pub(super) const NETWORK: &str = "_builds";
@@ -89,7 +89,11 @@ impl Build {
         let in_stack = self.stack_endpoint(step).await?;
         let addresses = addresses.get_or_insert_default();
         if addresses.is_empty() {
-            net.ensure_network(&spec(subnet)).await.map_err(broken)?;
+            let network = NetworkSpec {
+                enable_icc: false,
+                ..plain_network(NETWORK, subnet)
+            };
+            net.ensure_network(&network).await.map_err(broken)?;
         }
         // The first address belongs to the gateway.
         let address = subnet
@@ -133,8 +137,7 @@ impl Build {
                 .restriction
                 .iter()
                 .any(|limits| limits.is_kept_from_nodes),
-            is_router: false,
-            ..endpoint(NETWORK, "eth0", address)
+            ..plain_endpoint(NETWORK, "eth0", address)
         };
         let endpoints: Vec<_> = [own].into_iter().chain(in_stack).collect();
         net.attach(&id, &endpoints).await.map_err(broken)?;
@@ -173,7 +176,7 @@ impl Build {
         let address = network.v4.and_then(|v4| spare_address(v4, &taken));
         let address = address
             .ok_or_else(|| problem("has no free IPv4 address").hint("give it a larger `subnet`"))?;
-        Ok(Some(endpoint(&id, "eth1", address)))
+        Ok(Some(plain_endpoint(&id, "eth1", address)))
     }
 
     /// Removes the network namespaces of all stages.
@@ -222,38 +225,4 @@ fn spare_address(network: NetworkV4, taken: &[IpAddr]) -> Option<Ipv4Addr> {
         .rev()
         .skip(hosts.count() / 4)
         .find(|address| *address != network.gateway && !taken.contains(&IpAddr::V4(*address)))
-}
-
-fn endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
-    EndpointSpec {
-        network: network.to_owned(),
-        interface: interface.to_owned(),
-        addr4: Some(address),
-        addr6: None,
-        mac: None,
-        gateway_priority: 0,
-        sysctls: BTreeMap::new(),
-        link_local: BTreeSet::new(),
-        open_ports: BTreeSet::new(),
-        is_kept_from_host: false,
-        is_kept_from_nodes: false,
-        is_router: false,
-    }
-}
-
-fn spec(addresses: NetworkV4) -> NetworkSpec {
-    NetworkSpec {
-        id: NETWORK.to_owned(),
-        v4: Some(addresses),
-        v6: None,
-        internal: false,
-        mtu: None,
-        is_encrypted: false,
-        enable_icc: false,
-        lan: None,
-        masquerade: true,
-        reach4: GatewayMode::default(),
-        reach6: GatewayMode::default(),
-        further_subnets: Vec::new(),
-    }
 }

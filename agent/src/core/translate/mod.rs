@@ -23,7 +23,7 @@ pub(crate) use limits::resources;
 pub(super) use mounts::{
     Devices, Volumes, checkouts, copies, mounted_images, volume_labels, writable_copies,
 };
-pub(crate) use network::{SHORTENED, network_id};
+pub(crate) use network::{SHORTENED, network_id, plain_endpoint, plain_network};
 pub(super) use network::{endpoints, network_spec, protocol, renews_netns};
 
 use security::Security;

@@ -1,5 +1,8 @@
 //! Translates networks, and the interfaces of a task.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use ::core::net::Ipv4Addr;
 use cluster::compose_spec::Port;
 use cluster::{Network, Task, lan};
 use overlay_net::{
@@ -44,6 +47,42 @@ pub(crate) fn network_spec(network: &Network) -> NetworkSpec {
         reach4: options.map_or(GatewayMode::Nat, |options| gateway_mode(options.gateway4)),
         reach6: options.map_or(GatewayMode::Nat, |options| gateway_mode(options.gateway6)),
         lan: network.spec.lan().map(lan_spec),
+    }
+}
+
+/// Returns an IPv4 bridge network with the default options, for the engine's own use.
+pub(crate) fn plain_network(id: &str, addresses: NetworkV4) -> NetworkSpec {
+    NetworkSpec {
+        id: id.to_owned(),
+        v4: Some(addresses),
+        v6: None,
+        further_subnets: Vec::new(),
+        internal: false,
+        mtu: None,
+        is_encrypted: false,
+        enable_icc: true,
+        masquerade: true,
+        reach4: GatewayMode::Nat,
+        reach6: GatewayMode::Nat,
+        lan: None,
+    }
+}
+
+/// Returns an IPv4 interface with the default options.
+pub(crate) fn plain_endpoint(network: &str, interface: &str, address: Ipv4Addr) -> EndpointSpec {
+    EndpointSpec {
+        network: network.to_owned(),
+        interface: interface.to_owned(),
+        addr4: Some(address),
+        addr6: None,
+        mac: None,
+        gateway_priority: 0,
+        sysctls: BTreeMap::new(),
+        link_local: BTreeSet::new(),
+        open_ports: BTreeSet::new(),
+        is_kept_from_host: false,
+        is_kept_from_nodes: false,
+        is_router: false,
     }
 }
 
