@@ -7,10 +7,10 @@ use runtime::{ContainerConfig, InjectedFile, Mount, MountSource, Propagation, Re
 
 use super::cache::Turn;
 use super::cache_mounts::CacheMount;
-use super::run::file;
 use super::ssh::AgentSocket;
 use super::{Build, CACHE, key};
 use crate::chain;
+use crate::core::translate::files::read_only_file;
 
 /// Things that a step needs while it runs.
 #[derive(Default)]
@@ -138,7 +138,7 @@ impl Build {
             config.files.push(InjectedFile {
                 uid: Some(*uid),
                 gid: Some(*gid),
-                ..file(&mount.target, content.clone(), *mode)
+                ..read_only_file(&mount.target, content.clone(), *mode)
             });
         }
         Ok(())

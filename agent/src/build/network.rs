@@ -12,10 +12,9 @@ use overlay_net::{DnsView, EndpointSpec, NetworkSpec, NetworkV4};
 use runtime::{ContainerConfig, InjectedFile};
 
 use super::leftovers::Running;
-use super::run::file;
 use super::{Build, Builder, failed};
 use crate::chain;
-use crate::core::translate::files::resolver_file;
+use crate::core::translate::files::{read_only_file, resolver_file};
 use crate::core::translate::{network_id, plain_endpoint, plain_network};
 
 /// The network that all builds share. Names of the networks of users begin with a letter or a digit.
@@ -68,7 +67,7 @@ impl Build {
         let hosts = InjectedFile {
             begins_with: config.host_network.then(|| "/etc/hosts".into()),
             writable: true,
-            ..file("/etc/hosts", hosts.into_bytes(), 0o644)
+            ..read_only_file("/etc/hosts", hosts.into_bytes(), 0o644)
         };
         let servers = config.host_network.then_some(&[][..]);
         config

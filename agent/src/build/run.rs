@@ -3,13 +3,14 @@
 use api::node::BuildLimit;
 use dockerfile::{Command, Diagnostic, ImageConfig, Run, Step};
 use images::{CommitOptions, NewConfig};
-use runtime::{Attached, ContainerConfig, InjectedFile, Ulimit};
+use runtime::{Attached, ContainerConfig, Ulimit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::failure::explain_missing_shell;
 use super::mask::Mask;
 use super::mounts::Held;
 use super::{Build, Built, CACHE, cancelled, config, failed, key, locked};
+use crate::core::translate::files::read_only_file;
 use crate::limits::READ_BYTES;
 
 /// Package managers need these in addition to what orc gives every container. Docker grants them by default.
@@ -199,7 +200,7 @@ impl Build {
                 config.args = vec![SCRIPT.to_owned()];
                 config
                     .files
-                    .push(file(SCRIPT, text.clone().into_bytes(), 0o755));
+                    .push(read_only_file(SCRIPT, text.clone().into_bytes(), 0o755));
             }
         }
         if run.insecure {
@@ -239,19 +240,5 @@ fn limit(limit: &BuildLimit) -> Ulimit {
         name: limit.name.clone(),
         soft: limit.soft,
         hard: limit.hard,
-    }
-}
-
-pub(super) fn file(target: &str, content: Vec<u8>, mode: u32) -> InjectedFile {
-    InjectedFile {
-        target: target.to_owned(),
-        begins_with: None,
-        host_lines: Vec::new(),
-        stored_as: None,
-        content,
-        mode,
-        uid: Some(0),
-        gid: Some(0),
-        writable: false,
     }
 }

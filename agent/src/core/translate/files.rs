@@ -46,15 +46,9 @@ pub(crate) fn files(
         let content =
             content.ok_or_else(|| format!("the content of `{}` is missing", file.target))?;
         list.push(InjectedFile {
-            target: file.target.clone(),
-            begins_with: None,
-            host_lines: Vec::new(),
-            stored_as: None,
-            content: content.clone(),
-            mode: file.mode,
             uid: file.uid,
             gid: file.gid,
-            writable: false,
+            ..read_only_file(&file.target, content.clone(), file.mode)
         });
     }
     Ok(list)
@@ -75,17 +69,25 @@ fn is_replaced(task: &Task, target: &str) -> bool {
         .any(|own| trimmed(own) == target)
 }
 
-fn of_root(target: &str, content: String) -> InjectedFile {
+/// Returns a read-only file that belongs to root.
+pub(crate) fn read_only_file(target: &str, content: Vec<u8>, mode: u32) -> InjectedFile {
     InjectedFile {
         target: target.to_owned(),
         begins_with: None,
         host_lines: Vec::new(),
         stored_as: None,
-        content: content.into_bytes(),
-        mode: 0o644,
+        content,
+        mode,
         uid: Some(0),
         gid: Some(0),
+        writable: false,
+    }
+}
+
+fn of_root(target: &str, content: String) -> InjectedFile {
+    InjectedFile {
         writable: true,
+        ..read_only_file(target, content.into_bytes(), 0o644)
     }
 }
 
