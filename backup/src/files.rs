@@ -6,6 +6,7 @@ use cluster::jobs::{SavedFile, Snapshot};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc::Sender;
 
+use crate::program::each_line;
 use crate::{Error, Restic, Result, Running, name_of_mount};
 
 /// Returns the mounts of a backup that have files, with their names in the snapshot.
@@ -103,21 +104,15 @@ impl Restic {
         let entry = format!("/{name}");
         let args = ["ls", "--no-lock", "--recursive", "--", id, &entry];
         let mut listing = self.start(&args, None).await?;
-        let output = listing.output();
-        let read = async {
-            let Some(output) = output else {
-                return Ok(false);
-            };
-            let mut lines = BufReader::new(output).lines();
-            let mut has_files = false;
-            while let Some(line) = lines.next_line().await? {
-                let file: SavedFile = serde_json::from_str(&line).unwrap_or_default();
-                // The line about the snapshot has no kind.
-                has_files |= !["", "dir"].contains(&file.kind.as_str());
-            }
-            Ok::<bool, Error>(has_files)
-        };
-        Ok(tokio::try_join!(read, listing.finish())?.0)
+        let mut has_files = false;
+        let read = each_line(listing.output(), |line| {
+            let file: SavedFile = serde_json::from_str(line).unwrap_or_default();
+            // The line about the snapshot has no kind.
+            has_files |= !["", "dir"].contains(&file.kind.as_str());
+            Ok(())
+        });
+        tokio::try_join!(read, listing.finish())?;
+        Ok(has_files)
     }
 
     /// Sends each file of a backup that is at or below a path, as JSON.

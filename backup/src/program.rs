@@ -244,7 +244,7 @@ impl Running {
     }
 }
 
-async fn each_line(
+pub(crate) async fn each_line(
     pipe: Option<impl AsyncRead + Unpin>,
     mut read: impl FnMut(&str) -> Result,
 ) -> Result {
