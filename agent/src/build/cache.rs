@@ -11,10 +11,10 @@ use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
 use super::{Build, Builder, locked};
-use crate::chain;
 use crate::limits::{
     BUILD_CACHE_BYTES, BUILD_CACHE_DISK_PART, BUILD_CACHE_STEPS, BUILD_FLUSH_DELAY_MS,
 };
+use crate::{Space, chain};
 
 /// Repository of the images that the build cache consists of. Their tags are the keys of the steps.
 pub(crate) const CACHE: &str = "localhost/orc-build-cache";
@@ -87,17 +87,13 @@ impl Build {
 }
 
 impl Builder {
-    /// Returns the size of the disk and its free space, in bytes.
-    pub(super) fn disk_space(&self) -> (u64, u64) {
+    pub(super) fn disk_space(&self) -> Space {
         // The builder's own directory does not exist before the first build.
-        let disk = rustix::fs::statvfs(self.directory.parent().unwrap_or(&self.directory));
-        disk.map_or((0, 0), |disk| {
-            (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize)
-        })
+        Space::of(self.directory.parent().unwrap_or(&self.directory))
     }
 
     fn cache_limit(&self) -> u64 {
-        BUILD_CACHE_BYTES.min(self.disk_space().0 / BUILD_CACHE_DISK_PART)
+        BUILD_CACHE_BYTES.min(self.disk_space().bytes / BUILD_CACHE_DISK_PART)
     }
 
     /// Removes the least recently used steps and cache mounts that exceed a size. Mounts get at most half of the space.

@@ -19,7 +19,9 @@ impl Build {
         let command = command_text(&run.command);
         let problem = |message: String| Diagnostic::error(step.location, message);
         Err(match (&exit.error, exit.signal) {
-            _ if self.builder.disk_space().1 < FULL_DISK_BYTES => problem(NO_SPACE.to_owned()),
+            _ if self.builder.disk_space().free_bytes < FULL_DISK_BYTES => {
+                problem(NO_SPACE.to_owned())
+            }
             (Some(error), _) => problem(format!("cannot run `{command}`: {error}")),
             _ if exit.oom => problem(format!("`{command}` ran out of memory"))
                 .hint(match self.request.memory_bytes {

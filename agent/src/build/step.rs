@@ -105,7 +105,8 @@ impl Build {
             _ if self.request.dry_run => return Ok(found),
             Some(id) => id,
             None => {
-                let (name, (_, free)) = (format!("{CACHE}:{key}"), self.builder.disk_space());
+                let name = format!("{CACHE}:{key}");
+                let free = self.builder.disk_space().free_bytes;
                 let done = self.carry_out(step, position, built, parts, &name).await;
                 let id = done.map_err(|problem| self.explain_full_disk(problem, free))?;
                 self.remember(plan, position, step, &input);
