@@ -292,13 +292,11 @@ impl AgentCore {
             if let Some(status) = local.report(problem.as_ref(), self.synced, now) {
                 report.statuses.push((id, status));
             }
-            if self.synced {
-                let shared = local.data.shared.drain(..);
-                report
-                    .ended
-                    .shared
-                    .extend(shared.map(|(path, directory)| (id, path, directory)));
-            }
+            let shared = local.data.shared.drain(..);
+            report
+                .ended
+                .shared
+                .extend(shared.map(|(path, directory)| (id, path, directory)));
             if local.health.listening.set_reported(true) {
                 report.ended.listening.push(id);
             }

@@ -31,9 +31,7 @@ impl Tools {
         names: Vec<VolumeName>,
         started: Timestamp,
     ) -> ActionResult {
-        let top = self
-            .on_disk(|volumes| Ok(volumes.path().to_owned()))
-            .await?;
+        let top = self.volumes.path();
         let paths = Vec::from_iter(names.iter().map(|name| top.join(&name.0).join("_data")));
         let wait = tokio::time::timeout(WRITE_WAIT, first_write(paths, started));
         Ok(Outcome::Written(wait.await.is_ok()))
