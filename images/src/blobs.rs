@@ -174,17 +174,11 @@ impl Blobs {
 }
 
 /// Reads a file to its end. Returns its unfinished hash and its size.
-fn hash(mut file: &File) -> io::Result<(Hasher, u64)> {
-    let (mut hasher, mut buffer, mut bytes) = (Hasher::default(), vec![0; 256 << 10], 0);
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok((hasher, bytes)),
-            count => {
-                hasher.update(&buffer[..count]);
-                bytes += count as u64;
-            }
-        }
-    }
+fn hash(file: &File) -> io::Result<(Hasher, u64)> {
+    let mut reader = BufReader::with_capacity(crate::limits::COPY_BUFFER_BYTES, file);
+    let mut hasher = Hasher::default();
+    let bytes = io::copy(&mut reader, &mut hasher)?;
+    Ok((hasher, bytes))
 }
 
 /// A blob that is being downloaded. If it is dropped before [`PartialBlob::finish`], the next download continues

@@ -115,36 +115,6 @@ impl Write for Hasher {
     }
 }
 
-/// A reader that hashes and counts the bytes that pass through it.
-struct HashingReader<R> {
-    inner: R,
-    hasher: Hasher,
-    bytes: u64,
-}
-
-impl<R: Read> HashingReader<R> {
-    fn new(inner: R) -> Self {
-        HashingReader {
-            inner,
-            hasher: Hasher::default(),
-            bytes: 0,
-        }
-    }
-
-    fn finish(self) -> (Digest, u64) {
-        (self.hasher.finish(), self.bytes)
-    }
-}
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        self.hasher.update(&buffer[..count]);
-        self.bytes += count as u64;
-        Ok(count)
-    }
-}
-
 /// Copies everything from `from` to `to`, and returns its digest and length. Fails if there are more than `limit`
 /// bytes.
 pub(crate) fn copy_hashed(
@@ -152,19 +122,26 @@ pub(crate) fn copy_hashed(
     to: &mut dyn Write,
     limit: u64,
 ) -> io::Result<(Digest, u64)> {
-    let mut reader = HashingReader::new(from.take(limit.saturating_add(1)));
-    io::copy(
-        &mut io::BufReader::with_capacity(crate::limits::COPY_BUFFER_BYTES, &mut reader),
-        to,
-    )?;
-    let (digest, bytes) = reader.finish();
+    let mut from = from.take(limit.saturating_add(1));
+    let mut buffer = vec![0; crate::limits::COPY_BUFFER_BYTES];
+    let (mut hasher, mut bytes) = (Hasher::default(), 0);
+    loop {
+        let count = match from.read(&mut buffer) {
+            Ok(0) => break,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            count => count?,
+        };
+        hasher.update(&buffer[..count]);
+        to.write_all(&buffer[..count])?;
+        bytes += count as u64;
+    }
     if bytes > limit {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
             format!("more than {limit} bytes"),
         ));
     }
-    Ok((digest, bytes))
+    Ok((hasher.finish(), bytes))
 }
 
 #[cfg(test)]
