@@ -205,11 +205,8 @@ impl ImageStore {
         layers: Vec<Layer>,
         names: &[(Variant, Option<Digest>)],
     ) -> Result<()> {
-        self.commit_all(vec![NewImage {
-            id: id.clone(),
-            layers,
-            names: names.to_vec(),
-        }])
+        self.inner.layers.sync()?;
+        self.add(id, layers, names)
     }
 
     /// Uses another blob for all layers with this diff id. The next sweep removes the old one.
@@ -228,16 +225,7 @@ impl ImageStore {
         })
     }
 
-    /// Like [`ImageStore::commit`], but for several images with only one sync.
-    pub(crate) fn commit_all(&self, images: Vec<NewImage>) -> Result<()> {
-        self.inner.layers.sync()?;
-        self.change_index(|index| {
-            index.add(images);
-            Ok(())
-        })
-    }
-
-    /// Does the same for the images of an archive, and records that their names were loaded.
+    /// Like [`ImageStore::commit`], but for the images of an archive. Records that their names were loaded.
     pub(crate) fn commit_loaded(&self, images: Vec<NewImage>) -> Result<()> {
         self.inner.layers.sync()?;
         let names = images.iter().flat_map(|image| &image.names);
