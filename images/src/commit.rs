@@ -11,6 +11,7 @@ use super::store::{Blob, chain_ids};
 use super::{Digest, Error, ImageStore, Reference, Result, config, limits};
 use crate::copy::Tree;
 use crate::digest::Hasher;
+use crate::registry::manifest::check_layer_count;
 
 /// Options for [`ImageStore::commit_changes`].
 #[derive(Clone, Debug, Default)]
@@ -58,13 +59,7 @@ impl ImageStore {
         update_config(&mut config, options, &diff_id);
         let config = config.to_string().into_bytes();
         let parsed = config::parse_new(&config)?;
-        if parsed.diff_ids.len() > limits::LAYERS {
-            let what = "number of layers".to_owned();
-            return Err(Error::Limit {
-                what,
-                limit: limits::LAYERS as u64,
-            });
-        }
+        check_layer_count(parsed.diff_ids.len())?;
         // The layers of a stacked image have the chain ids of the images that they come from.
         let below = record.layers.iter().map(|layer| layer.chain.clone());
         let chains = Vec::from_iter(below.chain(chain_ids(&parsed.diff_ids).pop()));

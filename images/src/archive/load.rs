@@ -102,7 +102,7 @@ impl ImageStore {
         }
         let left_out = parsed.diff_ids.len().saturating_sub(blobs.len());
         let mut layers = self.shared_layers(&parsed.diff_ids[..if is_copy { left_out } else { 0 }]);
-        check_count(layers.len() + blobs.len())?;
+        manifest::check_layer_count(layers.len() + blobs.len())?;
         let mut chains = check_layers(&parsed, layers.len() + blobs.len())?;
         // The layers of a stacked image have the chain ids of the images that they come from.
         chains.splice(..layers.len(), layers.iter().map(|own| own.chain.clone()));
@@ -168,7 +168,7 @@ impl Spool {
         let json = self.read(DOCKER_MANIFEST, limits::MANIFEST_BYTES)?;
         let images: Vec<DockerImage> = serde_json::from_slice(&json).map_err(bad)?;
         let found = images.into_iter().map(|image| {
-            check_count(image.layers.len())?;
+            manifest::check_layer_count(image.layers.len())?;
             let tags = image.repo_tags.unwrap_or_default();
             let names = tags
                 .iter()
@@ -269,14 +269,4 @@ impl Spool {
         }
         Err(bad(manifest::nested_too_deeply()))
     }
-}
-
-fn check_count(layers: usize) -> Result<()> {
-    if layers > limits::LAYERS {
-        return Err(Error::Limit {
-            what: "number of layers".into(),
-            limit: limits::LAYERS as u64,
-        });
-    }
-    Ok(())
 }

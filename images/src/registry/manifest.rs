@@ -84,13 +84,19 @@ fn index(entries: Vec<Entry>, architecture: &str) -> Result<Digest> {
     digests[position].parse()
 }
 
-fn image(config: Descriptor, layers: Vec<Descriptor>) -> Result<ImageManifest> {
-    if layers.len() > limits::LAYERS {
+/// Refuses an image with too many layers.
+pub(crate) fn check_layer_count(layers: usize) -> Result<()> {
+    if layers > limits::LAYERS {
         return Err(Error::Limit {
             what: "number of layers".into(),
             limit: limits::LAYERS as u64,
         });
     }
+    Ok(())
+}
+
+fn image(config: Descriptor, layers: Vec<Descriptor>) -> Result<ImageManifest> {
+    check_layer_count(layers.len())?;
     let config = config.check(limits::CONFIG_BYTES)?;
     let layers = layers
         .into_iter()

@@ -5,8 +5,8 @@ use std::io::Read;
 use tar::Header;
 
 use super::pax;
-use super::tarball::{BLOCK, Entry, Reader, bad};
-use crate::{Error, Result, limits};
+use super::tarball::{BLOCK, Entry, Reader, bad, check_header_size};
+use crate::{Error, Result};
 
 impl<R: Read> Reader<R> {
     /// Reads the list of parts of a sparse file in GNU's old format, which is in the header and in the blocks after
@@ -27,13 +27,7 @@ impl<R: Read> Reader<R> {
         let mut blocks = 0;
         while more {
             blocks += BLOCK;
-            if blocks > limits::ENTRY_HEADER_BYTES {
-                let what = "headers of one entry".to_owned();
-                return Err(Error::Limit {
-                    what,
-                    limit: limits::ENTRY_HEADER_BYTES,
-                });
-            }
+            check_header_size(blocks)?;
             let mut read_extended = tar::GnuExtSparseHeader::new();
             if !self.block(read_extended.as_mut_bytes())? {
                 return Err(bad("the archive is incomplete"));
@@ -67,12 +61,7 @@ impl<R: Read> Reader<R> {
                 .read_exact(&mut block)
                 .map_err(Error::io("cannot read the archive"))?;
             read += BLOCK;
-            if read > limits::ENTRY_HEADER_BYTES {
-                return Err(Error::Limit {
-                    what: "headers of one entry".to_owned(),
-                    limit: limits::ENTRY_HEADER_BYTES,
-                });
-            }
+            check_header_size(read)?;
             for byte in block {
                 match byte {
                     b'\n' => numbers.push(pax::number(&std::mem::take(&mut line)).map_err(bad)?),

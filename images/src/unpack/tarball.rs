@@ -261,13 +261,7 @@ impl<R: Read> Reader<R> {
     /// Reads the data of an extended header.
     fn read_extended(&mut self, size: u64, extended: &mut Extended) -> Result<Vec<u8>> {
         extended.bytes = extended.bytes.saturating_add(size).saturating_add(BLOCK);
-        if extended.bytes > limits::ENTRY_HEADER_BYTES {
-            let what = "headers of one entry".to_owned();
-            return Err(Error::Limit {
-                what,
-                limit: limits::ENTRY_HEADER_BYTES,
-            });
-        }
+        check_header_size(extended.bytes)?;
         (self.data, self.padding) = (size, size.wrapping_neg() % BLOCK);
         let mut data = Vec::new();
         self.data()
@@ -320,6 +314,17 @@ fn field(raw: &[u8], parsed: io::Result<u64>) -> Result<u64> {
     } else {
         parsed.map_err(|e| bad(e.to_string()))
     }
+}
+
+/// Refuses an entry whose extended headers or sparse map are too large.
+pub(super) fn check_header_size(bytes: u64) -> Result<()> {
+    if bytes > limits::ENTRY_HEADER_BYTES {
+        return Err(Error::Limit {
+            what: "headers of one entry".to_owned(),
+            limit: limits::ENTRY_HEADER_BYTES,
+        });
+    }
+    Ok(())
 }
 
 pub(super) fn bad(reason: impl Into<String>) -> Error {
