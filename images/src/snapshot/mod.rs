@@ -17,8 +17,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{Error, Image, Result, lower};
 
-pub use overlay::{OverlayMount, mount, unmount};
-pub use overlay::{mount_detached, private_namespace};
+pub use overlay::{OverlayMount, mount, mount_detached, private_namespace};
 
 /// The writable layers of all containers of an engine, in `<data_dir>/snapshots/<container>/`. `upper` and `work`
 /// belong to overlayfs, `base` contains mount points, and `layers` lists the image layers that the container uses.

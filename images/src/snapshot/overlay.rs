@@ -10,8 +10,8 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags,
-    OpenTreeFlags, UnmountFlags, fsconfig_create, fsconfig_set_string, fsmount, fsopen,
-    mount_change, move_mount, open_tree,
+    OpenTreeFlags, fsconfig_create, fsconfig_set_string, fsmount, fsopen, mount_change, move_mount,
+    open_tree,
 };
 use serde::{Deserialize, Serialize};
 
@@ -83,15 +83,6 @@ pub fn mount_detached(overlay: &OverlayMount) -> Result<OwnedFd> {
             .join()
             .unwrap_or_else(|panic| resume_unwind(panic))
     })
-}
-
-/// Unmounts an overlay that [`mount`] mounted. Processes with open files keep access to them.
-///
-/// # Errors
-/// Nothing is mounted at `target`.
-pub fn unmount(target: &Path) -> Result<()> {
-    rustix::mount::unmount(target, UnmountFlags::DETACH)
-        .map_err(Error::file("cannot unmount", target))
 }
 
 /// Open file descriptors of an overlay's directories.

@@ -1,7 +1,7 @@
 //! Tests that mount snapshots in separate mount namespaces.
 
 use nix::sched::{CloneFlags, unshare};
-use rustix::mount::{FsOpenFlags, fsconfig_set_string, fsopen};
+use rustix::mount::{FsOpenFlags, UnmountFlags, fsconfig_set_string, fsopen, unmount};
 use tempfile::TempDir;
 
 use super::*;
@@ -72,7 +72,7 @@ fn layers_are_merged_and_never_written() {
         );
         assert_eq!(read("etc/hosts"), "");
         fs::write(target.join("both"), "changed").unwrap();
-        unmount(&target).unwrap();
+        unmount(&target, UnmountFlags::DETACH).unwrap();
     });
     assert_eq!(
         fs::read_to_string(image.layers[1].join("both")).unwrap(),
