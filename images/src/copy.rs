@@ -139,7 +139,7 @@ impl Tree {
             mount,
             layer: options.layer,
             links: (options.layer || options.one_mount).then(BTreeMap::new),
-            adjust: Some(&with_own_ids),
+            adjust: &with_own_ids,
             skips: &|_| false,
             bytes: 0,
             collector: None,

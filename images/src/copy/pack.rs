@@ -26,7 +26,7 @@ pub(super) type Adjust<'a> = &'a dyn Fn(&Path, bool, &mut Header) -> bool;
 
 pub(super) struct Packer<'a, W: Write> {
     pub(super) tar: Builder<W>,
-    pub(super) adjust: Option<Adjust<'a>>,
+    pub(super) adjust: Adjust<'a>,
     /// Returns whether a path in the archive is left out. Unlike `adjust`, this needs no access to the file.
     pub(super) skips: &'a dyn Fn(&Path) -> bool,
     /// The first name of each file that has several, by device and inode. `None` packs each name as a file of its own.
@@ -56,10 +56,7 @@ impl<W: Write> Packer<'_, W> {
             header.set_gid(gid.into());
         }
         let kind = FileType::from_raw_mode(stat.stx_mode.into());
-        if let Some(adjust) = self.adjust
-            && !name.as_os_str().is_empty()
-            && !adjust(name, kind.is_dir(), &mut header)
-        {
+        if !name.as_os_str().is_empty() && !(self.adjust)(name, kind.is_dir(), &mut header) {
             return Ok(());
         }
         match kind {
@@ -107,12 +104,10 @@ impl<W: Write> Packer<'_, W> {
                     &name.with_file_name(OsStr::from_bytes(&[WHITEOUT, deleted].concat())),
                 )
             }
-            FileType::CharacterDevice | FileType::BlockDevice
-                if self.layer || self.adjust.is_some() =>
-            {
+            FileType::CharacterDevice | FileType::BlockDevice => {
                 self.add_device(&mut header, name, stat, kind)
             }
-            // Sockets are useless without their process, and devices belong to one machine.
+            // Sockets are useless without their process.
             _ => Ok(()),
         }
     }

@@ -236,7 +236,7 @@ impl Tree {
                 mount: None,
                 layer: false,
                 links: Some(BTreeMap::new()),
-                adjust: Some(&adjust),
+                adjust: &adjust,
                 skips: &|entry| (selection.skips)(&source(entry)),
                 bytes: 0,
                 collector,
