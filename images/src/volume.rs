@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::snapshot::set_mode;
+use crate::snapshot::{delete, set_mode};
 use crate::{Error, Result, limits};
 
 mod checkout;
@@ -251,15 +251,6 @@ impl Volumes {
             ));
         }
         Ok(self.dir.join(name))
-    }
-}
-
-fn delete(dir: &Path) -> Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Error::file("cannot remove", dir)(error))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -111,15 +111,7 @@ impl Snapshots {
     /// # Errors
     /// A file cannot be removed, for example because it is still mounted.
     pub fn remove(&self, container: &str) -> Result<()> {
-        let dir = self.dir_of(container)?;
-        match fs::remove_dir_all(&dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::File {
-                doing: "cannot remove",
-                path: dir,
-                source: error,
-            }),
-            _ => Ok(()),
-        }
+        delete(&self.dir_of(container)?)
     }
 
     /// Returns the ids of the containers that have a snapshot, sorted.
@@ -234,6 +226,16 @@ fn create_dir(path: &Path) -> Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(Error::file("cannot create", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes a directory with its content, if it exists.
+pub(crate) fn delete(dir: &Path) -> Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::file("cannot remove", dir)(error))
         }
         _ => Ok(()),
     }
