@@ -164,7 +164,11 @@ impl ImageStore {
         Ok(())
     }
 
-    fn find_image(&self, image: &str) -> Result<Image> {
+    /// Like [`ImageStore::get`], for an image that must exist.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or those of [`ImageStore::get`].
+    pub fn find_image(&self, image: &str) -> Result<Image> {
         let found = self.get(image)?;
         found.ok_or_else(|| Error::NotFound {
             reference: image.to_owned(),

@@ -128,16 +128,7 @@ fn create_files(
         id: config.id.clone(),
         source: Box::new(source),
     };
-    let find = |id: &str| {
-        let missing = || images::Error::NotFound {
-            reference: id.to_owned(),
-        };
-        inner
-            .images
-            .get(id)
-            .and_then(|image| image.ok_or_else(missing))
-            .map_err(failed)
-    };
+    let find = |id: &str| inner.images.find_image(id).map_err(failed);
     let image = find(&config.image)?;
     let mut mounted = Vec::new();
     for (index, mount) in config.mounts.iter().enumerate() {
