@@ -6,6 +6,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 
 pub(crate) use images::now_ms;
+use procfs::FromRead;
+use procfs::process::Stat;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +22,7 @@ pub(crate) struct ProcessId {
 
 impl ProcessId {
     pub(crate) fn of(pid: u32) -> io::Result<ProcessId> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let start_ticks = start_ticks(&stat)
-            .ok_or_else(|| io::Error::other("unexpected text in /proc/<pid>/stat"))?;
+        let start_ticks = stat(pid)?.starttime;
         Ok(ProcessId { pid, start_ticks })
     }
 
@@ -33,6 +33,12 @@ impl ProcessId {
         // Checked after opening: if the identity is still the same, the pidfd belongs to that process.
         (ProcessId::of(self.pid).ok()? == self).then_some(handle)
     }
+}
+
+/// Reads proc_pid_stat(5). The error of a missing process keeps its number.
+pub(crate) fn stat(pid: u32) -> io::Result<Stat> {
+    let line = fs::read(format!("/proc/{pid}/stat"))?;
+    Stat::from_read(&line[..]).map_err(io::Error::other)
 }
 
 /// Returns whether the kernel has at least the version with these numbers.
@@ -48,17 +54,7 @@ pub(crate) fn is_kernel_at_least(version: impl IntoIterator<Item = u32>) -> bool
 impl ProcessStatus {
     /// Reads a process's status from `/proc`; see proc_pid_stat(5). Returns `None` if the process does not exist.
     pub(crate) fn of(pid: u32) -> Option<ProcessStatus> {
-        let file = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}"));
-        let stat = file("stat").ok()?;
-        let (name, rest) = stat.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        // Field 3 of the manual has index 0 here.
-        let number = |index: usize| {
-            fields
-                .get(index)
-                .and_then(|field| field.parse::<u64>().ok())
-                .unwrap_or(0)
-        };
+        let stat = stat(pid).ok()?;
         let ticks = rustix::param::clock_ticks_per_second().max(1);
         let booted: u64 = fs::read_to_string("/proc/stat")
             .ok()?
@@ -70,17 +66,16 @@ impl ProcessStatus {
             .filter(|word| !word.is_empty())
             .map(String::from_utf8_lossy)
             .collect();
-        let name = name.split_once('(').map_or(name, |(_, name)| name);
         let uid = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
         Some(ProcessStatus {
             pid,
-            parent: u32::try_from(number(1)).ok()?,
+            parent: u32::try_from(stat.ppid).ok()?,
             uid: host_ops::id_range::IdRange::containing(uid).map_or(uid, |ids| ids.inside(uid)),
-            terminal: terminal(number(4)),
-            started_at_ms: booted * 1000 + number(19) * 1000 / ticks,
-            cpu_ms: (number(11) + number(12)) * 1000 / ticks,
+            terminal: terminal(stat.tty_nr()),
+            started_at_ms: booted * 1000 + stat.starttime * 1000 / ticks,
+            cpu_ms: (stat.utime + stat.stime) * 1000 / ticks,
             command: if words.is_empty() {
-                format!("[{name}]")
+                format!("[{}]", stat.comm)
             } else {
                 words.join(" ")
             },
@@ -89,22 +84,12 @@ impl ProcessStatus {
 }
 
 /// Returns the name of a terminal by its device number, for the types that containers can have.
-fn terminal(device: u64) -> Option<String> {
-    let (major, minor) = (
-        (device >> 8) & 0xfff,
-        (device & 0xff) | ((device >> 12) & 0xfff00),
-    );
+fn terminal((major, minor): (i32, i32)) -> Option<String> {
     match major {
         136..=143 => Some(format!("pts/{}", (major - 136) * 256 + minor)),
         4 => Some(format!("tty{minor}")),
         _ => None,
     }
-}
-
-/// Parses field 22 of proc_pid_stat(5). Counts from the end of field 2, because that name may contain spaces.
-fn start_ticks(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(')')?;
-    rest.split_ascii_whitespace().nth(19)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -133,13 +118,7 @@ mod tests {
         assert_eq!(me.uid, rustix::process::getuid().as_raw());
         assert!(!me.command.is_empty() && me.started_at_ms <= now_ms());
         assert!(ProcessStatus::of(u32::MAX).is_none());
-        assert_eq!(terminal(0x8803).as_deref(), Some("pts/3"));
-        assert_eq!(terminal(0), None);
-    }
-
-    #[test]
-    fn process_names_with_spaces_do_not_shift_fields() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 424242 0 0";
-        assert_eq!(start_ticks(stat), Some(424_242));
+        assert_eq!(terminal((136, 3)).as_deref(), Some("pts/3"));
+        assert_eq!(terminal((0, 0)), None);
     }
 }

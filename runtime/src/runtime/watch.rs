@@ -1,6 +1,5 @@
 //! The state of one container in memory, and the task that waits for its shim to exit.
 
-use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -15,7 +14,7 @@ use crate::asyncfd;
 use crate::cgroup::Cgroup;
 use crate::container_dirs::{self, ContainerDirs};
 use crate::error::{Error, Result, chain};
-use crate::process::{ProcessId, now_ms};
+use crate::process::{self, ProcessId, now_ms};
 use crate::status::{Exit, FoundState, Started};
 
 pub(super) struct Entry {
@@ -104,8 +103,8 @@ pub(super) fn open_main_process(directories: &ContainerDirs, pid: u32) -> Result
         let handle = pidfd_open(raw, PidfdFlags::NONBLOCK)?;
         // Checks the parent after opening the pidfd. Only the main process is a child of the shim, so any other
         // parent means that the pid was reused.
-        let status = fs::read(format!("/proc/{pid}/status"))?;
-        Ok((parent(&String::from_utf8_lossy(&status)) == Some(shim.pid)).then_some(handle))
+        let parent = process::stat(pid)?.ppid;
+        Ok((parent == shim.pid.cast_signed()).then_some(handle))
     };
     match open() {
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(None),
@@ -114,17 +113,6 @@ pub(super) fn open_main_process(directories: &ContainerDirs, pid: u32) -> Result
             "cannot inspect the main process of a container",
         )),
     }
-}
-
-/// Returns the parent's pid from proc_pid_status(5). The process name, on an earlier line, cannot imitate it, because
-/// the kernel escapes line feeds.
-fn parent(status: &str) -> Option<u32> {
-    status
-        .lines()
-        .find_map(|line| line.strip_prefix("PPid:"))?
-        .trim()
-        .parse()
-        .ok()
 }
 
 /// Returns the shim's exit record. If there is none, kills the rest of the container and creates the record.
@@ -232,14 +220,5 @@ mod tests {
                 .is_none(),
             "it was collected"
         );
-    }
-
-    #[test]
-    fn process_names_cannot_imitate_the_parent_line() {
-        assert_eq!(
-            parent("Name:\tPPid:\\nPPid: 3\nUmask:\t0022\nPid:\t7\nPPid:\t42\n"),
-            Some(42)
-        );
-        assert_eq!(parent(""), None);
     }
 }
