@@ -41,6 +41,18 @@ pub(crate) fn stat(pid: u32) -> io::Result<Stat> {
     Stat::from_read(&line[..]).map_err(io::Error::other)
 }
 
+/// Returns how many processes and threads the kernel can have.
+pub(crate) fn host_process_limit() -> Option<i64> {
+    let read = |name: &str| {
+        let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
+        text.trim().parse::<i64>().ok()
+    };
+    ["pid_max", "threads-max"]
+        .into_iter()
+        .filter_map(read)
+        .min()
+}
+
 /// Returns whether the kernel has at least the version with these numbers.
 pub(crate) fn is_kernel_at_least(version: impl IntoIterator<Item = u32>) -> bool {
     let host = rustix::system::uname();

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{DEFAULT_PIDS_PERCENT, LEAST_DEFAULT_PIDS};
+use crate::process::host_process_limit;
 
 /// Resource limits. `None` means no limit, except for `pids` and `memory_swap_bytes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,12 +43,8 @@ pub struct Resources {
 impl Resources {
     /// Returns the limit for processes and threads. The default keeps a fork bomb from exhausting the host's limit.
     pub(crate) fn pids_or_default(&self) -> i64 {
-        let read = |name: &&str| {
-            let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
-            text.trim().parse::<i64>().ok()
-        };
         self.pids.unwrap_or_else(|| {
-            let of_host = ["pid_max", "threads-max"].iter().filter_map(read).min();
+            let of_host = host_process_limit();
             (of_host.unwrap_or(0) * DEFAULT_PIDS_PERCENT / 100).max(LEAST_DEFAULT_PIDS)
         })
     }

@@ -20,6 +20,7 @@ use crate::config::{ContainerConfig, Resources, RuntimeConfig};
 use crate::container_dirs::{read_json, write_json};
 use crate::error::{Error, Result};
 use crate::limits::{LEAST_CEILING_BYTES, LOWEST_CPU_SHARES};
+use crate::process::host_process_limit;
 
 /// The `cgroup_parent` of confined containers.
 pub const CONFINED_GROUP: &str = "orc-confined";
@@ -230,7 +231,7 @@ pub(super) fn limit_groups(inner: &Inner, parent: Option<&str>) -> io::Result<()
         inner.parent_cgroup(Some(CONFINED_GROUP))?,
         parent == Some(PREVIEW_GROUP),
     );
-    let processes = host_process_limit();
+    let processes = host_process_limit().unwrap_or(32_768);
     let limit = |cgroup: &Cgroup, share: i64, yields: bool| {
         cgroup.create_path(false)?;
         let cpu_shares = yields.then_some(LOWEST_CPU_SHARES);
@@ -261,20 +262,4 @@ fn has_confined_containers(inner: &Inner) -> bool {
 fn host_memory_bytes() -> u64 {
     let host = rustix::system::sysinfo();
     host.totalram * u64::from(host.mem_unit)
-}
-
-/// Returns how many processes and threads the kernel can have.
-fn host_process_limit() -> i64 {
-    let read = |name: &str| {
-        fs::read_to_string(format!("/proc/sys/kernel/{name}"))
-            .ok()?
-            .trim()
-            .parse()
-            .ok()
-    };
-    ["pid_max", "threads-max"]
-        .into_iter()
-        .filter_map(read)
-        .min()
-        .unwrap_or(32_768)
 }
