@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 pub(crate) use images::now_ms;
 use procfs::FromRead;
 use procfs::process::Stat;
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,13 @@ impl ProcessId {
         // Checked after opening: if the identity is still the same, the pidfd belongs to that process.
         (ProcessId::of(self.pid).ok()? == self).then_some(handle)
     }
+}
+
+/// Opens the root directory as a process sees it, for example to read the `/etc/passwd` of a container.
+pub(crate) fn open_root(pid: u32) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let path = format!("/proc/{pid}/root");
+    Ok(rustix::fs::open(path, flags, Mode::empty())?)
 }
 
 /// Reads proc_pid_stat(5). The error of a missing process keeps its number.

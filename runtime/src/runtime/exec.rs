@@ -3,13 +3,16 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixListener;
+use std::path::Path;
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
+use images::inside;
+use rustix::fs::{FileType, Mode, OFlags};
 use tokio::net::UnixStream;
 
 use super::Runtime;
 use crate::config::{AttachInput, ExecConfig, TtySize};
 use crate::error::{Error, Result};
+use crate::process::open_root;
 use crate::protocol::socket;
 use crate::protocol::{self, Reply, Request};
 use crate::session::{Attached, Control, ExecSession, FdStream, set_size};
@@ -296,16 +299,7 @@ impl Streams {
 /// Opens `/dev/pts/ptmx` in the container. Because the container may have replaced it, the path is resolved inside the
 /// container, and the file must be the terminal device.
 fn terminal_in(init: u32) -> io::Result<OwnedFd> {
-    let directory = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let root = rustix::fs::open(format!("/proc/{init}/root"), directory, Mode::empty())?;
-    let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let found = rustix::fs::openat2(
-        &root,
-        "dev/pts/ptmx",
-        OFlags::PATH | OFlags::CLOEXEC,
-        Mode::empty(),
-        inside,
-    )?;
+    let found = inside::open(open_root(init)?, Path::new("dev/pts/ptmx"), OFlags::PATH)?;
     let stat = rustix::fs::fstat(&found)?;
     let is_device = FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice;
     if !is_device || stat.st_rdev != rustix::fs::makedev(5, 2) {

@@ -5,13 +5,13 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use host_ops::id_range::IdRange;
-use rustix::fs::{Mode, OFlags};
 use serde_json::{Map, Value, json};
 
 use super::watch::Entry;
 use super::{Runtime, blocking, create, stopped};
 use crate::cgroup::counters::read_counters;
 use crate::error::{Error, Result};
+use crate::process::open_root;
 use crate::status::{FoundState, ProcessStatus, Stats};
 use images::CommitOptions;
 use images::copy::Tree;
@@ -176,9 +176,7 @@ fn files_of_process(pid: u32) -> Result<ContainerFiles> {
 }
 
 pub(super) fn root_of(pid: u32) -> Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty())
-        .map_err(Error::system("cannot open the container's root directory"))
+    open_root(pid).map_err(Error::system("cannot open the container's root directory"))
 }
 
 /// Returns the bytes received and sent in the network namespace of a process; 0 if it has ended.

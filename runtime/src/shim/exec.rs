@@ -203,17 +203,6 @@ fn exit(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Opens the container's root directory as its main process sees it, for example to read `/etc/passwd`.
-pub(super) fn root_of(init: u32) -> io::Result<OwnedFd> {
-    use rustix::fs::{Mode, OFlags};
-    let path = format!("/proc/{init}/root");
-    Ok(rustix::fs::open(
-        path,
-        OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?)
-}
-
 /// Makes the command's user the owner of its pipes. Terminals belong to the container's own device filesystem, and
 /// get their owner in the last step.
 pub(super) fn chown_stdio(stdio: &Stdio, process: &Process) {

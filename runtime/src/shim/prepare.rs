@@ -4,7 +4,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use host_ops::mounts::{self, MountOptFields};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags};
@@ -22,7 +22,7 @@ use crate::error::{Error, chain};
 use crate::sealed;
 use crate::spec::mounts::needs_separate_mount;
 use images::snapshot::{self, OverlayMount};
-use images::volume;
+use images::{inside, volume};
 
 /// Mounts the root filesystem, and opens its top directory.
 pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<OwnedFd, Failure> {
@@ -337,7 +337,7 @@ fn mount_subpath(volume: &Path, subpath: &str, target: &Path) -> io::Result<()> 
         subpath.trim_start_matches('/'),
         flags,
         Mode::empty(),
-        resolve_flags(),
+        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
     )?;
     let source = format!("/proc/self/fd/{}", part.as_raw_fd());
     create_mount_point(fs::metadata(&source)?.is_dir(), target)?;
@@ -352,30 +352,18 @@ pub(super) fn create_working_directory(root: &OwnedFd, path: &str) {
 
 /// Creates a directory and its parents below `root`, and resolves symbolic links of the image inside of it.
 pub(crate) fn create_directories(root: &OwnedFd, path: &str) -> rustix::io::Result<()> {
-    let mut done = String::new();
+    let flags = OFlags::PATH | OFlags::DIRECTORY;
+    let mut done = PathBuf::new();
     for part in path.split('/').filter(|part| !part.is_empty()) {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let parent = if done.is_empty() { "." } else { done.as_str() };
-        let parent = rustix::fs::openat2(root, parent, flags, Mode::empty(), resolve_flags())?;
-        let next = format!("{done}/{part}");
-        match rustix::fs::openat2(
-            root,
-            next.trim_start_matches('/'),
-            flags,
-            Mode::empty(),
-            resolve_flags(),
-        ) {
+        let parent = inside::open(root, &done, flags)?;
+        done.push(part);
+        match inside::open(root, &done, flags) {
             Err(Errno::NOENT) if part != ".." => {
                 rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o755))?
             }
             Err(error) => return Err(error),
             Ok(_) => {}
         }
-        done = next.trim_start_matches('/').to_owned();
     }
     Ok(())
-}
-
-fn resolve_flags() -> ResolveFlags {
-    ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
 }

@@ -5,7 +5,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat};
+use images::inside;
+use rustix::fs::{FileType, OFlags, fstat, readlinkat};
 use rustix::io::Errno;
 use units::RESTORE_DIRECTORY;
 
@@ -120,18 +121,7 @@ fn read_link(root: &OwnedFd, path: &str) -> io::Result<Option<String>> {
 
 /// Opens a path in the image. Does not follow a symbolic link at its end.
 fn open(root: &OwnedFd, path: &str) -> rustix::io::Result<OwnedFd> {
-    let path = match path.trim_start_matches('/') {
-        "" => ".",
-        path => path,
-    };
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    openat2(
-        root,
-        path,
-        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-        Mode::empty(),
-        resolve,
-    )
+    inside::open(root, Path::new(path), OFlags::PATH | OFlags::NOFOLLOW)
 }
 
 #[cfg(test)]

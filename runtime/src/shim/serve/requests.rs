@@ -12,6 +12,7 @@ use crate::bundle::Failure;
 use crate::cgroup::{self, Cgroup};
 use crate::config::{ExecConfig, TtySize};
 use crate::limits;
+use crate::process::open_root;
 use crate::protocol::{Reply, Request};
 use crate::shim::attach::Attachment;
 use crate::shim::{api_socket, exec, process_config};
@@ -135,7 +136,7 @@ impl Running {
             .map_err(|_| Failure::new("exec needs three descriptors"))?;
         let init = self.started.pid;
         let failed = |what: &str, error: std::io::Error| Failure::new(format!("{what}: {error}"));
-        let root = exec::root_of(init).map_err(|e| failed("cannot open its root directory", e))?;
+        let root = open_root(init).map_err(|e| failed("cannot open its root directory", e))?;
         let process = process_config::exec_process(&self.bundle, &self.process, config, &root)?;
         drop(root);
         exec::chown_stdio(&stdio, &process);
