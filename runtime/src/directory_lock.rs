@@ -10,12 +10,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, fcntl};
-use rustix::fs::{CWD, Mode, OFlags};
-use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::{Bundle, Failure};
 use crate::config::MountSource;
+use crate::detached_mount;
 use crate::limits::{LOCK_RETRY_MS, LOCK_WAIT};
 
 /// The length of each program's range.
@@ -105,10 +105,7 @@ impl DirectoryLock {
     /// They are in a detached mount. The shim's children have the descriptors until they execute their programs, so these
     /// must not lead to the rest of the host (CVE-2024-21626). Nor do they keep the host's mount busy.
     fn open(&self, path: &Path) -> Vec<(OwnedFd, String)> {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE
-            | OpenTreeFlags::OPEN_TREE_CLOEXEC
-            | OpenTreeFlags::AT_RECURSIVE;
-        let Ok(tree) = open_tree(CWD, path, flags) else {
+        let Ok(tree) = detached_mount::clone(path, true) else {
             return Vec::new();
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;

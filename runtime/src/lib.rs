@@ -27,6 +27,7 @@ mod cgroup;
 mod config;
 mod confine;
 mod container_dirs;
+mod detached_mount;
 mod device;
 mod directory_lock;
 mod error;

@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
@@ -16,9 +16,11 @@ use rustix::fs::{
     fcntl_add_seals, memfd_create, statx,
 };
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, fsconfig_create,
-    fsconfig_set_string, fsmount, fsopen, move_mount,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_string, fsmount,
+    fsopen,
 };
+
+use crate::detached_mount::attach;
 
 /// A descriptor of an executable that nobody can modify through it.
 #[derive(Debug)]
@@ -101,17 +103,6 @@ fn mount_directory(program: &Path, scratch: &Path) -> io::Result<OwnedFd> {
         &context,
         FsMountFlags::FSMOUNT_CLOEXEC,
         attributes,
-    )?)
-}
-
-/// Attaches a mount of [`mount_directory`] to `target`.
-pub(crate) fn attach(mounted: impl AsFd, target: &Path) -> io::Result<()> {
-    Ok(move_mount(
-        mounted,
-        "",
-        CWD,
-        target,
-        MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
     )?)
 }
 

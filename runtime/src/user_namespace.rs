@@ -17,10 +17,10 @@ use host_ops::id_range::IdRange;
 use libcontainer::syscall::linux::{self, MountAttr};
 use libcontainer::syscall::syscall::SyscallType;
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::CWD;
-use rustix::mount::{OpenTreeFlags, open_tree};
 use rustix::process::{Gid, Uid};
 use rustix::thread::{self, LinkNameSpaceType, move_into_link_name_space};
+
+use crate::detached_mount;
 
 /// The argument that makes a shim create namespaces. The owner of a new user namespace may follow.
 pub(crate) const CREATE: &str = "--create-namespaces";
@@ -55,8 +55,7 @@ impl Users {
     /// Returns a detached copy of a mount, on which files belong to the containers' ids instead of the host's.
     pub(crate) fn map(&self, path: &Path, is_recursive: bool) -> io::Result<OwnedFd> {
         let below = if is_recursive { linux::AT_RECURSIVE } else { 0 };
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        let tree = open_tree(CWD, path, flags | OpenTreeFlags::from_bits_retain(below))?;
+        let tree = detached_mount::clone(path, is_recursive)?;
         let attributes = MountAttr {
             attr_set: libc::MOUNT_ATTR_IDMAP,
             attr_clr: 0,

@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::sched::{CloneFlags, setns, unshare};
-use rustix::fs::CWD;
-use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::{Inner, Runtime, blocking};
 use crate::container_dirs::{ContainerDirs, read_json};
+use crate::detached_mount;
 use crate::limits::SHORT_RUN_MS;
 use crate::process::ProcessId;
 use crate::status::FoundState;
@@ -104,8 +103,7 @@ fn clone_root(directories: &ContainerDirs) -> io::Result<OwnedFd> {
     let clone = || {
         unshare(CloneFlags::CLONE_FS)?;
         setns(namespace.as_fd(), CloneFlags::CLONE_NEWNS)?;
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        Ok(open_tree(CWD, directories.rootfs(), flags)?)
+        detached_mount::clone(&directories.rootfs(), false)
     };
     // The thread ends in that namespace.
     std::thread::scope(|scope| {

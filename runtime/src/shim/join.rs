@@ -6,14 +6,13 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::CWD;
-use rustix::mount::{OpenTreeFlags, UnmountFlags, mount_bind, open_tree, unmount};
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::bundle::{Bundle, Failure, JoinedNamespace, Kind};
 use crate::container_dirs::ContainerDirs;
+use crate::detached_mount;
 use crate::process::ProcessId;
-use crate::sealed;
 
 /// Mounts all namespaces that the container joins, in the shim's own mount namespace.
 pub(super) fn mount_namespaces(bundle: &Bundle) -> Result<(), Failure> {
@@ -56,7 +55,7 @@ fn mount_namespace(
         let memory = clone_shared_memory(main_process.pid)?;
         let target = bundle.shared_memory();
         fs::create_dir_all(&target)?;
-        sealed::attach(&memory, &target)?;
+        detached_mount::attach(&memory, &target)?;
     }
     // Checked after mounting: if the process is still the same, everything above belongs to it.
     match ProcessId::of(main_process.pid) {
@@ -75,11 +74,7 @@ fn clone_shared_memory(pid: u32) -> io::Result<OwnedFd> {
             .map_err(io::Error::from)
     };
     enter(&owner)?;
-    let copied = open_tree(
-        CWD,
-        "/dev/shm",
-        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
-    );
+    let copied = detached_mount::clone(Path::new("/dev/shm"), false);
     enter(&current)?;
-    Ok(copied?)
+    copied
 }

@@ -9,12 +9,13 @@ use std::path::Path;
 
 use libcontainer::syscall::linux::{self, MountAttr};
 use libcontainer::syscall::syscall::SyscallType;
-use rustix::fs::{CWD, Mode, OFlags};
-use rustix::mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use rustix::fs::{Mode, OFlags};
+use rustix::mount::MountPropagationFlags;
 use serde_json::Value;
 
 use crate::bundle::Failure;
 use crate::config::ContainerConfig;
+use crate::detached_mount;
 use crate::spec::mounts::{CGROUPS, DEVICES, covers, has_writable_cgroups};
 
 /// The container's own mounts that stay visible if the service mounts the host's `/dev`.
@@ -106,12 +107,7 @@ impl LateMount {
                 .flatten()
                 .any(|value| value == option)
         };
-        let recursive = if has("rbind") {
-            OpenTreeFlags::AT_RECURSIVE
-        } else {
-            OpenTreeFlags::empty()
-        };
-        let tree = clone_mount(text(mount, "source"), recursive)?;
+        let tree = detached_mount::clone(Path::new(text(mount, "source")), has("rbind"))?;
         if has("ro") {
             set_attributes(
                 &tree,
@@ -139,13 +135,7 @@ impl LateMount {
                 false => drop(File::create_new(target)?),
             }
         }
-        Ok(move_mount(
-            &self.tree,
-            "",
-            CWD,
-            target,
-            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-        )?)
+        detached_mount::attach(&self.tree, target)
     }
 
     /// Covers the container's `/dev`, except for its terminals, shared memory and message queues.
@@ -155,17 +145,11 @@ impl LateMount {
             .into_iter()
             .filter(|path| points.iter().any(|(point, _)| point == path));
         let kept =
-            kept.map(|path| clone_mount(path, OpenTreeFlags::empty()).map(|tree| (path, tree)));
+            kept.map(|path| detached_mount::clone(Path::new(path), false).map(|tree| (path, tree)));
         let kept = kept.collect::<io::Result<Vec<_>>>()?;
         self.attach()?;
         for (path, tree) in kept.iter().filter(|(path, _)| Path::new(path).exists()) {
-            move_mount(
-                tree,
-                "",
-                CWD,
-                *path,
-                MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-            )?;
+            detached_mount::attach(tree, Path::new(path))?;
         }
         let mounted = mount_points()?
             .into_iter()
@@ -219,11 +203,6 @@ fn mount_points() -> io::Result<Vec<(String, String)>> {
     Ok(host_ops::mounts::list()?
         .map(|mount| (mount.mount_point.display().to_string(), mount.fs_type))
         .collect())
-}
-
-fn clone_mount(path: &str, recursive: OpenTreeFlags) -> io::Result<OwnedFd> {
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    Ok(open_tree(CWD, path, flags | recursive)?)
 }
 
 fn set_attributes(

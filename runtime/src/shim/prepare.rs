@@ -9,15 +9,13 @@ use std::path::{Path, PathBuf};
 use host_ops::mounts::{self, MountOptFields};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags};
 use rustix::io::Errno;
-use rustix::mount::{
-    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_change, move_mount,
-    open_tree,
-};
+use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, mount_change, move_mount};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use super::mapping::{Mapping, unmappable};
 use crate::bundle::{Bundle, Failure};
 use crate::config::{MountSource, Recursive};
+use crate::detached_mount;
 use crate::error::{Error, chain};
 use crate::sealed;
 use crate::spec::mounts::needs_separate_mount;
@@ -164,8 +162,8 @@ fn clone_shared_sources(bundle: &Bundle) -> Result<Vec<(usize, OwnedFd)>, Failur
             continue;
         }
         check_bind_source(bundle, path, *create, &mount.target)?;
-        let tree =
-            clone(path, *recursive).map_err(Error::file("cannot clone the mount of", path))?;
+        let tree = detached_mount::clone(path, *recursive != Recursive::No)
+            .map_err(Error::file("cannot clone the mount of", path))?;
         if !is_shared(path).map_err(Error::file("cannot inspect the mount of", path))? {
             return Err(Failure::new(format!(
                 "bind mount on `{}`: `{}` is not on a shared mount of the host, as its propagation requires \
@@ -194,20 +192,10 @@ fn is_shared(path: &Path) -> io::Result<bool> {
     Ok(fields.any(|field| matches!(field, MountOptFields::Shared(_))))
 }
 
-/// Clones the mount at a path, without attaching it.
-fn clone(path: &Path, recursive: Recursive) -> io::Result<OwnedFd> {
-    let part = if recursive == Recursive::No {
-        OpenTreeFlags::empty()
-    } else {
-        OpenTreeFlags::AT_RECURSIVE
-    };
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | part;
-    Ok(open_tree(CWD, path, flags)?)
-}
-
 /// Mounts `path` at `target`, with private propagation.
 fn mount_private(path: &Path, recursive: Recursive, target: &Path) -> io::Result<()> {
-    attach(&clone(path, recursive)?, target)?;
+    let tree = detached_mount::clone(path, recursive != Recursive::No)?;
+    attach(&tree, target)?;
     Ok(mount_change(
         target,
         MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
@@ -220,13 +208,7 @@ pub(super) fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
         fs::metadata(format!("/proc/self/fd/{}", tree.as_raw_fd()))?.is_dir(),
         target,
     )?;
-    Ok(move_mount(
-        tree,
-        "",
-        CWD,
-        target,
-        MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-    )?)
+    detached_mount::attach(tree, target)
 }
 
 /// Mounts the image of an image mount, and its `subpath` if there is one.
