@@ -3,9 +3,7 @@
 
 use super::{Inner, create, watch};
 use crate::bundle::{JoinedNamespace, Kind};
-use crate::config::{
-    ContainerConfig, Joined, Mount, MountSource, Propagation, Recursive, VolumesFrom,
-};
+use crate::config::{ContainerConfig, Joined, Mount, MountSource, VolumesFrom};
 use crate::container_dirs::ContainerDirs;
 use crate::error::{Error, Result};
 use crate::limits;
@@ -88,16 +86,10 @@ fn network_file(
         .iter()
         .enumerate()
         .find(|(_, file)| file.target == target)?;
-    let source = MountSource::Bind {
-        path: directories.injected(index, file),
-        create: false,
-        propagation: Propagation::RPrivate,
-        recursive: Recursive::All,
-    };
+    let mount = Mount::of_file(directories.injected(index, file), target.to_owned());
     Some(Mount {
-        source,
-        target: target.to_owned(),
         read_only: false,
+        ..mount
     })
 }
 

@@ -2,11 +2,7 @@
 //! limits and log of the other one.
 
 use super::{Inner, Runtime, blocking, create};
-use crate::config::{
-    ContainerConfig, InjectedFile, LogConfig, Mount, MountSource, PreStartCommand, Propagation,
-    Recursive,
-};
-use crate::container_dirs::ContainerDirs;
+use crate::config::{ContainerConfig, LogConfig, Mount, MountSource, PreStartCommand};
 use crate::error::{Error, Result};
 use crate::status::{Exit, FoundState};
 
@@ -98,8 +94,13 @@ fn derive_config(inner: &Inner, id: &str, command: PreStartCommand) -> Result<Co
             *copy_up &= command.image == config.image;
         }
     }
-    let files = config.files.iter().enumerate();
-    mounts.extend(files.map(|(index, file)| injected(&directories, index, file)));
+    for (index, file) in config.files.iter().enumerate() {
+        let mount = Mount::of_file(directories.injected(index, file), file.target.clone());
+        mounts.push(Mount {
+            read_only: !file.writable,
+            ..mount
+        });
+    }
     let mut labels = config.labels;
     labels.insert(
         STEP_LABEL.to_owned(),
@@ -125,18 +126,4 @@ fn derive_config(inner: &Inner, id: &str, command: PreStartCommand) -> Result<Co
         },
         ..config
     })
-}
-
-fn injected(directories: &ContainerDirs, index: usize, file: &InjectedFile) -> Mount {
-    let source = MountSource::Bind {
-        path: directories.injected(index, file),
-        create: false,
-        propagation: Propagation::RPrivate,
-        recursive: Recursive::All,
-    };
-    Mount {
-        source,
-        target: file.target.clone(),
-        read_only: !file.writable,
-    }
 }
