@@ -28,7 +28,8 @@ pub(crate) use targets::{adapt_mounts, resolve_links_outside};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::fchown;
 use std::path::PathBuf;
 
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -289,7 +290,7 @@ pub(crate) struct ShimEnds {
 impl Streams {
     /// Creates pipes, never files, because a program that opens `/dev/stdout` would truncate a file. They belong to
     /// the container's user, who could not open them otherwise.
-    fn new(config: &ContainerConfig, user: (u32, u32)) -> Result<Streams, Failure> {
+    fn new(config: &ContainerConfig, (uid, gid): (u32, u32)) -> Result<Streams, Failure> {
         let failed = |error: io::Error| {
             Failure::new(format!(
                 "cannot create the pipes for the container's output: {error}"
@@ -307,13 +308,9 @@ impl Streams {
         };
         let (output, stdout) = pipe().map_err(failed)?;
         let (errors, stderr) = pipe().map_err(failed)?;
-        for end in [&stdin, &stdout, &stderr] {
-            chown_pipe(
-                end.as_fd(),
-                user,
-                input.is_none() && std::ptr::eq(end, &raw const stdin),
-            )
-            .map_err(failed)?;
+        let stdin_pipe = input.is_some().then_some(&stdin);
+        for end in [&stdout, &stderr].into_iter().chain(stdin_pipe) {
+            fchown(end, Some(uid), Some(gid)).map_err(failed)?;
         }
         let shim = ShimEnds {
             stdin: input,
@@ -330,17 +327,6 @@ impl Streams {
             shim,
         })
     }
-}
-
-fn chown_pipe(end: impl AsFd, user: (u32, u32), is_null_device: bool) -> io::Result<()> {
-    if is_null_device {
-        return Ok(());
-    }
-    let (uid, gid) = (
-        rustix::fs::Uid::from_raw(user.0),
-        rustix::fs::Gid::from_raw(user.1),
-    );
-    Ok(rustix::fs::fchown(end, Some(uid), Some(gid))?)
 }
 
 impl ShimEnds {
