@@ -104,7 +104,11 @@ pub async fn ask_or_answer(
     }
 }
 
-async fn send_plain(
+/// Sends a request over a channel.
+///
+/// # Errors
+/// The server does not answer.
+pub async fn send_plain(
     mut channel: Channel,
     request: Request,
 ) -> Result<Response, tonic::transport::Error> {

@@ -11,7 +11,6 @@ mod forward;
 pub mod helpers;
 mod id_lock;
 mod idle;
-mod image_access;
 pub mod install;
 mod limits;
 pub mod log;

@@ -1,15 +1,16 @@
 //! Decides which services users, workers, managers and other hosts can use.
 
 use api::access::{AccessService, Entrance};
+use api::relay::{Request, Response};
 use api::tls::{Members, Routers};
 use api::{Router, control_server, membership_server, node_server, recovery_server};
 use manager::{Group, Manager};
 use tokio::sync::watch;
+use tonic::Status;
 
 use super::Services;
 use super::start::version;
 use crate::forward::Forward;
-use crate::image_access::ImageAccess;
 use crate::uplink::Uplink;
 use crate::worker::WorkerControl;
 
@@ -52,10 +53,17 @@ impl Services {
                 .with_all(&self.of_leader())
                 .with(node);
         };
+        let forward = Forward {
+            identity,
+            manager: membership.manager.clone(),
+        };
+        let any_node = Router::new()
+            .with(node)
+            .behind(move |request, local| forward.clone().answer(request, local));
         router
             .with_all(&group.up_to_date(control))
             .with_all(&group.on_leader(self.of_leader()))
-            .with(Forward::new(node, identity, membership.manager.clone()))
+            .with_all(&any_node)
     }
 
     /// Returns the services for other hosts.
@@ -64,7 +72,7 @@ impl Services {
         let mut routers = Routers {
             unknown: Router::new(),
             strangers: Router::new(),
-            workers: Router::new().with(ImageAccess(node.clone())),
+            workers: Router::new().with(node.clone()).behind(only_read_images),
             managers: Router::new().with(node).with(api::epoch_server(uplink)),
         };
         if let (Some(manager), Some(group)) = (&self.manager, &self.membership.group) {
@@ -117,4 +125,15 @@ impl Services {
 /// Returns the services that every node needs from the leader.
 pub(super) fn for_nodes(manager: &Manager, group: &Group) -> Router {
     group.roster_service().with(manager.dispatch_service())
+}
+
+/// Limits the Node service to the functions that other workers may call.
+async fn only_read_images(request: Request, node: Router) -> Result<Response, Status> {
+    let function = request.uri().path().rsplit('/').next().unwrap_or_default();
+    if !["ImageList", "ImageSave"].contains(&function) {
+        return Err(Status::permission_denied(
+            "workers can only read images of other nodes",
+        ));
+    }
+    Ok(node.answer(request).await)
 }
