@@ -1,16 +1,11 @@
 //! gRPC between two parts of one process. It uses socket pairs, so other processes cannot connect.
 
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Uri};
-use tower::Service;
+use tonic::transport::Channel;
 
 use crate::{Router, unix};
 
@@ -22,10 +17,8 @@ pub struct InProcessServer(mpsc::Receiver<io::Result<UnixStream>>);
 #[must_use]
 pub fn pair() -> (Channel, InProcessServer) {
     let (ends, incoming) = mpsc::channel(1);
-    (
-        unix::endpoint().connect_with_connector_lazy(Connector(ends)),
-        InProcessServer(incoming),
-    )
+    let open = Box::new(move || -> unix::Opening { Box::pin(connect(ends.clone())) });
+    (unix::channel(None, open), InProcessServer(incoming))
 }
 
 impl InProcessServer {
@@ -40,27 +33,10 @@ impl InProcessServer {
     }
 }
 
-/// Creates a socket pair for each connection and passes one end to the server.
-#[derive(Clone)]
-struct Connector(mpsc::Sender<io::Result<UnixStream>>);
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<UnixStream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let ends = self.0.clone();
-        Box::pin(async move {
-            let (near, far) = UnixStream::pair()?;
-            let gone =
-                |_| io::Error::new(io::ErrorKind::NotConnected, "the serving part has ended");
-            ends.send(Ok(far)).await.map_err(gone)?;
-            Ok(TokioIo::new(near))
-        })
-    }
+/// Creates a socket pair, and passes one end to the server.
+async fn connect(ends: mpsc::Sender<io::Result<UnixStream>>) -> io::Result<UnixStream> {
+    let (near, far) = UnixStream::pair()?;
+    let gone = |_| io::Error::new(io::ErrorKind::NotConnected, "the serving part has ended");
+    ends.send(Ok(far)).await.map_err(gone)?;
+    Ok(near)
 }

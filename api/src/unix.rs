@@ -8,12 +8,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tonic::transport::{Channel, Endpoint, Server, Uri};
-use tower::Service;
 
 use crate::Router;
 use crate::clients::Clients;
@@ -67,10 +65,25 @@ where
     F: Future<Output = io::Result<UnixStream>> + Send + 'static,
 {
     let reopen = Box::new(move || -> Opening { Box::pin(reopen()) });
-    endpoint().connect_with_connector_lazy(Connector {
-        first: Some(first),
-        reopen,
-    })
+    channel(Some(first), reopen)
+}
+
+/// A connection that is being opened.
+pub(crate) type Opening = Pin<Box<dyn Future<Output = io::Result<UnixStream>> + Send>>;
+
+/// Creates a channel that connects on first use. The first connection may exist already.
+pub(crate) fn channel(
+    mut first: Option<UnixStream>,
+    open: Box<dyn Fn() -> Opening + Send>,
+) -> Channel {
+    let connector = tower::service_fn(move |_: Uri| {
+        let stream: Opening = match first.take() {
+            Some(stream) => Box::pin(std::future::ready(Ok(stream))),
+            None => open(),
+        };
+        async move { stream.await.map(TokioIo::new) }
+    });
+    endpoint().connect_with_connector_lazy(connector)
 }
 
 /// Serves requests until `shutdown` is done, then waits for running requests. Only processes of this process's user
@@ -161,32 +174,6 @@ async fn open(path: &Path) -> Result<UnixStream, ConnectError> {
             found,
             expected,
         }),
-    }
-}
-
-type Opening<T = UnixStream> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
-
-/// Opens connections for a channel. The first one exists already.
-struct Connector {
-    first: Option<UnixStream>,
-    reopen: Box<dyn Fn() -> Opening + Send>,
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<UnixStream>;
-    type Error = io::Error;
-    type Future = Opening<Self::Response>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let stream: Opening = match self.first.take() {
-            Some(stream) => Box::pin(std::future::ready(Ok(stream))),
-            None => (self.reopen)(),
-        };
-        Box::pin(async { stream.await.map(TokioIo::new) })
     }
 }
 

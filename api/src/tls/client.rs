@@ -2,9 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{NodeId, Role};
@@ -18,7 +16,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Uri};
-use tower::Service;
 
 use super::{HTTP2, KEEP_ALIVE, authorities, credentials, provider};
 use crate::limits::{CONNECT_AGAIN, CONNECT_STAGGER, CONNECT_TIMEOUT};
@@ -53,25 +50,33 @@ pub fn connect_with_keep_alive(
 ) -> Channel {
     let identity: SharedIdentity = identity.clone().into();
     let target = move || Target::of(&identity.get(), addresses.clone(), expected, true);
-    channel(target, None, keep_alive)
+    channel(Arc::new(target), None, keep_alive)
 }
 
 /// Creates a channel to a manager of the node's cluster, without showing the node's own certificate.
 pub fn connect_as_stranger(identity: Arc<Identity>, addresses: Vec<SocketAddr>) -> Channel {
     let target = move || Target::of(&identity, addresses.clone(), Expected::Manager, false);
-    channel(target, None, KEEP_ALIVE)
+    channel(Arc::new(target), None, KEEP_ALIVE)
 }
 
-/// Creates a channel. The first connection may exist already.
+/// Creates a channel. The first connection may exist already. `target` is called for each further one, because
+/// certificates change, and fails if the node's own identity is damaged.
 pub(super) fn channel(
-    target: impl Fn() -> io::Result<Target> + Send + Sync + 'static,
-    first: Option<TlsStream<TcpStream>>,
+    target: Arc<dyn Fn() -> io::Result<Target> + Send + Sync>,
+    mut first: Option<TlsStream<TcpStream>>,
     keep_alive: Duration,
 ) -> Channel {
-    let connector = Connector {
-        target: Arc::new(target),
-        first: Arc::new(Mutex::new(first)),
-    };
+    let connector = tower::service_fn(move |_: Uri| {
+        let first = first.take();
+        let target = target.clone();
+        async move {
+            let stream = match first {
+                Some(stream) => stream,
+                None => target()?.open().await?,
+            };
+            io::Result::Ok(TokioIo::new(stream))
+        }
+    });
     unix::endpoint()
         .http2_keep_alive_interval(keep_alive)
         .keep_alive_timeout(keep_alive)
@@ -175,40 +180,5 @@ async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
     tokio::select! {
         result = TcpStream::connect(address) => result,
         result = again => result,
-    }
-}
-
-/// Opens connections for a channel.
-#[derive(Clone)]
-struct Connector {
-    /// Called for each connection, because certificates change. Fails if the node's own identity is damaged.
-    target: Arc<dyn Fn() -> io::Result<Target> + Send + Sync>,
-    first: Arc<Mutex<Option<TlsStream<TcpStream>>>>,
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<TlsStream<TcpStream>>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        // The stream is usable even if another thread panicked while it held the lock.
-        let first = self
-            .first
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        let target = self.target.clone();
-        Box::pin(async move {
-            let stream = match first {
-                Some(stream) => stream,
-                None => target()?.open().await?,
-            };
-            Ok(TokioIo::new(stream))
-        })
     }
 }

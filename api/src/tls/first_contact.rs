@@ -109,9 +109,10 @@ pub async fn first_contact_within(
     let (authority, manager) = authority
         .zip(chain.first().and_then(Peer::of))
         .ok_or(not_orc)?;
+    let same_target = move || io::Result::Ok(target.clone());
     Ok(FirstContact {
         authority,
-        channel: channel(move || Ok(target.clone()), Some(stream), super::KEEP_ALIVE),
+        channel: channel(Arc::new(same_target), Some(stream), super::KEEP_ALIVE),
         cluster: manager.cluster,
     })
 }
