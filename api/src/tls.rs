@@ -22,7 +22,7 @@ pub use self::client::{Expected, connect, connect_as_stranger, connect_with_keep
 pub use self::first_contact::{
     FirstContact, FirstContactError, first_contact, first_contact_within,
 };
-pub use self::server::{Members, Routers, ServeError, serve, serve_members};
+pub use self::server::{Members, Routers, ServeError, serve_members};
 use crate::Identity;
 use crate::pki::{key_hash, node_name, parse_name, role_name};
 

@@ -32,8 +32,6 @@ pub struct FirstContact {
     pub channel: Channel,
     /// The certificate of the cluster's authority, DER.
     pub authority: Vec<u8>,
-    /// The cluster's name for users.
-    pub cluster: String,
 }
 
 /// The reason why a new node cannot talk to a manager.
@@ -106,14 +104,11 @@ pub async fn first_contact_within(
     let not_orc = FirstContactError::NotOrc {
         port: address.port(),
     };
-    let (authority, manager) = authority
-        .zip(chain.first().and_then(Peer::of))
-        .ok_or(not_orc)?;
+    let authority = authority.ok_or(not_orc)?;
     let same_target = move || io::Result::Ok(target.clone());
     Ok(FirstContact {
         authority,
         channel: channel(Arc::new(same_target), Some(stream), super::KEEP_ALIVE),
-        cluster: manager.cluster,
     })
 }
 

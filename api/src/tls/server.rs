@@ -66,21 +66,8 @@ pub enum ServeError {
 /// The nodes of the cluster; `None` while they are not known.
 pub type Members = watch::Receiver<Option<BTreeSet<NodeId>>>;
 
-/// Serves requests until `shutdown` is done. Then running requests get a second to finish.
-///
-/// # Errors
-/// The node's identity is damaged.
-pub async fn serve(
-    listener: TcpListener,
-    identity: impl Into<SharedIdentity>,
-    routers: Routers,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServeError> {
-    let (_unknown, members) = watch::channel(None);
-    serve_members(listener, identity, routers, members, shutdown).await
-}
-
-/// Does the same as [`serve`], but only for members. The connections of nodes that are removed are closed.
+/// Serves requests until `shutdown` is done. Then running requests get a second to finish. The connections of nodes
+/// that are removed from `members` are closed.
 ///
 /// # Errors
 /// The node's identity is damaged.

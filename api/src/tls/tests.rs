@@ -380,10 +380,7 @@ async fn new_nodes_find_the_cluster_of_their_token() {
     let served = Served::start(identity(&authority, 1, Role::Manager)).await;
     let hash = authority_hash(&authority.certificate);
     let contact = first_contact(served.address, &hash).await.unwrap();
-    assert_eq!(
-        (contact.authority, contact.cluster),
-        (authority.certificate.clone(), authority.id())
-    );
+    assert_eq!(contact.authority, authority.certificate);
     assert_eq!(whoami(contact.channel).await.unwrap(), "strangers");
     served.end().await;
 
