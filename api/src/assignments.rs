@@ -114,10 +114,6 @@ impl Incoming {
     ///
     /// # Errors
     /// The message is invalid, or an earlier one is missing. The next session begins with a full copy.
-    #[allow(
-        clippy::result_large_err,
-        reason = "tonic's traits require this error type"
-    )]
     pub fn read(
         &mut self,
         message: &Assignment,

@@ -24,10 +24,6 @@ pub fn to_json<T: Serialize>(value: &T) -> Vec<u8> {
 ///
 /// # Errors
 /// Returns `InvalidArgument` if the JSON does not contain such a value.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
 pub fn from_json<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Status> {
     serde_json::from_slice(bytes)
         .map_err(|e| Status::invalid_argument(format!("cannot read {what}: {e}")))
@@ -202,10 +198,6 @@ impl WatchUpdate {
     ///
     /// # Errors
     /// Returns `InvalidArgument` if the message is invalid or unknown.
-    #[allow(
-        clippy::result_large_err,
-        reason = "tonic's traits require this error type"
-    )]
     pub fn from_event(event: WatchEvent) -> Result<Self, Status> {
         Ok(
             match event
@@ -313,10 +305,6 @@ impl Wire for Report {
 }
 
 /// Parses a field that may be empty.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
 pub(crate) fn optional<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<Option<T>, Status> {
     if json.is_empty() {
         Ok(None)

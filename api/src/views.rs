@@ -89,10 +89,6 @@ pub fn pack(view: &impl WithTasks) -> Vec<u8> {
 ///
 /// # Errors
 /// Returns `InvalidArgument` if the JSON does not contain such a view.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
 pub fn unpack<View: WithTasks>(json: &[u8]) -> Result<View, Status> {
     if !json.starts_with(br#"{"specs":"#) {
         return from_json(json, "a view");
