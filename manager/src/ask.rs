@@ -4,7 +4,7 @@ use cluster::State;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use crate::run::Event;
+use crate::run::{Event, Loop};
 
 /// Sends an event to the main loop and waits for the answer.
 pub(crate) async fn ask<T>(
@@ -18,14 +18,22 @@ pub(crate) async fn ask<T>(
     answered.await.map_err(|_| stopping())
 }
 
+/// Runs a query in the main loop, and returns its result.
+pub(crate) async fn query<T: Send + 'static>(
+    events: &mpsc::Sender<Event>,
+    query: impl FnOnce(&mut Loop) -> T + Send + 'static,
+) -> Result<T, Status> {
+    ask(events, |answer| {
+        // Sending fails only if the client has stopped waiting.
+        Event::Query(Box::new(move |main| drop(answer.send(query(main)))))
+    })
+    .await
+}
+
 /// Returns a part of the state.
 pub(crate) async fn read<T: Send + 'static>(
     events: &mpsc::Sender<Event>,
     read: impl FnOnce(&State) -> T + Send + 'static,
 ) -> Result<T, Status> {
-    ask(events, |answer| {
-        // Sending fails only if the client has stopped waiting.
-        Event::Read(Box::new(move |core| drop(answer.send(read(core.state())))))
-    })
-    .await
+    query(events, move |main| read(main.core.state())).await
 }

@@ -20,12 +20,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::ask::read;
+use crate::ask::{ask, query, read};
 use crate::blobs::Blobs;
 use crate::core::{Applied, Failure};
 use crate::full_disks;
 use crate::hub::{Scope, WatchResult};
-use crate::run::{Event, ManagerStatus};
+use crate::run::{Event, Loop, ManagerStatus};
 
 /// Each plan has copies of the state, and goes on after its client has left.
 static PLAN_TURNS: Semaphore = Semaphore::const_new(crate::limits::PARALLEL_PLANS);
@@ -55,14 +55,13 @@ impl ControlService {
         }
     }
 
-    /// Sends an event to the main loop and waits for the answer.
-    async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, Status> {
-        let (answer, answered) = oneshot::channel();
-        self.events
-            .send(event(answer))
-            .await
-            .map_err(|_| self.stopped_error())?;
-        answered.await.map_err(|_| self.stopped_error())
+    /// Runs a query in the main loop.
+    async fn query<T: Send + 'static>(
+        &self,
+        part: impl FnOnce(&mut Loop) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let answer = query(&self.events, part).await;
+        answer.map_err(|_| self.stopped_error())
     }
 
     /// Explains why the main loop does not answer.
@@ -83,20 +82,16 @@ impl ControlService {
 
     async fn submit(&self, kind: ChangeKind) -> Result<Applied, Status> {
         let kind = Box::new(kind);
-        self.ask(|answer| Event::Request { kind, answer })
-            .await?
+        let answer = ask(&self.events, |answer| Event::Request { kind, answer }).await;
+        answer
+            .map_err(|_| self.stopped_error())?
             .map_err(|failure| failure_status(&failure))
     }
 
     /// Returns all services of a stack except one-offs, for requests that do not name any.
     async fn services_of(&self, stack: &StackName) -> Result<Vec<ServiceKey>, Status> {
-        let stack = stack.clone();
-        let (_, views) = self
-            .ask(|answer| Event::List {
-                stack: Some(stack.clone()),
-                answer,
-            })
-            .await?;
+        let name = stack.clone();
+        let (_, views) = self.query(move |main| main.list(Some(&name))).await?;
         let Some(view) = views.into_iter().next() else {
             let object = format!("stack `{stack}`");
             return Err(refusal::to_status(&cluster::Refusal::NotFound { object }));
@@ -106,7 +101,7 @@ impl ControlService {
             .iter()
             .filter(|(_, service)| service.spec.one_off.is_none() && !service.removing);
         Ok(services
-            .map(|(service, _)| ServiceKey::new(&stack, service))
+            .map(|(service, _)| ServiceKey::new(stack, service))
             .collect())
     }
 
@@ -184,7 +179,8 @@ impl Control for ControlService {
             // A dry run does not need the contents of secrets and configs.
             let kind = ChangeKind::ApplyStack(Box::new(put));
             let turn = PLAN_TURNS.acquire().await.ok();
-            let (state, at) = self.ask(|answer| Event::Copy { answer }).await?;
+            let copy = self.query(|main| (Box::new(main.core.state().clone()), main.time_of_day()));
+            let (state, at) = copy.await?;
             let change = cluster::Change { at, kind };
             // A plan can take seconds, in which the main loop must serve other requests.
             let plan = host_ops::task::spawn_blocking(move || {
@@ -309,7 +305,7 @@ impl Control for ControlService {
 
     async fn list(&self, request: Request<ListRequest>) -> Answer<ListReply> {
         let stack = request.into_inner().stack.map(StackName);
-        let (version, stacks) = self.ask(|answer| Event::List { stack, answer }).await?;
+        let (version, stacks) = self.query(move |main| main.list(stack.as_ref())).await?;
         let stacks_json = stacks.iter().map(api::views::pack).collect();
         Ok(Response::new(ListReply {
             version: version.0,
@@ -319,8 +315,8 @@ impl Control for ControlService {
 
     async fn get_history(&self, request: Request<GetHistoryRequest>) -> Answer<GetHistoryReply> {
         let stack = StackName(request.into_inner().stack);
-        let history = self.ask(|answer| Event::History { stack, answer }).await?;
-        let history_json = history.as_ref().map(to_json).unwrap_or_default();
+        let history = self.query(move |main| main.core.state().history(&stack, main.time_of_day()));
+        let history_json = history.await?.as_ref().map(to_json).unwrap_or_default();
         Ok(Response::new(GetHistoryReply { history_json }))
     }
 
@@ -339,7 +335,7 @@ impl Control for ControlService {
     }
 
     async fn get_cluster(&self, _: Request<GetClusterRequest>) -> Answer<GetClusterReply> {
-        let cluster = self.ask(|answer| Event::Cluster { answer }).await?;
+        let cluster = self.query(|main| main.cluster_view()).await?;
         let cluster_json = cluster.as_ref().map(to_json).unwrap_or_default();
         Ok(Response::new(GetClusterReply { cluster_json }))
     }
@@ -383,7 +379,7 @@ impl Control for ControlService {
                 .map(StackName)
                 .map_or(Scope::Stacks, Scope::Stack),
         };
-        let events = self.ask(|answer| Event::Watch { scope, answer }).await?;
+        let events = self.query(move |main| main.watch(scope)).await?;
         Ok(Response::new(ReceiverStream::new(events)))
     }
 }
@@ -456,10 +452,8 @@ mod tests {
         poll_all(&mut plans);
         assert_eq!(requests.len(), PARALLEL_PLANS);
 
-        let Some(Event::Copy { answer }) = requests.recv().await else {
-            panic!("a plan asks for a copy of the state");
-        };
-        let _ = answer.send((Box::new(cluster::State::new()), cluster::Timestamp(1)));
+        // Without its copy of the state, the first plan ends.
+        drop(requests.recv().await);
         let _ = plans.remove(0).await;
         poll_all(&mut plans);
         assert_eq!(requests.len(), PARALLEL_PLANS);

@@ -16,15 +16,15 @@ use api::limits::CHUNK_BYTES;
 use api::refusal;
 use api::tls::Peer;
 use cluster::{NodeId, Position};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::admission::check_program;
-use crate::ask::read;
+use crate::ask::{query, read};
 use crate::blobs::Blobs;
-use crate::core::{Report, SessionId};
+use crate::core::{Input, Report, SessionId};
 use crate::group::Group;
 use crate::hub::Scope;
 use crate::limits::MAX_ASSIGNMENT_BACKLOG;
@@ -215,12 +215,7 @@ impl Dispatch for DispatchService {
             .caller(&request)
             .await?
             .map_or(Scope::Everything, Scope::Node);
-        let (answer, events) = oneshot::channel();
-        // The answer fails, too, if the manager is stopping.
-        let _ = self.events.send(Event::Watch { scope, answer }).await;
-        let events = events
-            .await
-            .map_err(|_| Status::unavailable("the manager is stopping"))?;
+        let events = query(&self.events, move |main| main.watch(scope)).await?;
         Ok(Response::new(Box::pin(
             ReceiverStream::new(events).map(|event| event.map(Observed::from)),
         )))
@@ -349,11 +344,6 @@ async fn forward_report(
             return false;
         }
     }
-    events
-        .send(Event::Report {
-            session,
-            report: Box::new(report),
-        })
-        .await
-        .is_ok()
+    let input = Box::new(Input::Report { session, report });
+    events.send(Event::Core(input)).await.is_ok()
 }

@@ -7,7 +7,7 @@ use cluster::{ChangeKind, SourceAction, State};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
-use crate::ask::{ask, read};
+use crate::ask::{ask, query, read};
 use crate::blobs::Blobs;
 use crate::control::failure_status;
 use crate::run::Event;
@@ -61,10 +61,8 @@ impl StateHandle {
         &self,
         part: impl FnOnce(&State, &Waits) -> T + Send + 'static,
     ) -> Result<T, Status> {
-        ask(&self.0, |answer| {
-            Event::Read(Box::new(move |core| {
-                drop(answer.send(part(core.state(), core.waits())))
-            }))
+        query(&self.0, move |main| {
+            part(main.core.state(), main.core.waits())
         })
         .await
     }
@@ -74,7 +72,7 @@ impl StateHandle {
     /// # Errors
     /// The manager has stopped.
     pub async fn changes(&self) -> Result<watch::Receiver<()>, Status> {
-        ask(&self.0, Event::Subscribe).await
+        query(&self.0, |main| main.hub.changed.subscribe()).await
     }
 
     /// Changes the state.
@@ -98,12 +96,7 @@ impl api::access::Replica for StateHandle {
     }
 
     async fn awaits_upgrade(&self) -> Result<bool, Status> {
-        ask(&self.0, |answer| {
-            Event::Read(Box::new(move |core| {
-                _ = answer.send(core.awaits_migration())
-            }))
-        })
-        .await
+        query(&self.0, |main| main.core.awaits_migration()).await
     }
 
     async fn change(&self, kind: ChangeKind) -> Result<(), Status> {

@@ -5,7 +5,7 @@ use cluster::{Availability, ChangeKind, MembershipAction, NodeId};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use crate::ask::{ask, read};
+use crate::ask::{ask, query, read};
 use crate::control::failure_status;
 use crate::run::Event;
 
@@ -22,13 +22,9 @@ pub(crate) async fn leave(
         availability: Some(Availability::Drained),
     };
     change(events, drain).await?;
-    let mut changes = ask(events, |answer| Event::Watch {
-        scope: crate::hub::Scope::Stacks,
-        answer,
-    })
-    .await?;
+    let mut changes = query(events, |main| main.watch(crate::hub::Scope::Stacks)).await?;
     let volumes = loop {
-        let cluster = ask(events, |answer| Event::Cluster { answer }).await?;
+        let cluster = query(events, |main| main.cluster_view()).await?;
         let view = cluster.and_then(|cluster| node_of(cluster, node));
         let view = view.ok_or_else(|| Status::not_found("the node was removed"))?;
         if view.movable == 0 {

@@ -4,7 +4,7 @@ use cluster::{Candidate, Change, ChangeKind, Import, ManagersAction, NodeId, Pos
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::ask::{ask, read};
+use crate::ask::{ask, query, read};
 use crate::backup::Backup;
 use crate::blobs::{Blobs, referenced_digests};
 use crate::control::failure_status;
@@ -40,11 +40,7 @@ impl WholeState {
 
     /// Returns the state after the whole log.
     pub async fn newest(&self) -> Result<State, Status> {
-        let newest = ask(&self.events, |answer| {
-            Event::Read(Box::new(move |core| {
-                drop(answer.send(core.newest_state(api::now())))
-            }))
-        });
+        let newest = query(&self.events, |main| main.core.newest_state(api::now()));
         newest
             .await?
             .map_err(|error| Status::data_loss(format!("cannot read the log: {error}")))

@@ -9,9 +9,8 @@ use cluster::{Cluster, Generation, NodeId, Role, State};
 use tonic::{Request, Response, Status};
 
 use super::Group;
-use crate::ask::{ask, read};
+use crate::ask::{query, read};
 use crate::limits::MAX_RENEWAL_BYTES;
-use crate::run::Event;
 
 impl Group {
     /// Returns the service that renews certificates, for hosts without a valid one.
@@ -29,17 +28,16 @@ impl Group {
         let own = self.0.config.identity.get().trust.generation;
         let has_own =
             move |state: &State| state.managers().is_some_and(|all| all.generation() == own);
-        let issued = ask(&self.0.events, |answer| {
-            Event::Read(Box::new(move |core| {
-                // After a restart, the last entries wait for a leader. The old certificate proves that those of its
-                // generation are committed.
-                let newest = (!has_own(core.state()))
-                    .then(|| core.newest_state(api::now()).ok())
-                    .flatten();
-                let newest = newest.filter(has_own);
-                let cluster = check(newest.as_ref().unwrap_or(core.state()), &request);
-                drop(answer.send((cluster, request)));
-            }))
+        let issued = query(&self.0.events, move |main| {
+            let core = &main.core;
+            // After a restart, the last entries wait for a leader. The old certificate proves that those of its
+            // generation are committed.
+            let newest = (!has_own(core.state()))
+                .then(|| core.newest_state(api::now()).ok())
+                .flatten();
+            let newest = newest.filter(has_own);
+            let cluster = check(newest.as_ref().unwrap_or(core.state()), &request);
+            (cluster, request)
         });
         let (cluster, request) = issued.await?;
         issue(&cluster?, &request)

@@ -23,7 +23,7 @@ use crate::core::{
 use crate::disk::DiskError;
 use crate::full_disks::{self, FullDisks};
 use crate::group::{Group, Links};
-use crate::hub::{self, Hub};
+use crate::hub::{self, Hub, Scope, WatchResult};
 
 /// Receives the result of a request.
 type Answer = oneshot::Sender<Result<Applied, Failure>>;
@@ -53,7 +53,7 @@ pub(crate) struct Loop {
     may_have_unused_blobs: bool,
     is_disk_full: bool,
     full_disks: FullDisks,
-    hub: Hub,
+    pub(crate) hub: Hub,
     requests: BTreeMap<RequestId, Answer>,
     agents: BTreeMap<SessionId, (NodeId, mpsc::Sender<api::assignments::Queued>)>,
     next_request: u64,
@@ -144,25 +144,7 @@ impl Loop {
             Event::Request { kind, answer } => return self.request(kind, answer),
             Event::Core(input) => *input,
             Event::Propose { kind, answer } => return self.propose(*kind, answer),
-            Event::Copy { answer } => {
-                let now = self.core.time_of_day(self.clock.now());
-                // Sending fails only if the client has stopped waiting. The same applies below.
-                let _ = answer.send((Box::new(self.core.state().clone()), now));
-                return;
-            }
-            Event::List { stack, answer } => return drop(answer.send(self.list(stack.as_ref()))),
-            Event::History { stack, answer } => {
-                let now = self.core.time_of_day(self.clock.now());
-                let _ = answer.send(self.core.state().history(&stack, now));
-                return;
-            }
-            Event::Cluster { answer } => return drop(answer.send(self.cluster_view())),
-            Event::Read(read) => return read(&self.core),
-            Event::Subscribe(answer) => return drop(answer.send(self.hub.changed.subscribe())),
-            Event::Watch { scope, answer } => {
-                let _ = answer.send(self.hub.add(scope, self.core.state(), self.core.waits()));
-                return;
-            }
+            Event::Query(query) => return query(self),
             Event::SessionOpened {
                 session,
                 node,
@@ -178,10 +160,6 @@ impl Loop {
                     seen,
                 }
             }
-            Event::Report { session, report } => Input::Report {
-                session,
-                report: *report,
-            },
             Event::SessionClosed { session } => {
                 self.agents.remove(&session);
                 Input::SessionClosed { session }
@@ -209,7 +187,17 @@ impl Loop {
         self.links.as_ref().map(|links| &links.group)
     }
 
-    fn list(&self, stack: Option<&StackName>) -> (Version, Vec<StackView>) {
+    pub(crate) fn time_of_day(&self) -> Timestamp {
+        self.core.time_of_day(self.clock.now())
+    }
+
+    /// Adds a watcher, which first gets the current state.
+    pub(crate) fn watch(&mut self, scope: Scope) -> mpsc::Receiver<WatchResult> {
+        self.hub.add(scope, self.core.state(), self.core.waits())
+    }
+
+    /// Returns the current view of one stack or all stacks.
+    pub(crate) fn list(&self, stack: Option<&StackName>) -> (Version, Vec<StackView>) {
         let (version, mut stacks) = hub::list(stack, self.core.state(), self.core.waits());
         stacks
             .iter_mut()
@@ -217,7 +205,8 @@ impl Loop {
         (version, stacks)
     }
 
-    fn cluster_view(&self) -> Option<ClusterView> {
+    /// Returns the cluster with its nodes; `None` on a single machine.
+    pub(crate) fn cluster_view(&self) -> Option<ClusterView> {
         let mut view = self.core.state().cluster_view(self.core.waits())?;
         view.group = self.group().map(Group::view).unwrap_or_default();
         Some(view)
