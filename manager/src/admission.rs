@@ -14,10 +14,9 @@ use cluster::{Candidate, ChangeKind, ClusterVersion, MembershipAction, NodeId, R
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
 
-use crate::ask::{ask, read};
+use crate::ask::{read, submit};
 use crate::attempts::Attempts;
 use crate::clocks::compare_clocks;
-use crate::control::failure_status;
 use crate::limits::{MAX_ADMISSIONS, MAX_ADMISSIONS_OF_ADDRESS};
 use crate::run::Event;
 
@@ -113,10 +112,7 @@ impl Admission for AdmissionService {
         let brings_services =
             (candidate.import.stacks.values()).any(|own| !own.services.is_empty());
         let action = MembershipAction::Admit(Box::new(candidate));
-        let kind = Box::new(ChangeKind::Membership(action));
-        ask(&self.events, |answer| Event::Request { kind, answer })
-            .await?
-            .map_err(|failure| failure_status(&failure))?;
+        submit(&self.events, ChangeKind::Membership(action)).await?;
         let admitted = read(&self.events, move |state| {
             let (cluster, node) = state.cluster.as_ref().zip(state.nodes.get(&node))?;
             Some((cluster.id.clone(), node.clone()))

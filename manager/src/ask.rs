@@ -1,9 +1,10 @@
 //! Requests of the services to the main loop.
 
-use cluster::State;
+use cluster::{ChangeKind, State};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
+use crate::control::failure_status;
 use crate::run::{Event, Loop};
 
 /// Sends an event to the main loop and waits for the answer.
@@ -36,4 +37,11 @@ pub(crate) async fn read<T: Send + 'static>(
     read: impl FnOnce(&State) -> T + Send + 'static,
 ) -> Result<T, Status> {
     query(events, move |main| read(main.core.state())).await
+}
+
+/// Changes the state through the leader.
+pub(crate) async fn submit(events: &mpsc::Sender<Event>, kind: ChangeKind) -> Result<(), Status> {
+    let kind = Box::new(kind);
+    let result = ask(events, |answer| Event::Request { kind, answer }).await?;
+    result.map(drop).map_err(|failure| failure_status(&failure))
 }

@@ -7,9 +7,8 @@ use cluster::{ChangeKind, SourceAction, State};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
-use crate::ask::{ask, query, read};
+use crate::ask::{query, read, submit};
 use crate::blobs::Blobs;
-use crate::control::failure_status;
 use crate::run::Event;
 
 /// Reads and changes the replicated state.
@@ -80,9 +79,7 @@ impl StateHandle {
     /// # Errors
     /// The state refused the change, or the manager does not lead.
     pub async fn submit(&self, kind: ChangeKind) -> Result<(), Status> {
-        let kind = Box::new(kind);
-        let result = ask(&self.0, |answer| Event::Request { kind, answer }).await?;
-        result.map(drop).map_err(|failure| failure_status(&failure))
+        submit(&self.0, kind).await
     }
 }
 

@@ -10,9 +10,8 @@ use cluster::{ChangeKind, Import, MembershipAction, NodeId};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use crate::ask::{ask, read};
+use crate::ask::{read, submit};
 use crate::blobs::Blobs;
-use crate::control::failure_status;
 use crate::run::Event;
 
 /// Stores the contents, then adds the stacks. Only a node that has just joined may do this.
@@ -41,11 +40,7 @@ pub(crate) async fn import(
                 check_digests(&sent, &import)?;
                 let import = Box::new(import);
                 let action = MembershipAction::Import { node, import };
-                let kind = Box::new(ChangeKind::Membership(action));
-                let applied = ask(events, |answer| Event::Request { kind, answer }).await?;
-                return applied
-                    .map(drop)
-                    .map_err(|failure| failure_status(&failure));
+                return submit(events, ChangeKind::Membership(action)).await;
             }
             None => return Err(Status::invalid_argument("a part of the stacks is empty")),
         }

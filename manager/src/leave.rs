@@ -5,8 +5,7 @@ use cluster::{Availability, ChangeKind, MembershipAction, NodeId};
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use crate::ask::{ask, query, read};
-use crate::control::failure_status;
+use crate::ask::{query, read, submit};
 use crate::run::Event;
 
 /// Drains the node, waits until its tasks run elsewhere, and removes it. Returns the volumes whose data stays on the node.
@@ -21,7 +20,7 @@ pub(crate) async fn leave(
         resources: Default::default(),
         availability: Some(Availability::Drained),
     };
-    change(events, drain).await?;
+    submit(events, ChangeKind::Membership(drain)).await?;
     let mut changes = query(events, |main| main.watch(crate::hub::Scope::Stacks)).await?;
     let volumes = loop {
         let cluster = query(events, |main| main.cluster_view()).await?;
@@ -40,7 +39,7 @@ pub(crate) async fn leave(
         force: false,
         leaving: true,
     };
-    change(events, remove).await?;
+    submit(events, ChangeKind::Membership(remove)).await?;
     Ok(volumes.into_iter().map(|volume| volume.0).collect())
 }
 
@@ -49,7 +48,7 @@ pub(crate) async fn disconnect(events: &mpsc::Sender<Event>, node: NodeId) -> Re
     loop {
         let version = read(events, move |state| Some(state.nodes.get(&node)?.version)).await?;
         let version = version.ok_or_else(|| Status::not_found("the node was removed"))?;
-        match apply(events, ChangeKind::NodeDown { node, version }).await {
+        match submit(events, ChangeKind::NodeDown { node, version }).await {
             // The node has changed since, for example because its last report arrived.
             Err(status) if status.code() == Code::Aborted => {}
             result => return result,
@@ -59,16 +58,4 @@ pub(crate) async fn disconnect(events: &mpsc::Sender<Event>, node: NodeId) -> Re
 
 fn node_of(cluster: ClusterView, id: NodeId) -> Option<NodeView> {
     cluster.nodes.into_iter().find(|view| view.node.id == id)
-}
-
-async fn change(events: &mpsc::Sender<Event>, action: MembershipAction) -> Result<(), Status> {
-    apply(events, ChangeKind::Membership(action)).await
-}
-
-async fn apply(events: &mpsc::Sender<Event>, kind: ChangeKind) -> Result<(), Status> {
-    let kind = Box::new(kind);
-    let applied = ask(events, |answer| Event::Request { kind, answer }).await?;
-    applied
-        .map(drop)
-        .map_err(|failure| failure_status(&failure))
 }
