@@ -1,5 +1,7 @@
 //! A simulated cluster for tests. Its nodes complete all their work unless a test says otherwise.
 
+mod text;
+
 use cluster::{
     ApplyStack, Availability, Change, ChangeKind, ContainerState, Event, FileDigests,
     MembershipAction, NodeDescription, NodeId, Refusal, ServiceKey, StackName, StackSpec, State,
@@ -114,11 +116,10 @@ impl Bench {
         for _ in 0..1_000 {
             let touched = self.state.take_touched();
             let decision = decide(&self.state, &touched, self.now);
-            let lines = Decision {
-                changes: decision.changes.clone(),
-                ..Decision::default()
-            };
-            text.push_str(&lines.to_text(&self.state));
+            for change in &decision.changes {
+                text.push_str(&text::line(&self.state, change));
+                text.push('\n');
+            }
             for kind in decision.changes.clone() {
                 self.apply(kind).expect("what was just decided fits");
             }

@@ -9,7 +9,6 @@ mod scope;
 mod simulate;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -224,8 +224,8 @@ impl Simulation {
                 let full = decide_all(&self.state, self.now);
                 assert!(
                     full.changes.is_empty(),
-                    "a full pass finds more: {}",
-                    full.to_text(&self.state)
+                    "a full pass finds more: {:?}",
+                    full.changes
                 );
                 let is_in_time = |needed| self.wake_at.is_some_and(|at| at <= needed);
                 assert!(full.wake_at.is_none_or(is_in_time), "a timer is missing");

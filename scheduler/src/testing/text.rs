@@ -1,38 +1,9 @@
-//! Prints decisions as text, one change per line, for tests and for debugging a manager.
-
-use std::fmt::Write;
+//! Prints the changes of a decision as text that tests compare.
 
 use cluster::{ChangeKind, DesiredState, Forgotten, Gate, State, TaskId, UpdateStep};
 
-use crate::decide::Decision;
-
-impl Decision {
-    /// Returns the changes and waits as text. `state` must be the state before the changes.
-    #[must_use]
-    pub fn to_text(&self, state: &State) -> String {
-        let mut text = String::new();
-        for change in &self.changes {
-            text.push_str(&line(state, change));
-            text.push('\n');
-        }
-        for blocked in self.blocked.values().flatten() {
-            let mark = if blocked.wait.permanent {
-                " (permanent)"
-            } else {
-                ""
-            };
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                text,
-                "{}-{}: {}{mark}",
-                blocked.service.service, blocked.slot, blocked.wait.reason
-            );
-        }
-        text
-    }
-}
-
-fn line(state: &State, change: &ChangeKind) -> String {
+/// Describes a change in one line. `state` must be the state before the change.
+pub(super) fn line(state: &State, change: &ChangeKind) -> String {
     let task = |id: &TaskId| {
         state.tasks.get(id).map_or_else(
             || id.to_string(),
