@@ -3,47 +3,26 @@
 use super::Support::{self, NoEffect, Planned, Refused, Requires, Supported};
 
 /// The status of each attribute by its path, where `*` is a name or a list entry. Attributes that are not listed have
-/// the status of their parent.
+/// the status of their parent, or are supported if they have none. All direct attributes of a service are listed.
 pub(super) const TABLE: &[(&str, Support)] = &[
-    ("configs.*", Supported),
-    ("configs.*.content", Supported),
-    ("configs.*.environment", Supported),
-    ("configs.*.external", Supported),
-    ("configs.*.labels", Supported),
     (
         "configs.*.template_driver",
         Refused("orc does not expand templates in secrets and configs"),
     ),
-    ("include", Supported),
     ("models", Planned("orc cannot run models")),
-    ("name", Supported),
-    ("networks.*", Supported),
-    ("networks.*.attachable", Supported),
-    ("networks.*.driver", Supported),
-    ("networks.*.driver_opts", Supported),
-    ("networks.*.enable_ipv4", Supported),
-    ("networks.*.enable_ipv6", Supported),
-    ("networks.*.external", Supported),
-    ("networks.*.internal", Supported),
-    ("networks.*.ipam", Supported),
     (
         "networks.*.ipam.options",
         Refused("the IPAM driver has no options"),
     ),
-    ("secrets.*", Supported),
     ("secrets.*.driver", Refused("orc has no secret drivers")),
     (
         "secrets.*.driver_opts",
         Refused("orc has no secret drivers"),
     ),
-    ("secrets.*.environment", Supported),
-    ("secrets.*.external", Supported),
-    ("secrets.*.labels", Supported),
     (
         "secrets.*.template_driver",
         Refused("orc does not expand templates in secrets and configs"),
     ),
-    ("services.*", Supported),
     ("services.*.annotations", Supported),
     ("services.*.attach", Supported),
     (
@@ -111,12 +90,6 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ),
     ("services.*.depends_on", Supported),
     ("services.*.deploy", Supported),
-    ("services.*.deploy.endpoint_mode", Supported),
-    ("services.*.deploy.labels", Supported),
-    ("services.*.deploy.mode", Supported),
-    ("services.*.deploy.placement", Supported),
-    ("services.*.deploy.replicas", Supported),
-    ("services.*.deploy.resources", Supported),
     (
         "services.*.deploy.resources.reservations.devices",
         Requires("device descriptions (CDI) in `/etc/cdi` or `/var/run/cdi`"),
@@ -131,9 +104,6 @@ pub(super) const TABLE: &[(&str, Support)] = &[
             "a cluster node with these resources (`orc node set NODE --resource NAME=AMOUNT`)",
         ),
     ),
-    ("services.*.deploy.restart_policy", Supported),
-    ("services.*.deploy.rollback_config", Supported),
-    ("services.*.deploy.update_config", Supported),
     ("services.*.develop", Supported),
     ("services.*.device_cgroup_rules", Supported),
     ("services.*.devices", Supported),
@@ -175,15 +145,6 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.models", Planned("orc cannot run models")),
     ("services.*.network_mode", Supported),
     ("services.*.networks", Supported),
-    ("services.*.networks.*.aliases", Supported),
-    ("services.*.networks.*.driver_opts", Supported),
-    ("services.*.networks.*.gw_priority", Supported),
-    ("services.*.networks.*.interface_name", Supported),
-    ("services.*.networks.*.ipv4_address", Supported),
-    ("services.*.networks.*.ipv6_address", Supported),
-    ("services.*.networks.*.link_local_ips", Supported),
-    ("services.*.networks.*.mac_address", Supported),
-    ("services.*.networks.*.priority", Supported),
     ("services.*.oom_kill_disable", Requires("cgroup v1")),
     ("services.*.oom_score_adj", Supported),
     ("services.*.pid", Supported),
@@ -221,20 +182,12 @@ pub(super) const TABLE: &[(&str, Support)] = &[
     ("services.*.userns_mode", Supported),
     ("services.*.uts", Supported),
     ("services.*.volumes", Supported),
-    ("services.*.volumes.*.bind.recursive", Supported),
     (
         "services.*.volumes.*.consistency",
         NoEffect("it only applies to macOS"),
     ),
-    ("services.*.volumes.*.image", Supported),
-    ("services.*.volumes.*.volume.labels", Supported),
-    ("services.*.volumes.*.volume.subpath", Supported),
     ("services.*.volumes_from", Supported),
     ("services.*.working_dir", Supported),
-    ("volumes.*", Supported),
-    ("volumes.*.driver", Supported),
-    ("volumes.*.driver_opts", Supported),
-    ("volumes.*.external", Supported),
 ];
 
 /// The reason for rejecting options of device requests.

@@ -203,8 +203,6 @@ pub(super) const KEYS: &[(&str, &[&str], Support)] = &[
 
 /// Values of rejected attributes that are accepted, because they are the default.
 pub(super) const SAME_AS_UNSET: &[(&str, &str)] = &[
-    ("configs.*.external", "false"),
-    ("secrets.*.external", "false"),
     ("services.*.build.isolation", "default"),
     ("services.*.build.provenance", "false"),
     ("services.*.build.sbom", "false"),
