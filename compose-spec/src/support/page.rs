@@ -1,44 +1,30 @@
 //! Prints the status of every attribute as a Markdown page, `docs/reference/compose-support.md`.
 
-use std::collections::BTreeMap;
-
 use super::values::{ALLOWED, KEYS, VALUES};
 use super::{Support, Target, entry_rule, status};
 use crate::format::{Object, PROJECT, Shape};
 use Support::{Planned, Refused, Requires, Supported};
 
-/// Returns a Markdown page with the status of every attribute, on one node and on a cluster. Unless `proofs` is empty,
-/// a further column shows its value for each attribute path, and the attributes in it that only orc has (`x-...`) come
-/// last.
+/// Returns a Markdown page with the status of every attribute, on one node and on a cluster.
 #[must_use]
-pub fn support_markdown(proofs: &BTreeMap<String, String>) -> String {
+pub fn support_markdown() -> String {
     let mut text = String::from(HEAD);
     let mut section = String::new();
-    let columns = match proofs.is_empty() {
-        true => "| Attribute | Single machine | Cluster |\n|---|---|---|",
-        false => "| Attribute | Single machine | Cluster | Tested by |\n|---|---|---|---|",
-    };
-    let own = proofs.keys().filter(|path| path.contains(".x-")).cloned();
-    for path in attributes().into_iter().chain(own) {
+    for path in attributes() {
         let of = section_of(&path);
         if of != section {
-            text.push_str(&format!("\n## {of}\n\n{columns}\n"));
+            text.push_str(&format!("\n## {of}\n\n{COLUMNS}\n"));
             section = of;
         }
         let cell = |target| in_words(status(&path, target));
         let (node, cluster) = (cell(Target::Node), cell(Target::Cluster));
-        text.push_str(&format!("| `{path}` | {node} | {cluster} |"));
-        if !proofs.is_empty() {
-            text.push_str(&format!(
-                " {} |",
-                proofs.get(&path).map_or("", String::as_str)
-            ));
-        }
-        text.push('\n');
+        text.push_str(&format!("| `{path}` | {node} | {cluster} |\n"));
     }
     text.push_str(&values());
     text
 }
+
+const COLUMNS: &str = "| Attribute | Single machine | Cluster |\n|---|---|---|";
 
 const HEAD: &str = "\
 <!-- Generated from the support tables in compose-spec and cluster. -->
@@ -66,7 +52,6 @@ For the attributes that orc adds to the format, see [Compose extensions](extensi
 fn section_of(path: &str) -> String {
     let steps: Vec<&str> = path.split('.').collect();
     match steps.as_slice() {
-        ["services", ..] if path.contains(".x-") => "services: only in orc".to_owned(),
         ["services", "*", attribute, _, ..] => format!("services: {attribute}"),
         [section, "*", ..] => (*section).to_owned(),
         _ => "Top level".to_owned(),

@@ -1,7 +1,6 @@
 //! Checks that every attribute that is supported on one node has an end-to-end scenario. `tests/e2e/attributes.txt`
 //! lists the scenarios.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -114,12 +113,6 @@ fn every_supported_attribute_has_a_scenario_that_proves_it() {
     );
 }
 
-#[test]
-fn the_support_page_can_name_tests() {
-    let page = support_markdown(&[("name".to_owned(), "a_test".to_owned())].into());
-    assert!(page.contains("| `name` | supported | supported | a_test |\n"));
-}
-
 /// `BLESS=1` updates the page.
 #[test]
 fn the_support_page_is_up_to_date() {
@@ -127,7 +120,7 @@ fn the_support_page_is_up_to_date() {
     // A test of `cluster` generates the last section.
     let before = read("docs/reference/compose-support.md");
     let last = before.find("\n## Further limits\n").unwrap_or(before.len());
-    let made = support_markdown(&BTreeMap::new()) + &before[last..];
+    let made = support_markdown() + &before[last..];
     if std::env::var_os("BLESS").is_some() {
         fs::write(&page, &made).expect("a writable page");
     }
