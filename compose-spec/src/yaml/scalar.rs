@@ -81,23 +81,7 @@ fn resolve_int(plain: &str) -> Option<Value> {
 }
 
 fn resolve_float(plain: &str) -> Option<Value> {
-    let digits = plain.strip_prefix(['-', '+']).unwrap_or(plain);
-    let (mantissa, exponent) = match digits.split_once(['e', 'E']) {
-        Some((mantissa, exponent)) => (mantissa, Some(exponent)),
-        None => (digits, None),
-    };
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let all_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if !all_digits(whole) || !all_digits(fraction) || (whole.is_empty() && fraction.is_empty()) {
-        return None;
-    }
-    if let Some(exponent) = exponent {
-        let exponent = exponent.strip_prefix(['-', '+']).unwrap_or(exponent);
-        if exponent.is_empty() || !all_digits(exponent) {
-            return None;
-        }
-    }
-    // Numbers that are too large stay text.
+    // Numbers that are too large stay text, and so do `inf` and `nan`.
     plain
         .parse()
         .ok()
