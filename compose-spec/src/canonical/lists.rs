@@ -1,11 +1,11 @@
 //! Canonical forms of lists and mappings.
 
 use super::values::wrong;
-use super::{from_text, replace};
+use super::{into_list, replace};
 use crate::canonical::short_syntax;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
-use crate::merge::into_dependencies;
+use crate::merge::{from_text, into_dependencies};
 use crate::yaml::node::{Entry, Key, Map, Node, Value};
 
 /// Reports list entries without a value, except `alone`.
@@ -143,19 +143,10 @@ pub(super) fn canonicalize_dependencies(node: &mut Node) {
 }
 
 pub(super) fn canonicalize_env_files(node: &mut Node) {
-    replace(node, |node| match node.value {
-        Value::Seq(items) => {
-            let files = items
-                .into_iter()
-                .map(|item| from_text(item, "path"))
-                .collect();
-            Node::new(Value::Seq(files), node.span)
-        }
-        _ => {
-            let span = node.span;
-            Node::new(Value::Seq(vec![from_text(node, "path")]), span)
-        }
-    });
+    replace(node, into_list);
+    for file in node.as_seq_mut().into_iter().flatten() {
+        replace(file, |file| from_text(file, "path"));
+    }
 }
 
 /// Converts the `gpus` of services to lists, so that a later file can append to them, even to `all`.

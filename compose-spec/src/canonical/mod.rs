@@ -13,7 +13,7 @@ use crate::diagnostic::report::Report;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
 use crate::format::{Form, Object, Rule};
-use crate::merge::{into_build, into_names};
+use crate::merge::{from_text, into_names};
 use crate::project::{AUTOSCALE, BALANCE, ERROR_PAGE, EXTENSIONS};
 use crate::yaml::node::{Entry, Node, Value};
 pub(crate) use lists::canonicalize_gpus_of;
@@ -174,7 +174,7 @@ impl Canonical<'_> {
         match form {
             Form::Names => replace(node, into_names),
             Form::Dependencies => canonicalize_dependencies(node),
-            Form::Build => replace(node, into_build),
+            Form::Build => replace(node, |node| from_text(node, "context")),
             Form::EnvFiles => canonicalize_env_files(node),
             Form::Reference => replace(node, |node| from_text(node, "source")),
             Form::Extends => replace(node, |node| from_text(node, "service")),
@@ -288,14 +288,4 @@ fn into_list(node: Node) -> Node {
         Value::Seq(_) => node,
         _ => Node::new(Value::Seq(vec![node]), span),
     }
-}
-
-/// Converts text to a mapping with this text as the value of `key`.
-fn from_text(node: Node, key: &str) -> Node {
-    if node.as_str().is_none() {
-        return node;
-    }
-    let mut map = Node::empty_map(node.span);
-    map.set(key, node.value);
-    map
 }

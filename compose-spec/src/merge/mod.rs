@@ -80,7 +80,10 @@ fn merge_node(
             place,
             report,
         ),
-        Merge::Build => merge_default(into_build(base), into_build(over), rule, place, report),
+        Merge::Build => {
+            let (base, over) = (from_text(base, "context"), from_text(over, "context"));
+            merge_default(base, over, rule, place, report)
+        }
         Merge::Logging if drivers_differ(&base, &over) => over,
         Merge::Ulimit if base.as_map().is_none() || over.as_map().is_none() => over,
         Merge::Pools => merge_pools(base, over, rule, place, report),
@@ -248,15 +251,14 @@ fn from_names(node: Node, value: impl Fn(crate::diagnostic::source::Span) -> Nod
     Node::new(Value::Map(Map::from_pairs(entries.collect())), node.span)
 }
 
-/// Converts text to a mapping with `context`.
-pub(crate) fn into_build(node: Node) -> Node {
+/// Converts text to a mapping with this text as the value of `key`.
+pub(crate) fn from_text(node: Node, key: &str) -> Node {
     if node.as_str().is_none() {
         return node;
     }
-    let span = node.span;
-    let mut build = Node::empty_map(span);
-    build.set("context", node.value);
-    build
+    let mut map = Node::empty_map(node.span);
+    map.set(key, node.value);
+    map
 }
 
 fn drivers_differ(base: &Node, over: &Node) -> bool {
