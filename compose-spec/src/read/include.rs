@@ -1,9 +1,9 @@
 //! Resolves `include`: adds the resources of other Compose files to the project.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use crate::check::consistency::Declared;
 use crate::diagnostic::source::Span;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::format::attribute_path::AttributePath;
@@ -64,7 +64,7 @@ impl Loader<'_> {
         let Value::Seq(entries) = includes.value else {
             return true;
         };
-        let own = resource_names(document);
+        let own = Declared::of(document);
         let mut complete = true;
         for entry in &entries {
             let include = read_entry(entry);
@@ -291,19 +291,8 @@ fn remove_missing_bases(document: &mut Node) {
     }
 }
 
-/// The sections and names of resources.
-type Names = BTreeSet<(&'static str, String)>;
-
-fn resource_names(document: &Node) -> Names {
-    let names = SECTIONS.iter().flat_map(|section| {
-        let entries = document.get(section).into_iter().flat_map(Node::entries);
-        entries.map(|(name, _)| (*section, name.to_owned()))
-    });
-    names.collect()
-}
-
 /// Merges the document's resources onto the included ones. `own` has the resources that the document itself defines.
-fn add(document: &mut Node, mut included: Node, own: &Names, loader: &mut Loader<'_>) {
+fn add(document: &mut Node, mut included: Node, own: &Declared, loader: &mut Loader<'_>) {
     for section in SECTIONS {
         let Some(base) = included
             .take(section)
@@ -339,7 +328,7 @@ fn warn_of_conflicts(
     section: &'static str,
     known: &Node,
     included: &Node,
-    own: &Names,
+    own: &Declared,
     loader: &mut Loader<'_>,
 ) {
     let is_empty = |node: &Node| node.is_null() || node.as_map().is_some_and(Map::is_empty);
@@ -347,7 +336,7 @@ fn warn_of_conflicts(
         let Some(other) = included.as_map().and_then(|map| map.get(name)) else {
             continue;
         };
-        let is_overridden = own.contains(&(section, name.to_owned()));
+        let is_overridden = own.has(section, name);
         if is_overridden
             || entry.node == other.node
             || is_empty(&entry.node)

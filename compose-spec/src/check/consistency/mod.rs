@@ -25,7 +25,7 @@ pub(crate) struct Declared {
 }
 
 impl Declared {
-    /// Returns the names in a merged tree.
+    /// Returns the names in a tree.
     pub(crate) fn of(tree: &Node) -> Self {
         let sections = [
             "services", "networks", "volumes", "secrets", "configs", "models",
@@ -39,7 +39,7 @@ impl Declared {
         }
     }
 
-    fn has(&self, section: &str, name: &str) -> bool {
+    pub(crate) fn has(&self, section: &str, name: &str) -> bool {
         self.names
             .get(section)
             .is_some_and(|names| names.contains(name))
