@@ -1,5 +1,6 @@
 //! Every limit of this crate, in one place.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// Longest id of a network or namespace, in bytes: both fit into a port's alias (255 bytes) with its addresses.
@@ -30,10 +31,10 @@ pub const PROXY_CONNECT: Duration = Duration::from_secs(5);
 pub const PROXY_UDP_IDLE: Duration = Duration::from_secs(60);
 
 /// Questions one container may ask per second, in the long run; more get no answer.
-pub const DNS_PER_SECOND: f64 = 5_000.0;
+pub const DNS_PER_SECOND: NonZeroU32 = NonZeroU32::new(5_000).unwrap();
 
 /// Questions one container may ask at once after a silence.
-pub const DNS_BURST: f64 = 10_000.0;
+pub const DNS_BURST: NonZeroU32 = NonZeroU32::new(10_000).unwrap();
 
 /// Longest question that is read, in bytes.
 pub const DNS_QUESTION: usize = 4_096;

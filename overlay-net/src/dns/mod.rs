@@ -6,7 +6,6 @@
 mod answer;
 mod forward;
 mod hold;
-mod rate;
 mod server;
 mod upstream;
 mod zone;

@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::lan::Inside;
 use crate::nft::container::DNS_ADDRESS;
@@ -21,7 +22,6 @@ use crate::{Error, Result, limits};
 
 use super::answer::{self, Question};
 use super::forward::Forwarder;
-use super::rate::Bucket;
 use super::zone::Directory;
 
 /// The name server of all namespaces.
@@ -61,7 +61,6 @@ struct Shared {
     forwarder: Forwarder,
     /// Counter for rotating the addresses in answers.
     turn: AtomicUsize,
-    started: Instant,
 }
 
 /// The server's state for one namespace.
@@ -69,7 +68,8 @@ struct Shared {
 struct Client {
     netns: NetnsId,
     shared: Arc<Shared>,
-    bucket: Mutex<Bucket>,
+    /// Limits the rate of queries.
+    rate: DefaultDirectRateLimiter,
     /// Limits the number of forwarded queries.
     forwards: Arc<Semaphore>,
     /// Asks the servers that the container names, from inside its namespace. See [`crate::host::Host::own_resolver`].
@@ -82,7 +82,6 @@ impl Dns {
             directory: RwLock::default(),
             forwarder: Forwarder::default(),
             turn: AtomicUsize::new(0),
-            started: Instant::now(),
         };
         Dns {
             shared: Arc::new(shared),
@@ -122,10 +121,11 @@ impl Dns {
         let _context = self.runtime.enter();
         let udp = UdpSocket::from_std(sockets.udp).map_err(failed)?;
         let tcp = TcpListener::from_std(sockets.tcp).map_err(failed)?;
+        let quota = Quota::per_second(limits::DNS_PER_SECOND).allow_burst(limits::DNS_BURST);
         let client = Arc::new(Client {
             netns: netns.to_owned(),
             shared: self.shared.clone(),
-            bucket: Mutex::new(Bucket::new(self.shared.started.elapsed())),
+            rate: RateLimiter::direct(quota),
             forwards: Arc::new(Semaphore::new(limits::DNS_FORWARDS)),
             own_forwarder: inside.map(Forwarder::from_inside),
         });
@@ -182,13 +182,7 @@ enum Outcome {
 impl Client {
     /// Answers a query, unless it must be forwarded. `udp` limits the length of the answer.
     fn consider(&self, bytes: &[u8], udp: bool) -> Outcome {
-        let now = self.shared.started.elapsed();
-        if !self
-            .bucket
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(now)
-        {
+        if self.rate.check().is_err() {
             return Outcome::Silence;
         }
         let question = match answer::read(bytes) {
