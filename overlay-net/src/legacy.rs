@@ -10,6 +10,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto};
 
+use crate::netlink::{u16_at, u32_at};
+
 /// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`, of the level `SOL_IP`.
 const GET_INFO: i32 = 64;
 const GET_ENTRIES: i32 = 65;
@@ -128,20 +130,6 @@ fn verdict(entry: &[u8]) -> Option<i32> {
     let standard = entry.get(target + 2) == Some(&0);
     let bytes = entry.get(target + VERDICT..target + VERDICT + 4)?;
     standard.then(|| i32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    bytes
-        .get(at..at + 2)
-        .and_then(|bytes| bytes.try_into().ok())
-        .map(u16::from_ne_bytes)
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes
-        .get(at..at + 4)
-        .and_then(|bytes| bytes.try_into().ok())
-        .map(u32::from_ne_bytes)
 }
 
 #[cfg(test)]

@@ -8,5 +8,5 @@
 mod message;
 mod socket;
 
-pub(crate) use message::{Message, attrs, messages};
+pub(crate) use message::{Message, attrs, messages, u16_at, u32_at};
 pub(crate) use socket::{ACK, APPEND, CREATE, DUMP, EXCL, Family, REQUEST, Socket};
