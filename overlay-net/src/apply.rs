@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::host::Host;
-use crate::interface::{Interface, configure_interface};
+use crate::interface::configure_interface;
 use crate::link::requests::Requests;
 use crate::link::sysctl;
 use crate::link::{Link, Links, Peer};
@@ -162,9 +162,9 @@ impl Host {
             };
             raise_bridge(&mut requests, bridge, spec);
             // The kernel adds the route to a subnet only together with a new address.
-            for (address, gateway) in gateways(spec) {
+            for address in gateways(spec) {
                 if !routes.contains(&(bridge, address.trunc())) {
-                    requests.fallback_route(address.trunc(), gateway, bridge);
+                    requests.fallback_route(address.trunc(), address.addr(), bridge);
                 }
             }
             for (netns, endpoint) in plan::endpoints_of(&self.wanted, &spec.id) {
@@ -270,28 +270,14 @@ impl Host {
             .max_by_key(|spec| spec.gateway_priority);
         let best = best.filter(|_| self.default_lan(netns).is_none());
         let default = best.map(|endpoint| &endpoint.interface);
-        let interfaces: Vec<_> = endpoints
-            .iter()
-            .map(|endpoint| Interface {
-                name: endpoint.interface.clone(),
-                addresses: pair_with_gateways(endpoint, &self.wanted.networks[&endpoint.network]),
-                subnets: subnets(&self.wanted.networks[&endpoint.network]),
-                link_local: endpoint
-                    .link_local
-                    .iter()
-                    .copied()
-                    .filter_map(link_local_net)
-                    .collect(),
-                gateway_mac: plan::gateway_mac(&self.names, &endpoint.network),
-                has_default_route: Some(&endpoint.interface) == default,
-                sysctls: endpoint.sysctls.clone(),
-            })
-            .collect();
+        let (names, networks) = (&self.names, &self.wanted.networks);
         self.namespaces.within(netns, || {
             let mut links =
                 Links::open().map_err(|source| Error::system("open route netlink", source))?;
-            for interface in &interfaces {
-                configure_interface(&mut links, interface)?;
+            for endpoint in endpoints {
+                let network = &networks[&endpoint.network];
+                let is_default = Some(&endpoint.interface) == default;
+                configure_interface(&mut links, names, endpoint, network, is_default)?;
             }
             Ok(())
         })
@@ -299,7 +285,7 @@ impl Host {
 }
 
 fn raise_bridge(requests: &mut Requests, bridge: u32, spec: &NetworkSpec) {
-    for (address, _) in gateways(spec) {
+    for address in gateways(spec) {
         requests.address(bridge, address, true);
     }
     requests.up(bridge);
@@ -308,35 +294,37 @@ fn raise_bridge(requests: &mut Requests, bridge: u32, spec: &NetworkSpec) {
     }
 }
 
-fn subnets(spec: &NetworkSpec) -> Vec<IpNet> {
-    let first = gateways(spec).into_iter().map(|(net, _)| net.trunc());
+pub(crate) fn subnets(spec: &NetworkSpec) -> Vec<IpNet> {
+    let first = gateways(spec).into_iter().map(|net| net.trunc());
     first
         .chain(spec.further_subnets.iter().copied().map(IpNet::V4))
         .collect()
 }
 
 /// Returns the gateway's addresses with the prefix lengths of their subnets.
-fn gateways(spec: &NetworkSpec) -> Vec<(IpNet, IpAddr)> {
+fn gateways(spec: &NetworkSpec) -> Vec<IpNet> {
     let v4 = spec
         .v4
         .and_then(|v4| with_length(v4.gateway.into(), v4.subnet.prefix_len()));
     let v6 = spec
         .v6
         .and_then(|v6| with_length(v6.gateway.into(), v6.subnet.prefix_len()));
-    let all = [v4, v6].into_iter().flatten();
-    all.map(|net| (net, net.addr())).collect()
+    [v4, v6].into_iter().flatten().collect()
 }
 
 /// Returns the endpoint's addresses with the prefix lengths of their subnets, each with its gateway.
-fn pair_with_gateways(endpoint: &EndpointSpec, spec: &NetworkSpec) -> Vec<(IpNet, IpAddr)> {
+pub(crate) fn pair_with_gateways(
+    endpoint: &EndpointSpec,
+    spec: &NetworkSpec,
+) -> Vec<(IpNet, IpAddr)> {
     let of = |ip: IpAddr| {
         gateways(spec)
             .into_iter()
-            .find(|(net, _)| net.addr().is_ipv4() == ip.is_ipv4())
+            .find(|net| net.addr().is_ipv4() == ip.is_ipv4())
     };
     let pair = |ip| {
         let subnet = subnets(spec).into_iter().find(|net| net.contains(&ip))?;
-        Some((with_length(ip, subnet.prefix_len())?, of(ip)?.1))
+        Some((with_length(ip, subnet.prefix_len())?, of(ip)?.addr()))
     };
     endpoint.addresses().filter_map(pair).collect()
 }

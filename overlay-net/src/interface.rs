@@ -4,55 +4,50 @@
 //! connection to balance it, and knows the way to other nodes. The on-link route ranks behind it. VPN clients look for
 //! such a route to find their local network, and the kernel needs it to accept a neighbor as the gateway of a route.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-
 use ipnet::IpNet;
 
-use crate::Result;
-use crate::apply::{FIRST_TABLE, everywhere};
+use crate::apply::{FIRST_TABLE, everywhere, link_local_net, pair_with_gateways, subnets};
 use crate::link::requests::Requests;
 use crate::link::{Links, sysctl};
+use crate::nft::Names;
+use crate::spec::{EndpointSpec, NetworkSpec};
+use crate::{Result, plan};
 
-/// The configuration of an interface inside its namespace.
-#[derive(Debug)]
-pub(crate) struct Interface {
-    pub(crate) name: String,
-    pub(crate) addresses: Vec<(IpNet, IpAddr)>,
-    pub(crate) link_local: Vec<IpNet>,
-    /// The subnets of its network.
-    pub(crate) subnets: Vec<IpNet>,
-    pub(crate) gateway_mac: [u8; 6],
-    pub(crate) has_default_route: bool,
-    pub(crate) sysctls: BTreeMap<String, String>,
-}
-
-pub(crate) fn configure_interface(links: &mut Links, interface: &Interface) -> Result<()> {
-    let index = links.get(&interface.name)?.index;
-    for (name, value) in &interface.sysctls {
-        let name = name.replacen("IFNAME", &interface.name, 1);
+pub(crate) fn configure_interface(
+    links: &mut Links,
+    names: &Names,
+    endpoint: &EndpointSpec,
+    network: &NetworkSpec,
+    has_default_route: bool,
+) -> Result<()> {
+    let index = links.get(&endpoint.interface)?.index;
+    for (name, value) in &endpoint.sysctls {
+        let name = name.replacen("IFNAME", &endpoint.interface, 1);
         sysctl::write(&name.replace('.', "/"), value)?;
     }
+    let addresses = pair_with_gateways(endpoint, network);
+    let gateway_mac = plan::gateway_mac(names, &endpoint.network);
     let mut requests = Requests::default();
-    for (address, _) in &interface.addresses {
+    for (address, _) in &addresses {
         requests.address(index, *address, false);
     }
-    for address in &interface.link_local {
-        requests.address(index, *address, true);
+    let link_local = endpoint.link_local.iter().copied();
+    for address in link_local.filter_map(link_local_net) {
+        requests.address(index, address, true);
     }
     requests.up(index);
-    let table = (!interface.has_default_route).then_some(FIRST_TABLE + index);
-    for (address, gateway) in &interface.addresses {
+    let table = (!has_default_route).then_some(FIRST_TABLE + index);
+    for (address, gateway) in &addresses {
         let everywhere = everywhere(*gateway);
         if gateway.is_ipv6() {
             // IPv6 checks a gateway against the best route only, which would be the one through that gateway.
             requests.route(IpNet::from(*gateway), None, index, None);
         }
-        requests.neighbour(index, *gateway, interface.gateway_mac);
-        let subnets = interface.subnets.iter();
-        for subnet in subnets.filter(|subnet| everywhere.contains(*subnet)) {
-            requests.fallback_route(*subnet, address.addr(), index);
-            requests.route(*subnet, Some(*gateway), index, None);
+        requests.neighbour(index, *gateway, gateway_mac);
+        let subnets = subnets(network).into_iter();
+        for subnet in subnets.filter(|subnet| everywhere.contains(subnet)) {
+            requests.fallback_route(subnet, address.addr(), index);
+            requests.route(subnet, Some(*gateway), index, None);
         }
         if let Some(table) = table {
             // Packets from this address leave through its own network, for example answers to other hosts.
@@ -62,5 +57,5 @@ pub(crate) fn configure_interface(links: &mut Links, interface: &Interface) -> R
         requests.route(everywhere, Some(*gateway), index, table);
     }
     links.apply(requests)?;
-    links.wait_for_carrier(&interface.name)
+    links.wait_for_carrier(&endpoint.interface)
 }
