@@ -9,12 +9,12 @@ use std::os::fd::AsFd;
 use ipnet::IpNet;
 
 use super::Lan;
-use crate::apply::{FIRST_TABLE, everywhere, link_local_net};
+use crate::apply::{FIRST_TABLE, everywhere, link_local_net, pair_with_gateways};
 use crate::host::Host;
 use crate::link::child::Child;
 use crate::link::requests::Requests;
 use crate::link::{Links, sysctl};
-use crate::spec::{EndpointSpec, NetworkSpec};
+use crate::spec::EndpointSpec;
 use crate::{Error, Result, plan};
 
 /// How the aliases of all these links begin. An incomplete link has nothing after it.
@@ -113,7 +113,7 @@ impl Host {
             write_settings(endpoint, is_default)?;
             let index = links.get(&endpoint.interface)?.index;
             let mut requests = Requests::default();
-            for (address, _) in addresses(endpoint, &lan.spec) {
+            for (address, _) in pair_with_gateways(endpoint, &lan.spec) {
                 requests.address(index, address, true);
             }
             for address in endpoint
@@ -151,7 +151,8 @@ impl Host {
             for endpoint in bridged {
                 let index = links.get(&endpoint.interface)?.index;
                 let table = FIRST_TABLE + index;
-                for (address, gateway) in addresses(endpoint, &networks[&endpoint.network]) {
+                for (address, gateway) in pair_with_gateways(endpoint, &networks[&endpoint.network])
+                {
                     requests.route(IpNet::from(gateway), None, index, Some(table));
                     requests.route(everywhere(gateway), Some(gateway), index, Some(table));
                     requests.rule(address.addr(), table);
@@ -198,7 +199,7 @@ fn add_default_routes(
     is_default: bool,
 ) {
     let table = (!is_default).then_some(FIRST_TABLE + index);
-    for (address, gateway) in addresses(endpoint, &lan.spec) {
+    for (address, gateway) in pair_with_gateways(endpoint, &lan.spec) {
         let router = match (gateway, lan.link.router6) {
             _ if lan.link.driver.is_routed() => None,
             (IpAddr::V4(_), _) => Some(gateway),
@@ -211,19 +212,6 @@ fn add_default_routes(
         }
         requests.route(everywhere(gateway), router, index, table);
     }
-}
-
-/// Returns the addresses of an endpoint with the prefix lengths of their subnets, each with its gateway.
-fn addresses(endpoint: &EndpointSpec, spec: &NetworkSpec) -> Vec<(IpNet, IpAddr)> {
-    let v4 = endpoint.addr4.zip(spec.v4).and_then(|(address, v4)| {
-        let address = IpNet::new(address.into(), v4.subnet.prefix_len()).ok()?;
-        Some((address, IpAddr::V4(v4.gateway)))
-    });
-    let v6 = endpoint.addr6.zip(spec.v6).and_then(|(address, v6)| {
-        let address = IpNet::new(address.into(), v6.subnet.prefix_len()).ok()?;
-        Some((address, IpAddr::V6(v6.gateway)))
-    });
-    v4.into_iter().chain(v6).collect()
 }
 
 fn alias(endpoint: &EndpointSpec) -> String {
