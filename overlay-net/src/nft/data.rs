@@ -1,11 +1,8 @@
-//! Set and map elements: typed keys and values, with their bytes and their text.
+//! Set and map elements: typed keys and values, with their bytes.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::spec::Protocol;
-
-use super::rule::Family;
 
 /// One part of a key or value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,22 +45,6 @@ impl Datum {
     }
 }
 
-impl fmt::Display for Datum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Datum::Ifname(name) => write!(f, "\"{name}\""),
-            Datum::V4(ip) => ip.fmt(f),
-            Datum::V6(ip) => ip.fmt(f),
-            Datum::Mac(mac) => write_mac(f, mac),
-            Datum::NfProto(number) if *number == Family::V4.number() => f.write_str("ipv4"),
-            Datum::NfProto(_) => f.write_str("ipv6"),
-            Datum::Proto(protocol) => protocol.fmt(f),
-            Datum::Port(port) => port.fmt(f),
-            Datum::Number(slot) => slot.fmt(f),
-        }
-    }
-}
-
 /// IANA's number of the protocol.
 pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
     match protocol {
@@ -79,14 +60,6 @@ pub(crate) fn ifname(name: &str) -> [u8; 16] {
         *to = from;
     }
     bytes
-}
-
-fn write_mac(f: &mut fmt::Formatter<'_>, mac: &[u8; 6]) -> fmt::Result {
-    for (index, byte) in mac.iter().enumerate() {
-        let separator = if index == 0 { "" } else { ":" };
-        write!(f, "{separator}{byte:02x}")?;
-    }
-    Ok(())
 }
 
 /// The value of a map for a key.
@@ -112,23 +85,4 @@ impl Element {
     pub(crate) fn new(set: &'static str, key: Vec<Datum>, value: Value) -> Element {
         Element { set, key, value }
     }
-}
-
-impl fmt::Display for Element {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {{ {}", self.set, join(&self.key))?;
-        match &self.value {
-            Value::None => {}
-            Value::Goto(chain) => write!(f, " : goto {chain}")?,
-            Value::Data(data) => write!(f, " : {}", join(data))?,
-        }
-        f.write_str(" }")
-    }
-}
-
-fn join(data: &[Datum]) -> String {
-    data.iter()
-        .map(Datum::to_string)
-        .collect::<Vec<_>>()
-        .join(" . ")
 }

@@ -1,4 +1,4 @@
-//! nftables without the `nft` program: the tables as values that print as text, and their encoding.
+//! nftables without the `nft` program: the tables as values, and their encoding.
 
 mod bridge;
 mod chains;
@@ -15,6 +15,8 @@ pub(crate) mod relay;
 pub(crate) mod routing;
 pub(crate) mod rule;
 pub(crate) mod table;
+#[cfg(test)]
+mod text;
 mod transaction;
 
 pub(crate) use data::{Datum, Element, Value};

@@ -88,24 +88,6 @@ impl Field {
             Field::Random(_) => 19,
         }
     }
-
-    /// The name of that type.
-    pub(crate) fn type_name(self) -> &'static str {
-        match self {
-            Field::Iifname | Field::Oifname => "ifname",
-            Field::NfProto => "nf_proto",
-            Field::L4Proto => "inet_proto",
-            Field::DestPort => "inet_service",
-            Field::Saddr4 | Field::Daddr4 | Field::OriginalDaddr4 | Field::ArpSenderIp => {
-                "ipv4_addr"
-            }
-            Field::Saddr6 | Field::Daddr6 | Field::OriginalDaddr6 | Field::NeighborTarget => {
-                "ipv6_addr"
-            }
-            Field::EtherSource | Field::ArpSenderMac => "ether_addr",
-            Field::Random(_) => "mark",
-        }
-    }
 }
 
 impl fmt::Display for Field {

@@ -1,11 +1,8 @@
-//! The two tables of an engine: all chains, rules, sets and maps that never change. Pure functions; tables print in the
-//! syntax of `nft`.
+//! The two tables of an engine: all chains, rules, sets and maps that never change. Pure functions.
 //!
 //! Only elements change. A key of a `*_be*` map ends in a backend number. The chain for the lookup is named after the
 //! number of backends (`any4-3`). It draws a random number below that, so that each backend is equally likely. These
 //! chains are created when they are first needed.
-
-use std::fmt;
 
 use super::chains::{base_chains, family_chains};
 use super::names::{
@@ -24,18 +21,6 @@ pub(crate) enum Hook {
     Forward = 2,
     Output = 3,
     Postrouting = 4,
-}
-
-impl fmt::Display for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Hook::Prerouting => "prerouting",
-            Hook::Input => "input",
-            Hook::Forward => "forward",
-            Hook::Output => "output",
-            Hook::Postrouting => "postrouting",
-        })
-    }
 }
 
 /// A chain; with a hook it is a base chain whose policy is to accept.
@@ -231,44 +216,6 @@ fn set(name: &'static str, key: Vec<Field>) -> Set {
         name,
         key,
         gives: Gives::Nothing,
-    }
-}
-
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "table {} {} {{", self.family, self.name)?;
-        for set in &self.sets {
-            let key: Vec<_> = set.key.iter().map(|field| field.type_name()).collect();
-            let (kind, gives) = match set.gives {
-                Gives::Nothing => ("set", ""),
-                Gives::Verdict => ("map", " : verdict"),
-                Gives::Mark => ("map", " : mark"),
-                Gives::Address(Family::V6) => ("map", " : ipv6_addr"),
-                Gives::Address(_) => ("map", " : ipv4_addr"),
-                Gives::AddressAndPort(Family::V6) => ("map", " : ipv6_addr . inet_service"),
-                Gives::AddressAndPort(_) => ("map", " : ipv4_addr . inet_service"),
-            };
-            writeln!(
-                f,
-                "  {kind} {} {{ type {}{gives}; }}",
-                set.name,
-                key.join(" . ")
-            )?;
-        }
-        for chain in &self.chains {
-            writeln!(f, "  chain {} {{", chain.name)?;
-            if let Some((kind, hook, priority)) = chain.hook {
-                writeln!(
-                    f,
-                    "    type {kind} hook {hook} priority {priority}; policy accept;"
-                )?;
-            }
-            for rule in &chain.rules {
-                writeln!(f, "    {rule}")?;
-            }
-            writeln!(f, "  }}")?;
-        }
-        f.write_str("}\n")
     }
 }
 
