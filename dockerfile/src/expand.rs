@@ -12,9 +12,9 @@ pub(crate) trait Variables {
     fn get(&self, name: &str) -> Option<&str>;
 }
 
-impl<F: Fn(&str) -> Option<&'static str>> Variables for F {
+impl Variables for BTreeMap<String, String> {
     fn get(&self, name: &str) -> Option<&str> {
-        self(name)
+        BTreeMap::get(self, name).map(String::as_str)
     }
 }
 
@@ -40,15 +40,9 @@ pub(crate) fn expand(
 /// Returns the value of a word of the shell; `None` if that needs more than quotes and these variables.
 #[must_use]
 pub fn expand_word(word: &str, variables: &BTreeMap<String, String>) -> Option<String> {
-    struct Map<'a>(&'a BTreeMap<String, String>);
-    impl Variables for Map<'_> {
-        fn get(&self, name: &str) -> Option<&str> {
-            self.0.get(name).map(String::as_str)
-        }
-    }
     let is_plain = !word.contains('`') && !word.contains("$(");
     Some(
-        expand(word, '\\', &Map(variables))
+        expand(word, '\\', variables)
             .ok()
             .filter(|found| is_plain && found.undefined.is_empty())?
             .text,

@@ -177,8 +177,7 @@ impl Plan<'_> {
     }
 
     fn expand_global(&self, text: &str, location: Location) -> Result<Expanded, Diagnostic> {
-        let variables = Globals(&self.globals);
-        expand(text, self.file.escape, &variables)
+        expand(text, self.file.escape, &self.globals)
             .map_err(|reason| Diagnostic::error(location, reason))
     }
 
@@ -281,13 +280,5 @@ impl Plan<'_> {
             Some(hint) => problem.hint(hint),
             None => problem,
         }
-    }
-}
-
-struct Globals<'a>(&'a BTreeMap<String, String>);
-
-impl crate::expand::Variables for Globals<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
     }
 }

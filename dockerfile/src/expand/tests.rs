@@ -2,21 +2,21 @@
 
 use super::*;
 
-fn variables(name: &str) -> Option<&'static str> {
-    match name {
-        "a" => Some("1"),
-        "empty" => Some(""),
-        "path" => Some("/usr/lib/x.tar.gz"),
-        "stars" => Some("*a*?"),
-        _ => None,
-    }
+fn variables() -> BTreeMap<String, String> {
+    let pairs = [
+        ("a", "1"),
+        ("empty", ""),
+        ("path", "/usr/lib/x.tar.gz"),
+        ("stars", "*a*?"),
+    ];
+    BTreeMap::from(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 #[test]
 fn words_are_expanded_as_in_a_shell() {
     let check = |word, expect: &str| {
         assert_eq!(
-            expand(word, '\\', &variables).unwrap().text,
+            expand(word, '\\', &variables()).unwrap().text,
             expect,
             "{word}"
         )
@@ -50,7 +50,7 @@ fn words_are_expanded_as_in_a_shell() {
 fn mistakes_are_explained() {
     let check = |word, expect: &str| {
         assert_eq!(
-            expand(word, '\\', &variables).unwrap_err(),
+            expand(word, '\\', &variables()).unwrap_err(),
             expect,
             "{word}"
         )
@@ -62,13 +62,13 @@ fn mistakes_are_explained() {
     check("${a", "`${a` has no `}`");
     check("${a:-x", "a `${` has no `}`");
     check("${}", "`${` needs the name of a variable");
-    assert!(expand(&"${n:-".repeat(10_000), '\\', &variables).is_err());
+    assert!(expand(&"${n:-".repeat(10_000), '\\', &variables()).is_err());
 }
 
 #[test]
 fn undefined_variables_are_reported() {
     let undefined = |word| {
-        expand(word, '\\', &variables)
+        expand(word, '\\', &variables())
             .unwrap()
             .undefined
             .into_iter()
@@ -80,6 +80,6 @@ fn undefined_variables_are_reported() {
 
 #[test]
 fn quotes_are_text_in_heredocs() {
-    let expanded = expand_text("\"$a\" '$a' \\$a \\n", '\\', &variables).unwrap();
+    let expanded = expand_text("\"$a\" '$a' \\$a \\n", '\\', &variables()).unwrap();
     assert_eq!(expanded.text, "\"1\" '1' $a \\n");
 }
