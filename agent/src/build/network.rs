@@ -101,13 +101,10 @@ impl Build {
             .skip(1)
             .find(|address| !addresses.contains(address));
         let address = address.ok_or_else(|| {
-            Diagnostic::error(
-                step.location,
-                format!(
-                    "{} stages use the network at the same time, which is the limit",
-                    addresses.len()
-                ),
-            )
+            let count = addresses.len();
+            let text =
+                format!("{count} stages use the network at the same time, which is the limit");
+            Diagnostic::error(step.location, text)
         })?;
         let id = self.builder.new_id();
         let running = self
