@@ -63,12 +63,14 @@ pub(super) fn replace(
                 format!("cannot build `{name}`: {cause}"),
             )
         })?;
+        let default_name = project.image_name(&name);
         if let Some((build, service)) = build.zip(project.services.get_mut(&name)) {
-            let old = use_image(service, &build.image);
-            renamed.insert(
-                old.unwrap_or(project.image_name(&name)),
-                build.image.clone(),
-            );
+            let old = use_image(service, &build.image).unwrap_or(default_name);
+            // Several services can build under one name, and each must keep its own result.
+            for image in other_images(service).filter(|image| **image == old) {
+                image.clone_from(&build.image);
+            }
+            renamed.insert(old, build.image.clone());
             builds.push(build);
         }
     }
@@ -77,11 +79,7 @@ pub(super) fn replace(
         if let Some(image) = service.image.as_ref().and_then(|image| renamed.get(image)) {
             use_image(service, image);
         }
-        let mounts = service
-            .volumes
-            .iter_mut()
-            .filter(|mount| mount.kind == MountKind::Image);
-        for image in mounts.flat_map(|mount| &mut mount.source) {
+        for image in other_images(service) {
             *image = renamed.get(image).unwrap_or(image).clone();
             *image = earlier.get(image).unwrap_or(image).clone();
         }
@@ -90,6 +88,17 @@ pub(super) fn replace(
         }
     }
     Ok(builds)
+}
+
+/// Returns the names of the images of a service's hooks and mounts.
+fn other_images(service: &mut compose_spec::Service) -> impl Iterator<Item = &mut String> {
+    let steps = service
+        .pre_start
+        .iter_mut()
+        .flat_map(|step| &mut step.image);
+    let mounts = service.volumes.iter_mut();
+    let mounts = mounts.filter(|mount| mount.kind == MountKind::Image);
+    steps.chain(mounts.flat_map(|mount| &mut mount.source))
 }
 
 /// Refuses everything that a build would take from the engine's host or environment.

@@ -232,3 +232,17 @@ fn a_changed_file_leaves_the_other_parts_of_a_bundle_unchanged() {
     let (old, new) = (parts("x"), parts(&"y".repeat(999)));
     assert_eq!((old.len(), &old[1..]), (3, &new[1..]));
 }
+
+#[test]
+fn hooks_get_the_images_that_a_commit_builds() {
+    let web = "build: c
+    pre_start: [{command: [x]}, {image: b, command: [x]}, {image: other, command: [x]}]
+  tools: {image: b, build: c}
+  worker: {image: a, build: c, pre_start: [{command: [x]}]}";
+    let stack = spec("app", web, &[("c/Dockerfile", "")]).unwrap();
+    let images = |name: &str| Vec::from_iter(stack.services[name].images());
+    let [web, tools, worker] = ["web", "tools", "worker"].map(|name| images(name)[0]);
+    assert!(cluster::has_source_tag(web), "{web}");
+    assert_eq!(images("web"), [web, web, tools, "other"]);
+    assert_eq!(images("worker"), [worker, worker]);
+}
