@@ -19,7 +19,7 @@ pub fn link_builds(loaded: &Loaded, project: &mut Project, files: &dyn Files) {
         (
             name.clone(),
             tags.chain([&own])
-                .map(|name| short(name).to_owned())
+                .map(|name| short_name(name).to_owned())
                 .collect(),
         )
     });
@@ -34,11 +34,11 @@ pub fn link_builds(loaded: &Loaded, project: &mut Project, files: &dyn Files) {
         for image in images
             .into_iter()
             .flatten()
-            .filter(|image| !own.contains(short(image)))
+            .filter(|image| !own.contains(short_name(image)))
         {
             let other = names
                 .iter()
-                .find(|(_, names)| names.contains(short(&image)));
+                .find(|(_, names)| names.contains(short_name(&image)));
             let build = project
                 .services
                 .get_mut(name)
@@ -53,7 +53,8 @@ pub fn link_builds(loaded: &Loaded, project: &mut Project, files: &dyn Files) {
 }
 
 /// Returns the name of an image without the parts that are implied.
-fn short(name: &str) -> &str {
+#[must_use]
+pub fn short_name(name: &str) -> &str {
     let name = name
         .trim_start_matches("docker.io/")
         .trim_start_matches("library/");

@@ -21,7 +21,7 @@ use crate::project::docker_config_text;
 use crate::project::files::DiskFiles;
 use crate::report::Report;
 
-pub use bases::link_builds;
+pub use bases::{link_builds, short_name};
 pub use context::{absolute_context, is_remote};
 pub(crate) use files::read_ignore_file;
 pub use live_data::warn_of_live_data;

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
 
 use client::Client;
-use client::build::{BuildOptions, in_build_order, is_remote};
+use client::build::{BuildOptions, in_build_order, is_remote, short_name};
 use client::failure::{Context, Failure, Outcome};
 use client::project::files::DiskFiles;
 use client::report::Report;
@@ -50,7 +50,7 @@ pub(super) fn replace(
 ) -> Result<Vec<Build>, String> {
     client::build::link_builds(origin.loaded, project, origin.files);
     let names: Vec<String> = project.services.keys().cloned().collect();
-    let (mut builds, mut renamed) = (Vec::new(), BTreeMap::new());
+    let (mut builds, mut renamed) = (Vec::new(), BTreeMap::<String, String>::new());
     let use_image = |service: &mut compose_spec::Service, image: &String| {
         service.pull_policy = Some("never".to_owned());
         (service.build, service.pull_refresh_after) = (None, None);
@@ -66,21 +66,23 @@ pub(super) fn replace(
         let default_name = project.image_name(&name);
         if let Some((build, service)) = build.zip(project.services.get_mut(&name)) {
             let old = use_image(service, &build.image).unwrap_or(default_name);
+            let old = short_name(&old);
             // Several services can build under one name, and each must keep its own result.
-            for image in other_images(service).filter(|image| **image == old) {
+            for image in other_images(service).filter(|image| short_name(image) == old) {
                 image.clone_from(&build.image);
             }
-            renamed.insert(old, build.image.clone());
+            renamed.insert(old.to_owned(), build.image.clone());
             builds.push(build);
         }
     }
     // A service can run or mount the image that another one builds.
+    let built = |image: &str| renamed.get(short_name(image));
     for service in project.services.values_mut() {
-        if let Some(image) = service.image.as_ref().and_then(|image| renamed.get(image)) {
+        if let Some(image) = service.image.as_deref().and_then(built) {
             use_image(service, image);
         }
         for image in other_images(service) {
-            *image = renamed.get(image).unwrap_or(image).clone();
+            *image = built(image.as_str()).unwrap_or(image).clone();
             *image = earlier.get(image).unwrap_or(image).clone();
         }
         if let Some(image) = &mut service.image {

@@ -246,3 +246,27 @@ fn hooks_get_the_images_that_a_commit_builds() {
     assert_eq!(images("web"), [web, web, tools, "other"]);
     assert_eq!(images("worker"), [worker, worker]);
 }
+
+#[test]
+fn a_built_image_is_shared_under_each_spelling_of_its_name() {
+    for (built, used, is_shared) in [
+        ("app", "app", true),
+        ("app", "app:latest", true),
+        ("app:latest", "app", true),
+        ("app", "docker.io/library/app", true),
+        ("app", "app:1", false),
+    ] {
+        let web = format!(
+            "command: [x]
+  base: {{image: '{built}', build: c}}
+  worker:
+    image: '{used}'
+    pre_start: [{{command: [x]}}]
+    volumes: [{{type: image, source: '{used}', target: /app}}]"
+        );
+        let stack = spec("app", &web, &[("c/Dockerfile", "")]).unwrap();
+        let images = |name: &str| Vec::from_iter(stack.services[name].images());
+        let expect = if is_shared { images("base")[0] } else { used };
+        assert_eq!(images("worker"), [expect; 3], "{built} {used}");
+    }
+}
