@@ -98,6 +98,26 @@ impl ServiceSpec {
             .map(String::as_str)
     }
 
+    /// Returns a service that has only the image of a hook or mount, and the policy for pulling that.
+    #[must_use]
+    pub fn other_image(&self, name: &str) -> compose_spec::Service {
+        let own = &self.compose;
+        let (pull_policy, pull_refresh_after) = if crate::has_source_tag(name) {
+            (Some("never".to_owned()), None)
+        } else if self.is_built_from_commit() {
+            // The source has set `never` for the sake of the image that it builds.
+            (None, None)
+        } else {
+            (own.pull_policy.clone(), own.pull_refresh_after.clone())
+        };
+        compose_spec::Service {
+            image: Some(name.to_owned()),
+            pull_policy,
+            pull_refresh_after,
+            ..Default::default()
+        }
+    }
+
     /// Returns the names that a deployment has resolved, each with its exact image.
     pub fn pinned_images(&self) -> impl Iterator<Item = (&str, &PinnedImage)> {
         let own = self

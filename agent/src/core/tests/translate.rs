@@ -480,3 +480,23 @@ fn host_networking_uses_the_names_of_the_host() {
         ],
     );
 }
+
+#[test]
+fn only_the_images_that_a_commit_builds_are_kept_from_the_registry() {
+    use images::PullPolicy::{Always, Missing, Never};
+
+    let built = "shop-web:source-0123456789abcdef";
+    for (image, policy, other, expect) in [
+        (built, "never", None, Never),
+        (built, "never", Some(built), Never),
+        (built, "never", Some("tool"), Missing),
+        ("web", "never", Some("tool"), Never),
+        ("web", "always", Some("tool"), Always),
+        ("web", "always", Some(built), Never),
+    ] {
+        let mut task = task(json!({"pull_policy": policy}));
+        std::sync::Arc::make_mut(&mut task.spec).compose.image = Some(image.to_owned());
+        let (_, found) = translate::image_of(&task, other).unwrap();
+        assert_eq!(found, expect, "{image} {policy} {other:?}");
+    }
+}

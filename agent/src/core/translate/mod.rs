@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ::core::net::IpAddr;
-use cluster::compose_spec::{Hook, PullPolicy, signal_number};
+use cluster::compose_spec::{Hook, PullPolicy, Service, signal_number};
 use cluster::{NetworkName, Task};
 use images::ImageConfig;
 use runtime::{ContainerConfig, ExecConfig, HostNamespaces, Joined, PreStartCommand};
@@ -83,16 +83,20 @@ pub(super) fn image_of(
         });
     }
     let name = name.ok_or_else(|| format!("service `{}` has no image", task.service.service))?;
-    Ok((units::variant(name, platform), pull_policy(task)?))
+    let policy = match other {
+        Some(name) => pull_policy(&spec.other_image(name))?,
+        None => pull_policy(&spec.compose)?,
+    };
+    Ok((units::variant(name, platform), policy))
 }
 
-/// Returns the pull policy of a task's images.
+/// Returns the pull policy of a service's image.
 ///
 /// # Errors
 ///
 /// Fails if `pull_policy` is invalid.
-fn pull_policy(task: &Task) -> Result<images::PullPolicy, String> {
-    let policy = match task.spec.compose.effective_pull_policy()? {
+fn pull_policy(service: &Service) -> Result<images::PullPolicy, String> {
+    let policy = match service.effective_pull_policy()? {
         PullPolicy::Always => images::PullPolicy::Always,
         PullPolicy::Never => images::PullPolicy::Never,
         PullPolicy::Missing => images::PullPolicy::Missing,

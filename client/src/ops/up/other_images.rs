@@ -51,21 +51,17 @@ pub(super) async fn pin(
     Ok(())
 }
 
-/// Returns a request with one service for each image, which has the pull policy of `user`.
+/// Returns a request with one service for each of these images of `user`.
 fn request_for(
     stack: &cluster::StackName,
     user: &ServiceSpec,
     images: BTreeSet<String>,
 ) -> ApplyStack {
     let service = |image: String| {
-        let mut spec = ServiceSpec::default();
-        spec.compose.image = Some(image.clone());
-        spec.compose
-            .pull_policy
-            .clone_from(&user.compose.pull_policy);
-        spec.compose
-            .pull_refresh_after
-            .clone_from(&user.compose.pull_refresh_after);
+        let spec = ServiceSpec {
+            compose: user.other_image(&image),
+            ..ServiceSpec::default()
+        };
         (image, Arc::new(spec))
     };
     ApplyStack::new(StackSpec {
