@@ -423,3 +423,37 @@ fn an_automatic_rollback_restores_the_code_or_ends_if_only_the_volume_has_change
         assert!(refusal.contains("`orc volume forget new`"), "{refusal}");
     }
 }
+
+#[test]
+fn a_single_replica_starts_no_server_on_the_files_of_another() {
+    let db = |source: &str, replicas: u32| {
+        let mount = json!({"type": "bind", "source": source, "target": PG});
+        json!({"image": "postgres", "network_mode": "host", "volumes": [mount], "scale": replicas})
+    };
+    for (served, started, is_refused) in [(1, 1, true), (1, 2, false), (2, 2, true), (2, 1, false)]
+    {
+        let mut state = running_as(db(&format!("/srv/{served}"), 1));
+        let id = *state.tasks.keys().next().unwrap();
+        let status = &mut state.tasks.get_mut(&id).unwrap().status;
+        status.data.get_or_insert_default().database = Some(crate::Database {
+            mount: PG.to_owned(),
+            inner: String::new(),
+            locks_itself: false,
+            is_assumed: false,
+        });
+        let mut copy = one_service("staging", db("/srv/{{.Task.Slot}}", 2));
+        copy.no_start = true;
+        let replica = (ServiceKey::new(&copy.spec.name, "web"), started);
+        up(&mut state, copy).unwrap();
+        let start = ChangeKind::SetReplicaRun {
+            replicas: [replica].into(),
+            action: RunAction::Start,
+        };
+        let refusal = apply(&mut state, start).err();
+        assert_eq!(
+            refusal.map(|refusal| refusal.to_string().contains("would corrupt")),
+            is_refused.then_some(true),
+            "{served} {started}"
+        );
+    }
+}

@@ -44,6 +44,13 @@ impl State {
                 .check_starts(services.iter().filter_map(|key| stored(key, None)), |_| {
                     false
                 }),
+            ChangeKind::SetReplicaRun { replicas, action } if needs_container(action) => {
+                let started = replicas.iter().filter_map(|(key, slot)| {
+                    let spec = Templates::of_slot(key, &self.service(key)?.spec, *slot).spec();
+                    Some((key.clone(), spec, 1))
+                });
+                self.check_starts(started, |_| false)
+            }
             ChangeKind::CreateOneOff { service, spec, .. } => {
                 let started = (service.clone(), Arc::new((**spec).clone()), 1);
                 self.check_starts([started].into_iter(), |_| false)
