@@ -20,6 +20,8 @@ mod run;
 mod site;
 mod source;
 mod spared;
+#[cfg(test)]
+mod tests;
 mod times;
 mod view;
 

@@ -6,7 +6,7 @@ use crate::data::comparison::Guesses;
 use crate::data::database::MANY_WRITERS_LABEL as LABEL;
 use crate::data::storage::Storage;
 use crate::state::EarlierDataRules;
-use crate::{ServiceSpec, State, Volume, anonymous_name, has_template};
+use crate::{ChangeKind, ServiceSpec, State, Volume, anonymous_name, has_template};
 
 /// The programs of these databases.
 const SERVERS: &str = "postgres postmaster pg_ctl mysqld mysqld_safe mariadbd mongod redis-server valkey-server sqlservr";
@@ -17,7 +17,12 @@ const IMAGES: &str = "redis redis-stack redis-stack-server valkey keydb dragonfl
 pub(super) static RULES: EarlierDataRules = EarlierDataRules {
     check: |state, kind| {
         state.check_no_backup(kind)?;
-        state.check_writers(kind)
+        state.check_writers(kind)?;
+        // Only deployments were refused during a restore.
+        match kind {
+            ChangeKind::ApplyStack(request) => state.check_no_replacement(&request.spec.name),
+            _ => Ok(()),
+        }
     },
     has_database_at: ServiceSpec::had_database_at,
     guesses: Guesses {

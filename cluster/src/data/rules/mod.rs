@@ -13,6 +13,8 @@ impl crate::State {
     /// Refuses a change that would corrupt data, or bring back an outdated copy.
     pub(crate) fn check_data(&self, kind: &crate::ChangeKind) -> Result<(), crate::Refusal> {
         self.check_servers(kind)?;
-        self.check_returning_services(kind)
+        self.check_returning_services(kind)?;
+        kind.started_stack()
+            .map_or(Ok(()), |stack| self.check_no_replacement(stack))
     }
 }

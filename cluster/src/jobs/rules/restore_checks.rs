@@ -55,7 +55,7 @@ impl State {
         })
     }
 
-    /// Refuses a deployment while a restore keeps services stopped, because it would start or replace them.
+    /// Refuses to start or replace the containers of a stack while a restore replaces its data.
     pub(crate) fn check_no_replacement(&self, stack: &StackName) -> Result<(), Refusal> {
         // A rollback with data has its own refusal.
         let applies = !self.predates(ClusterVersion::V0_5) && !self.is_rolling_back(stack);

@@ -11,6 +11,25 @@ use crate::{
     RunState, ServiceKey, StackName, State, limits,
 };
 
+impl ChangeKind {
+    /// Returns the stack in which a user's request may start containers.
+    pub(crate) fn started_stack(&self) -> Option<&StackName> {
+        let starts = crate::stack::rules::run::needs_container;
+        match self {
+            Self::ApplyStack(request) => Some(&request.spec.name),
+            Self::CreateOneOff { service, .. } => Some(&service.stack),
+            Self::Scale { replicas } => replicas.keys().next().map(|key| &key.stack),
+            Self::SetRun { services, action } if starts(action) => {
+                services.first().map(|key| &key.stack)
+            }
+            Self::SetReplicaRun { replicas, action } if starts(action) => {
+                replicas.first().map(|(key, _)| &key.stack)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl State {
     /// Returns whether a rollback with data is in progress.
     #[must_use]
@@ -22,9 +41,6 @@ impl State {
 
     /// Refuses requests that would start containers on half-restored data, or replace that data.
     pub(crate) fn check_rollbacks(&self, kind: &ChangeKind) -> Result<(), Refusal> {
-        if let ChangeKind::ApplyStack(request) = kind {
-            self.check_no_replacement(&request.spec.name)?;
-        }
         if let ChangeKind::ApplyStack(request) = kind
             && request.note.origin != RevisionOrigin::Rollback
             && let Some(Rollback { plan: None, status }) = self.rollbacks.get(&request.spec.name)
@@ -40,17 +56,7 @@ impl State {
                 ),
             ));
         }
-        let starts = crate::stack::rules::run::needs_container;
         let stack = match kind {
-            ChangeKind::ApplyStack(request) => Some(&request.spec.name),
-            ChangeKind::CreateOneOff { service, .. } => Some(&service.stack),
-            ChangeKind::Scale { replicas } => replicas.keys().next().map(|key| &key.stack),
-            ChangeKind::SetRun { services, action } if starts(action) => {
-                services.first().map(|key| &key.stack)
-            }
-            ChangeKind::SetReplicaRun { replicas, action } if starts(action) => {
-                replicas.first().map(|(key, _)| &key.stack)
-            }
             ChangeKind::RollBack {
                 stack,
                 step: RollbackStep::Begin { .. },
@@ -59,7 +65,7 @@ impl State {
                 Action::Start(key, Cause::Restore(..)) => Some(&key.service.stack),
                 _ => None,
             },
-            _ => None,
+            _ => kind.started_stack(),
         };
         match stack.filter(|stack| self.is_rolling_back(stack)) {
             Some(stack) => Err(conflict_with_hint(

@@ -1,0 +1,96 @@
+//! The effects of running jobs on other requests.
+
+use super::{Action, Cause, JobKey, RESTORE, Saved, Snapshot, Target, Verdict};
+use crate::OneOff;
+use crate::apply::fixtures::*;
+
+fn act(state: &mut State, action: Action) {
+    let action = ResourceAction::Jobs(Box::new(action));
+    apply(state, ChangeKind::SetResource(action)).unwrap();
+}
+
+/// Returns a state with the services `db` and `files`, which both have backups.
+fn with_backups() -> State {
+    let mut state = State::new();
+    let (node, description) = (NodeId(1), NodeDescription::default());
+    apply(&mut state, ChangeKind::PutNode { node, description }).unwrap();
+    let target = Target {
+        location: "/vault".to_owned(),
+        digest: "0".repeat(64),
+    };
+    act(&mut state, Action::Target("vault".to_owned(), Some(target)));
+    let service = |volume: &str| {
+        let mount = json!({"type": "volume", "source": volume, "target": "/data"});
+        let backup = json!({"to": "vault", "schedule": "@daily", "consistency": "live"});
+        json!({"image": "x", "network_mode": "host", "volumes": [mount], "x-backup": backup})
+    };
+    let services = json!({"db": service("a"), "files": service("b")});
+    let project = json!({"name": "shop", "services": services, "volumes": {"a": {}, "b": {}}});
+    up(&mut state, request(project)).unwrap();
+    state
+}
+
+/// Begins a restore, and lets it stop its service.
+fn begin_restore(state: &mut State, service: &str) -> JobKey {
+    let job = JobKey::new(&key(service), RESTORE);
+    let saved = Saved {
+        target: "/data".to_owned(),
+        empty: None,
+    };
+    let snapshot = Snapshot {
+        mounts: vec![saved],
+        ..Snapshot::default()
+    };
+    let cause = Cause::Restore(Box::new(snapshot), NodeId(1));
+    act(state, Action::Start(job.clone(), cause));
+    act(state, Action::Hold(job.clone(), 1));
+    job
+}
+
+#[test]
+fn no_request_starts_a_container_while_a_restore_replaces_data() {
+    let mut state = with_backups();
+    let run = |action| ChangeKind::SetRun {
+        services: vec![key("db")],
+        action,
+    };
+    let mut one_off = (*state.service(&key("db")).unwrap().spec).clone();
+    one_off.one_off = Some(OneOff {
+        service: "db".to_owned(),
+        auto_remove: false,
+        standalone: None,
+    });
+    let starts = [
+        run(RunAction::Start),
+        run(RunAction::Restart(StopOptions::default())),
+        ChangeKind::SetReplicaRun {
+            replicas: [(key("db"), 1)].into(),
+            action: RunAction::Start,
+        },
+        ChangeKind::Scale {
+            replicas: [(key("db"), 1)].into(),
+        },
+        ChangeKind::CreateOneOff {
+            service: key("db-run-1"),
+            spec: Box::new(one_off),
+            held: false,
+        },
+    ];
+    let job = begin_restore(&mut state, "db");
+    for start in starts.clone() {
+        let refusal = apply(&mut state, start).unwrap_err();
+        assert_eq!(refusal.to_string(), "the data of `db` is being restored");
+    }
+    apply(&mut state, run(RunAction::Stop(StopOptions::default()))).unwrap();
+    let second = begin_restore(&mut state, "files");
+    for job in [job, second] {
+        act(
+            &mut state,
+            Action::Finish(job, 1, Verdict::Failed, String::new()),
+        );
+    }
+    assert_eq!(state.service(&key("db")).unwrap().run, RunState::Started);
+    for start in starts {
+        apply(&mut state, start).unwrap();
+    }
+}
