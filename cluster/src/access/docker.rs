@@ -5,6 +5,7 @@ use std::path::Path;
 use compose_spec::{Mount, MountKind};
 use serde::{Deserialize, Serialize};
 
+use crate::jobs::Work;
 use crate::view::{ServiceView, TaskView};
 use crate::{OneOff, ServiceKey, ServiceSpec, StackName, Standalone, State, Volume};
 
@@ -160,12 +161,32 @@ impl Volume {
 }
 
 impl State {
+    /// Returns the existing services to which a grant for `key` applies: that service, and the containers of its running
+    /// jobs. The records of the jobs decide, because a client can give a one-off the marks of a run.
+    pub(crate) fn holders_of_grant(&self, key: &ServiceKey) -> Vec<ServiceKey> {
+        let jobs = self
+            .jobs_of(&key.stack)
+            .filter(|(job, _)| job.service == *key);
+        let runs = jobs.filter_map(|(job, record)| {
+            let number = record.running.as_ref()?.number;
+            let has_container = matches!(self.work_of(job)?, Work::Command(own) if !own.is_exec);
+            has_container.then(|| job.container(number))
+        });
+        let holders = runs.chain([key.clone()]);
+        Vec::from_iter(holders.filter(|holder| self.service(holder).is_some()))
+    }
+
     /// Returns the level of a service that asks for Docker's API. Only a caller with full access can create a standalone
     /// container, so there `:ro` decides.
     pub(crate) fn docker_access(&self, key: &ServiceKey, spec: &ServiceSpec) -> Option<Access> {
         let is_granted = || {
             let stack = self.stacks.get(&StackName::standalone());
-            stack.is_some_and(|stack| stack.docker_grants.contains(key))
+            let has_grant =
+                |key: &ServiceKey| stack.is_some_and(|stack| stack.docker_grants.contains(key));
+            has_grant(key)
+                || spec.job_of_run(&key.stack).is_some_and(|job| {
+                    has_grant(&job.service) && self.holders_of_grant(&job.service).contains(key)
+                })
         };
         let is_writable = |mount: &Mount| mounts_api_socket(mount) && !mount.read_only;
         let is_own_choice =

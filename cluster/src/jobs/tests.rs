@@ -1,8 +1,8 @@
 //! The effects of running jobs on other requests.
 
 use super::{Action, Cause, JobKey, RESTORE, Saved, Snapshot, Target, Verdict};
-use crate::OneOff;
 use crate::apply::fixtures::*;
+use crate::{Access, OneOff};
 
 fn act(state: &mut State, action: Action) {
     let action = ResourceAction::Jobs(Box::new(action));
@@ -92,5 +92,49 @@ fn no_request_starts_a_container_while_a_restore_replaces_data() {
     assert_eq!(state.service(&key("db")).unwrap().run, RunState::Started);
     for start in starts {
         apply(&mut state, start).unwrap();
+    }
+}
+
+#[test]
+fn only_the_container_of_a_running_job_shares_the_docker_grant_of_its_service() {
+    let socket = json!({"type": "bind", "source": "/var/run/docker.sock", "target": "/socket"});
+    let jobs = json!({"mail": {}, "inside": {"exec": true, "command": ["x"]}});
+    let mut state = running_as(
+        json!({"image": "x", "network_mode": "host", "volumes": [socket], "x-jobs": jobs}),
+    );
+    let [mail, inside] = ["mail", "inside"].map(|name| JobKey::new(&key("web"), name));
+    for job in [&mail, &inside] {
+        act(&mut state, Action::Start(job.clone(), Cause::Command));
+    }
+    let run = mail.container(1);
+    // A client chooses the name and the marks of a one-off.
+    let one_offs = [
+        (key("web-run-1"), None),
+        (mail.container(2), Some("mail")),
+        (inside.container(1), Some("inside")),
+    ];
+    for (service, job) in one_offs.clone() {
+        let mut spec = Box::new((*state.service(&run).unwrap().spec).clone());
+        spec.marks.run_of_job = job.map(str::to_owned);
+        let held = false;
+        apply(
+            &mut state,
+            ChangeKind::CreateOneOff {
+                service,
+                spec,
+                held,
+            },
+        )
+        .unwrap();
+    }
+    for (is_full, expect) in [(true, Access::Full), (false, Access::Read)] {
+        let grant = ResourceAction::GrantDockerApi(key("web"), is_full);
+        let events = apply(&mut state, ChangeKind::SetResource(grant)).unwrap();
+        let access = |key: &ServiceKey| state.docker_access(key, &state.service(key).unwrap().spec);
+        assert_eq!(access(&run), Some(expect));
+        assert!(events.contains(&Event::Service(run.clone())), "{events:?}");
+        for (service, _) in &one_offs {
+            assert_eq!(access(service), Some(Access::Read), "{service}");
+        }
     }
 }

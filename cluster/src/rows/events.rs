@@ -50,7 +50,7 @@ impl Reader<'_> {
         let [before, after] = [old.as_ref(), new].map(|stack| grants(stack).unwrap_or_default());
         // The view of a service shows its access to Docker's API.
         let granted = (&before ^ &after).into_iter();
-        let granted = granted.filter(|key| self.state.service(key).is_some());
+        let granted = granted.flat_map(|key| self.state.holders_of_grant(&key));
         self.events.extend(granted.map(Event::Service));
         // Otherwise only its declared networks change. They have their own events, and no view shows the declarations.
         if name.is_standalone() && old.is_some() && new.is_some() {

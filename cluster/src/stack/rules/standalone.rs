@@ -288,8 +288,8 @@ impl Step<'_> {
             false => grants.remove(&key),
         };
         self.touch_stack(&StackName::standalone());
-        if self.state.service(&key).is_some() {
-            self.touch_service(&key);
+        for holder in self.state.holders_of_grant(&key) {
+            self.touch_service(&holder);
         }
         Ok(())
     }
