@@ -231,17 +231,14 @@ impl History {
 
     /// Returns the services that a request drops from the file, if it adds the one with this name.
     fn dropped_for(&self, request: &ApplyStack, name: &str) -> Vec<ServiceVersion<'_>> {
-        if self.has_service(name) || !request.knows_all_services() {
+        if self.has_service(name) {
             return Vec::new();
         }
         let last = self
             .newest()
             .into_iter()
             .flat_map(|newest| self.versions(newest));
-        Vec::from_iter(last.filter(|old| {
-            !request.spec.services.contains_key(old.name)
-                && !request.declared_services.contains(old.name)
-        }))
+        Vec::from_iter(last.filter(|old| request.drops(old.name)))
     }
 
     /// Returns the old and the new version of each service that a request may change or rename.

@@ -68,8 +68,8 @@ impl ApplyStack {
             return self.selects(service);
         }
         // A request without services only lists the stored ones that stay, and does not come from a file.
-        let is_of_file = self.knows_all_services() && !self.spec.services.is_empty();
-        self.remove_orphans && is_of_file && !self.declared_services.contains(service)
+        let is_of_file = !self.spec.services.is_empty();
+        self.remove_orphans && is_of_file && self.drops(service)
     }
 
     /// Returns the anonymous volumes of a displaced container by their mount paths, if the container that replaces it

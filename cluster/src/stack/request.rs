@@ -120,6 +120,13 @@ impl ApplyStack {
         !self.declared_services.is_empty() || !self.partial && self.services.is_empty()
     }
 
+    /// Returns whether the file no longer has a service, which makes that an orphan.
+    pub(crate) fn drops(&self, service: &str) -> bool {
+        self.knows_all_services()
+            && !self.spec.services.contains_key(service)
+            && !self.declared_services.contains(service)
+    }
+
     /// Returns whether the request starts the stopped and exited containers of an existing service.
     pub(crate) fn starts(&self, service: &str) -> bool {
         !self.no_start && !self.not_started.contains(service)

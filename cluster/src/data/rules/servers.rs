@@ -269,10 +269,7 @@ impl ApplyStack {
         let ServiceKey { stack, service } = &task.service;
         let is_replaced = match self.spec.services.get(service) {
             Some(new) => self.selects(service) && !new.repeats(task),
-            None => {
-                !task.is_wanted()
-                    || self.remove_orphans && !self.declared_services.contains(service)
-            }
+            None => !task.is_wanted() || self.remove_orphans && self.drops(service),
         };
         *stack == self.spec.name && task.spec.one_off.is_none() && is_replaced
     }

@@ -103,9 +103,7 @@ impl Claims {
         request: &ApplyStack,
     ) -> Result<(), Refusal> {
         let owner = describe(key, request);
-        let is_orphan = !request.partial
-            && key.stack == request.spec.name
-            && !request.spec.services.contains_key(&key.service);
+        let is_orphan = key.stack == request.spec.name && request.drops(&key.service);
         let hint = is_orphan.then(|| {
             "it belongs to an orphan service; remove it with `--remove-orphans`".to_owned()
         });

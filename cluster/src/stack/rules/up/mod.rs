@@ -237,17 +237,10 @@ impl Step<'_> {
         let Some(stack) = self.state.stacks.get(&request.spec.name) else {
             return false;
         };
-        if !request.knows_all_services() {
-            return false;
-        }
         let orphans: Vec<(ServiceKey, Service)> = stack
             .services
             .iter()
-            .filter(|(name, service)| {
-                let is_declared = request.spec.services.contains_key(*name)
-                    || request.declared_services.contains(*name);
-                !is_declared && service.spec.one_off.is_none()
-            })
+            .filter(|(name, service)| request.drops(name) && service.spec.one_off.is_none())
             .map(|(name, service)| (ServiceKey::new(&request.spec.name, name), service.clone()))
             .collect();
         let mut changed = false;
