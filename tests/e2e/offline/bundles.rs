@@ -81,6 +81,10 @@ const BUNDLE: &str = "-f shop/base.yaml -f shop/prod.yaml bundle -o shop.tar";
 #[ignore = "slow"]
 fn secrets_and_data_stay_out_unless_asked_for() {
     let (home, site) = (shop("bundle-secrets"), Machine::new("bundle-secrets-site"));
+    home.file("shop/.env.local", "A=swordfish-8").file(
+        "shop/prod.yaml",
+        "services: {app: {environment: {STAGE: prod}, volumes: ['./.env.local:/local:ro']}}",
+    );
     home.run("-f shop/base.yaml bundle -o shop/earlier.tar --with-secrets")
         .ok();
     let listed = home.run(BUNDLE);
@@ -88,6 +92,7 @@ fn secrets_and_data_stay_out_unless_asked_for() {
         "./.env",
         "./app.env",
         ".env.prod",
+        "./.env.local",
         "./token",
         "./data",
         "/etc/passwd",
@@ -108,6 +113,7 @@ fn secrets_and_data_stay_out_unless_asked_for() {
     site.run("bundle extract shop.tar there")
         .exits(0)
         .says("there/shop");
+    site.shell("grep swordfish-8 there/shop/.env.local").ok();
     site.file("there/shop/data/rows", "");
     let script = "cd there/shop && ORC up -d && ORC exec -T app demo env STAGE && ORC exec -T app demo env WORD && ORC run --rm -T tool && ORC down";
     site.shell(&script.replace("ORC", &site.orc_path()))

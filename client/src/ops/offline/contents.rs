@@ -57,7 +57,16 @@ fn named(project: &Project, directory: &Path) -> Vec<(PathBuf, Option<&'static s
     (secrets.map(|file| (file.into(), Some(SECRET))))
         .chain(configs.map(|file| (file.into(), None)))
         .chain(mounts)
+        .map(|(path, reason): (PathBuf, _)| {
+            let reason = reason.or(is_env_file(&path).then_some(SECRET));
+            (path, reason)
+        })
         .collect()
+}
+
+fn is_env_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name == ".env" || name.starts_with(".env.")
 }
 
 fn with_all_profiles(request: &LoadRequest) -> Option<Project> {
@@ -199,18 +208,13 @@ impl Contents {
 
     /// Returns whether a file in a mounted directory stays out although the project does not name it.
     fn is_private(&self, path: &Path, found: &std::fs::Metadata) -> bool {
-        let (name, mut start) = (
-            path.file_name().unwrap_or_default().to_string_lossy(),
-            [0; CHECKSUM.len()],
-        );
+        let mut start = [0; CHECKSUM.len()];
         let is_bundle = found.is_file()
             && std::fs::File::open(path)
                 .and_then(|mut file| file.read_exact(&mut start))
                 .is_ok()
             && start == CHECKSUM.as_bytes();
-        is_bundle
-            || name == ".git"
-            || !self.with_secrets && (name == ".env" || name.starts_with(".env."))
+        is_bundle || path.ends_with(".git") || !self.with_secrets && is_env_file(path)
     }
 
     /// Writes the archive of the files. `own` is the bundle's file, which a mounted directory may contain.
