@@ -236,3 +236,22 @@ fn a_dry_run_of_prune_names_the_volumes_and_keeps_them() {
         .says("`first`")
         .says("`second`");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_starts_services_again_but_not_the_containers_of_run() {
+    let machine = Machine::new("trash-one-offs");
+    let app = "volumes: ['data:/data'], stop_grace_period: 0s";
+    machine.compose(&stack(&[("app", app)])).run("up -d").ok();
+    demo(&machine, "app", "write /data/old x").ok();
+    let undo = undo(&machine.run("down -v"));
+    for line in ["up -d", "run -d --rm app", "run -d app"] {
+        machine.run(line).ok();
+    }
+    let running = || machine.pids_of("demo sleep").len();
+    eventually("all containers run", || running() == 3);
+    machine.run(&undo).ok();
+    assert_eq!(files(&machine, "app", "/data"), "old");
+    assert_eq!(running(), 1);
+    machine.leaves_nothing();
+}

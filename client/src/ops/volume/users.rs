@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::jobs::{BACKUP, JobKey, RESTORE};
 use cluster::view::TaskView;
-use cluster::{RunAction, StackName, StopOptions, VolumeName};
+use cluster::{RunAction, ServiceSpec, StackName, StopOptions, VolumeName};
 use compose_spec::manifest::ManualCommand;
 
 use crate::Client;
@@ -26,8 +26,13 @@ pub(crate) async fn without_users(
     let users = client.tasks(|task| task.volumes().any(|used| volumes.contains(used)));
     let users = users.await?;
     let mut running = BTreeMap::<StackName, BTreeSet<String>>::new();
+    let mut resuming = running.clone();
     for view in users.iter().filter(|view| !view.task.is_at_rest()) {
         let key = view.task.service.clone();
+        if resumes(&view.task.spec) {
+            let services = resuming.entry(key.stack.clone()).or_default();
+            services.insert(key.service.clone());
+        }
         running.entry(key.stack).or_default().insert(key.service);
     }
     for stack in running.keys() {
@@ -44,7 +49,7 @@ pub(crate) async fn without_users(
         for (stack, services) in &running {
             let stop = RunAction::Stop(StopOptions::default());
             change_run(client, stack, services, &stop, output).await?;
-            stopped.push((stack, services));
+            stopped.extend(resuming.get_key_value(stack));
         }
         operation(client, &users).await
     };
@@ -53,6 +58,13 @@ pub(crate) async fn without_users(
         result = result.and(change_run(client, stack, services, &RunAction::Start, output).await);
     }
     result
+}
+
+/// Returns whether a stopped user starts again. A one-off would repeat its command, and a stop removes a standalone
+/// container with `--rm`.
+fn resumes(spec: &ServiceSpec) -> bool {
+    let one_off = spec.one_off.as_ref();
+    one_off.is_none_or(|one_off| one_off.standalone.is_some() && !one_off.auto_remove)
 }
 
 /// Fails if a source would refuse the stop. Its own hint names `--override`, which works only with a project's commands.
