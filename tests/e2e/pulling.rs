@@ -66,10 +66,12 @@ fn no_pull_replaces_what_the_command_builds_or_must_not_pull() {
     let machine = Machine::new("pull-after-build");
     let registry = Registry::new(&machine, "127.0.0.1:5077");
     let image = &registry.image;
-    machine.file("Dockerfile", "FROM orc/demo\nCMD [\"demo\", \"sleep\"]\n");
+    let dockerfile = "FROM orc/demo\nCOPY version /\nCMD [\"demo\", \"sleep\"]\n";
+    machine.file("Dockerfile", dockerfile).file("version", "1");
+    let develop = "{watch: [{action: rebuild, path: version}]}";
     machine.compose(&format!(
         "services:
-  db: {{image: '{image}', build: ., pull_policy: always, stop_grace_period: 1s}}
+  db: {{image: '{image}', build: ., pull_policy: always, stop_grace_period: 1s, develop: {develop}}}
   tool: {{image: orc/demo, command: demo echo done, depends_on: [db]}}"
     ));
     // The registry's image has no program, so these commands would also fail with it.
@@ -82,6 +84,13 @@ fn no_pull_replaces_what_the_command_builds_or_must_not_pull() {
         machine.run(line).ok();
         assert_eq!(registry.asked(), 0, "{line}");
     }
+    let watch = machine.start("watch db");
+    watch.says("Watch enabled");
+    machine.file("version", "2");
+    watch.says("rebuilt");
+    drop(watch);
+    assert_eq!(registry.asked(), 0, "watch");
+    assert_eq!(machine.run("exec -T db demo cat /version").ok(), "2");
     machine.run("create --pull always db").ok();
     assert!(registry.asked() > 0);
     machine.leaves_nothing();

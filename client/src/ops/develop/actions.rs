@@ -14,6 +14,7 @@ use crate::exec_session::{Console, Kind, Session};
 use crate::failure::{Failure, Outcome};
 use crate::limits::BUILD_LINE_BYTES;
 use crate::ops::build::build_all;
+use crate::ops::images::BuiltImages;
 use crate::ops::lifecycle::{OneOffs, Target};
 use crate::ops::up::{self, Options, Up};
 use crate::pick::tasks_of;
@@ -64,6 +65,7 @@ pub(super) struct Built {
     request: StackRequest,
     loaded: Loaded,
     options: Options,
+    images: BuiltImages,
     /// The id of the image before.
     former: Option<String>,
 }
@@ -102,9 +104,10 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         service,
         &DiskFiles::default(),
     )?);
+    let declared = project.services.get(service);
+    let platform = declared.and_then(|declared| declared.platform.as_deref());
     for build in &mut builds {
-        let own = project.services[service].platform.as_deref();
-        build.keep_needed_platforms(own, &mut client).await?;
+        build.keep_needed_platforms(platform, &mut client).await?;
     }
     let name = builds
         .first()
@@ -112,15 +115,18 @@ pub(super) async fn build(context: &Context<'_>, service: &str) -> Outcome<Built
         .cloned()
         .unwrap_or_default();
     let name = client.site.private_image_name(&name).unwrap_or(name);
+    let variant = units::variant(&name, platform);
     let former = client.images(Some(name)).await?.pop().map(|image| image.id);
-    build_all(&client, builds, true, &output)
+    let mut finished = build_all(&client, builds, true, &output)
         .await
         .0
         .map_err(|failure| output.explain(failure))?;
+    let image = finished.pop().map(|built| (variant, built.result.id));
     Ok(Built {
         request,
         loaded,
         options,
+        images: BuiltImages::from_iter(image),
         former,
     })
 }
@@ -129,11 +135,12 @@ impl Built {
     /// Replaces the containers that have another image.
     pub(super) async fn apply(mut self, context: &Context<'_>) -> Outcome {
         let output = Mistakes::new(context);
-        let mut up = Up::prepare(
+        let mut up = Up::prepare_with(
             &context.client.site,
             &mut self.request,
             &self.loaded,
             &self.options,
+            self.images.clone(),
             &output,
         )
         .await?;

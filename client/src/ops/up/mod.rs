@@ -88,6 +88,18 @@ impl Up {
         options: &Options,
         output: &dyn Report,
     ) -> Outcome<Self> {
+        Self::prepare_with(site, request, loaded, options, BuiltImages::new(), output).await
+    }
+
+    /// Like [`Up::prepare`], for a caller that has built some of the images itself. No pull replaces those.
+    pub(super) async fn prepare_with(
+        site: &Site,
+        request: &mut StackRequest,
+        loaded: &Loaded,
+        options: &Options,
+        mut built: BuiltImages,
+        output: &dyn Report,
+    ) -> Outcome<Self> {
         let mut client = site.connect().await?;
         client.restart_if_outdated(output).await?;
         if let Some(dirs) = site.dirs() {
@@ -107,7 +119,8 @@ impl Up {
             options: &options.images,
             dry_run: options.dry_run,
         };
-        up.built = (images.ensure_for(Platforms::Needed, &mut up.client, output)).await?;
+        built.extend((images.ensure_for(Platforms::Needed, &mut up.client, output)).await?);
+        up.built = built;
         let tags = match options.dry_run {
             true => MovedTags::Preview,
             false => MovedTags::Apply,
