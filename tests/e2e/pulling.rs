@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::support::{Machine, Outcome, Registry, eventually};
+use crate::support::{Cluster, Machine, Outcome, Registry, eventually};
 
 #[test]
 #[ignore = "slow"]
@@ -94,6 +94,37 @@ fn no_pull_replaces_what_the_command_builds_or_must_not_pull() {
     machine.run("create --pull always db").ok();
     assert!(registry.asked() > 0);
     machine.leaves_nothing();
+}
+
+/// Deploys an image that no registry has, first with `build` and then without it.
+fn deploy_unpublished_image(machine: &Machine) {
+    let _registry = Registry::new(machine, "127.0.0.1:5077");
+    let file = "services: {box: {build: ., image: '127.0.0.1:5077/hello:missing', command: demo sleep, stop_grace_period: 0s}}";
+    machine.compose(file).file("Dockerfile", "FROM orc/demo");
+    machine.run("up -d --pull always").ok();
+    let first = machine.container("box")["ID"].clone();
+    let again = machine.run("up -d --pull always");
+    again.exits(0).says("warning: cannot pull");
+    assert_eq!(machine.container("box")["ID"], first);
+    machine.compose(&file.replace("build: ., ", ""));
+    let without_build = machine.run("up -d --pull always");
+    without_build.exits(1).says("cannot pull");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_pull_is_no_error_if_the_image_can_be_built() {
+    let machine = Machine::new("pull-buildable");
+    deploy_unpublished_image(&machine);
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_failed_pull_in_a_cluster_is_no_error_if_the_image_can_be_built() {
+    let cluster = Cluster::new("pull-buildable-cluster", 1);
+    deploy_unpublished_image(cluster.on(1));
+    cluster.leaves_nothing();
 }
 
 #[test]

@@ -30,6 +30,7 @@ pub(super) async fn pin(
     let architectures = architectures(client).await?;
     let processors = BTreeSet::from_iter(&architectures);
     let is_mixed = processors.len() > 1;
+    let buildable = buildable_images(put);
     let specs = open_choices(client, before, put, tags, is_mixed).await?;
     if specs.is_empty() {
         return Ok(());
@@ -87,7 +88,10 @@ pub(super) async fn pin(
             && tags != MovedTags::Ignore
             && let Some(failure) = failures.remove(&tag)
         {
-            return Err(failure);
+            if id.is_none() || !buildable.contains(&tag) {
+                return Err(failure);
+            }
+            output.warning(&failure.in_one_line());
         }
         // A refused image must not enter the spec, or a lost replica could not be replaced.
         if tags != MovedTags::Preview && id != running && checked.insert(tag.clone()) {
@@ -96,6 +100,16 @@ pub(super) async fn pin(
         Arc::make_mut(spec).image_id = id;
     }
     Ok(())
+}
+
+/// Returns the images that a service can build. No registry needs to have them, so as in Docker Compose, a failed pull
+/// leaves the present image in use.
+pub(super) fn buildable_images(put: &ApplyStack) -> BTreeSet<String> {
+    let specs = put.spec.services.values();
+    specs
+        .filter(|spec| spec.compose.build.is_some())
+        .filter_map(|spec| newer_images::name_of(spec))
+        .collect()
 }
 
 /// Returns the architecture of each node of a cluster.

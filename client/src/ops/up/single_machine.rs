@@ -1,7 +1,7 @@
 //! Chooses the images on a single machine. Unlike in a cluster, the engine pulls missing images while services already
 //! start, and the first container of such a service makes the choice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::view::StackView;
@@ -65,7 +65,9 @@ pub(super) async fn pin_present(
             }
         }
     }
-    ids.extend(pull(client, pulls, output).await?);
+    let mut optional = pin::buildable_images(put);
+    optional.retain(|tag| ids.contains_key(tag));
+    ids.extend(pull(client, pulls, &optional, output).await?);
     for (tag, names) in services_by_tag {
         for name in names {
             if let Some(spec) = put.spec.services.get_mut(&name) {
@@ -76,10 +78,12 @@ pub(super) async fn pin_present(
     Ok(())
 }
 
-/// Pulls images, and returns their ids. `pulls` says for each tag whether a failure is an error, or only a warning.
+/// Pulls images, and returns their ids. `pulls` says for each tag whether a failure is an error, or only a warning. It
+/// is never an error for the `optional` tags.
 async fn pull(
     client: &mut Client,
     pulls: BTreeMap<String, bool>,
+    optional: &BTreeSet<String>,
     output: &dyn Report,
 ) -> Outcome<BTreeMap<String, String>> {
     let mut ids = BTreeMap::new();
@@ -90,6 +94,7 @@ async fn pull(
     let mut failures = transfer::pull_all(&Nodes::local(client), forced, output).await;
     for (tag, is_needed) in pulls {
         match failures.remove(&tag) {
+            Some(failure) if optional.contains(&tag) => output.warning(&failure.in_one_line()),
             Some(failure) if is_needed => return Err(failure),
             Some(failure) => output.warning(&format!(
                 "the containers of `{tag}` keep their image: {}",
