@@ -179,7 +179,7 @@ services:
     env_file: web.env
     secrets: [token]
     volumes: [./conf:/conf:ro, ./conf/a:/single:ro, data:/conf/inner]
-    develop: {watch: [{action: sync, path: app, target: /app}]}
+    develop: {watch: [{action: sync, path: live, target: /live}]}
 volumes: {data: {}}
 secrets: {token: {file: token}}
 ";
@@ -189,6 +189,7 @@ fn shop(laptop: &Machine) {
         .compose(SHOP)
         .file("web.env", "WORD=laptop")
         .file("token", "s3cret")
+        .file("live/first", "")
         .file("conf/a", "first");
     laptop
         .file("app/Dockerfile", "FROM orc/demo\nCOPY . /app\n")
@@ -275,11 +276,15 @@ fn a_single_server_gets_the_files_of_the_laptop_and_only_those_that_changed() {
         .expect("it starts");
     eventually("a saved file arrives", || {
         laptop
-            .file("app/saved", "new")
-            .run("exec web demo cat /app/saved")
+            .file("live/saved", "new")
+            .run("exec web demo cat /live/saved")
             .stdout
             == "new"
     });
+    // The synced files are outside the build context, so the image stays the same.
+    let synced = laptop.container("web")["ID"].clone();
+    laptop.run("up -d --build").ok();
+    assert_ne!(laptop.container("web")["ID"], synced);
     laptop.run("down -v").ok();
     watch.wait().expect("it ends with the stack");
     site.laptop_has_no_engine();

@@ -6,7 +6,8 @@
 use api::node::copy_part::Kind;
 use api::node::{CopyPart, CopyRequest, CopyTarget};
 use cluster::view::{StackView, TaskView};
-use cluster::{ApplyStack, ServiceSpec, TaskId};
+use cluster::{ApplyStack, TaskId};
+use compose_spec::{Project, Service};
 use tar::{Builder, Header};
 
 use crate::Client;
@@ -36,6 +37,7 @@ pub(super) async fn mark(client: &mut Client, task: TaskId) -> Outcome {
 /// Makes a request replace the services that have a marked container.
 pub(in crate::ops) async fn recreate_synced(
     client: &Client,
+    project: &Project,
     before: Option<&StackView>,
     put: &mut ApplyStack,
 ) {
@@ -43,7 +45,10 @@ pub(in crate::ops) async fn recreate_synced(
     for (name, old) in services {
         let stays = put.selects(name) && !put.no_recreate && !put.force_recreate.contains(name);
         let new = put.spec.services.get(name).filter(|_| stays);
-        if !new.is_some_and(|new| new.hash == old.spec.hash && (syncs(new) || syncs(&old.spec))) {
+        // A request for a remote engine has no watch rules.
+        let declared = project.services.get(name);
+        let has_rules = declared.is_some_and(|service| syncs(service)) || syncs(&old.spec.compose);
+        if !new.is_some_and(|new| new.hash == old.spec.hash && has_rules) {
             continue;
         }
         for view in old.tasks.values() {
@@ -56,12 +61,8 @@ pub(in crate::ops) async fn recreate_synced(
     }
 }
 
-fn syncs(spec: &ServiceSpec) -> bool {
-    let mut rules = spec
-        .compose
-        .develop
-        .iter()
-        .flat_map(|develop| &develop.watch);
+fn syncs(service: &Service) -> bool {
+    let mut rules = service.develop.iter().flat_map(|develop| &develop.watch);
     rules.any(|rule| rule.target.is_some())
 }
 

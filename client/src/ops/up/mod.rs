@@ -127,7 +127,8 @@ impl Up {
         };
         up.resolve_images(&mut request.put, tags, output).await?;
         if options.images.build == BuildPolicy::Always {
-            super::develop::recreate_synced(&up.client, up.before.as_ref(), &mut request.put).await;
+            let (project, before) = (crate::project::project(loaded)?, up.before.as_ref());
+            super::develop::recreate_synced(&up.client, project, before, &mut request.put).await;
         }
         if options.dry_run {
             // A tag may have moved. A real run checks that when it applies the request.
