@@ -315,6 +315,27 @@ fn files_reach_the_replicas_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_restart_in_a_cluster_applies_a_changed_config() {
+    let cluster = Cluster::new("watch-config", 1);
+    let manager = cluster.on(1);
+    let file = "services:
+  app:
+    image: orc/demo
+    command: demo sleep
+    stop_grace_period: 0s
+    configs: [settings]
+    develop: {watch: [{action: restart, path: conf}]}
+configs: {settings: {file: conf/settings}}";
+    manager.compose(file).file("conf/settings", "first");
+    let watch = Watch::start(manager, "watch");
+    manager.file("conf/settings", "second");
+    watch.says("restarted", 1);
+    assert_eq!(manager.run("exec -T app demo cat /settings").ok(), "second");
+    watch.interrupt();
+}
+
+#[test]
 fn a_rebuilt_container_starts_once_and_the_links_of_its_image_stay() {
     let machine = Machine::new("watch-rebuilt");
     let file = "services:

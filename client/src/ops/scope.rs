@@ -22,7 +22,7 @@ pub struct Scope {
     file: Option<File>,
     /// Whether the directory has a file with errors, which a command with `COMPOSE_PROJECT_NAME` does without.
     pub(super) has_invalid_file: bool,
-    /// The request for the directory's file, if `-p` has selected the stored stack instead.
+    /// The request for the directory's file, if the command is about the stored stack instead.
     unread: Option<Box<LoadRequest>>,
 }
 
@@ -54,11 +54,16 @@ impl Scope {
     /// `-p` without `-f` means the stored stack, whatever file the directory has.
     pub fn new(stack: Stack, request: &LoadRequest) -> Self {
         match request.project_name.is_some() && request.files.is_empty() {
-            true => Self {
-                unread: Some(Box::new(request.clone())),
-                ..stack.into()
-            },
+            true => Self::stored(stack, request),
             false => Self::with_file(stack, request),
+        }
+    }
+
+    /// Returns the scope of the stored stack. The request only says which secret and config files belong to the project.
+    pub(super) fn stored(stack: Stack, request: &LoadRequest) -> Self {
+        Self {
+            unread: Some(Box::new(request.clone())),
+            ..stack.into()
         }
     }
 

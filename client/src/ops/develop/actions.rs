@@ -16,6 +16,7 @@ use crate::limits::BUILD_LINE_BYTES;
 use crate::ops::build::build_all;
 use crate::ops::images::BuiltImages;
 use crate::ops::lifecycle::{OneOffs, Target};
+use crate::ops::scope::Scope;
 use crate::ops::up::{self, Options, Up};
 use crate::pick::tasks_of;
 use crate::project;
@@ -188,7 +189,7 @@ pub(super) async fn restart(context: &Context<'_>, name: String) -> Outcome {
     };
     let mut target = Target::find(
         &context.client.site,
-        stack,
+        Scope::stored(stack, context.to_load),
         &[name],
         OneOffs::Excluded,
         false,
