@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster::StackSpec;
 
 use crate::project::{docker_settings, variable};
+use crate::source::{host_and_port, is_loopback_host};
 
 /// Each variable, with its key under `proxies` in Docker's `config.json`.
 const NAMES: [(&str, &str); 5] = [
@@ -66,12 +67,32 @@ fn reachable(all: Variables, host_network: bool) -> impl Iterator<Item = (String
 }
 
 fn is_loopback(url: &str) -> bool {
-    let host = url
+    let server = url
         .trim_end_matches('/')
         .rsplit(['/', '@'])
         .next()
         .unwrap_or(url);
-    ["127.", "localhost", "[::1]"]
-        .iter()
-        .any(|start| host.starts_with(start))
+    host_and_port(server).is_ok_and(|(host, _)| is_loopback_host(host))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_proxies_on_this_host_are_loopback() {
+        for (url, expect) in [
+            ("http://localhost:3128", true),
+            ("localhost", true),
+            ("http://user:secret@127.0.0.2:3128/", true),
+            ("socks5://[::1]:1080", true),
+            ("http://[::1]", true),
+            ("http://localhost-proxy.corp:3128", false),
+            ("http://127.proxy.corp", false),
+            ("http://localhost@proxy.corp:3128", false),
+            ("10.0.0.1:3128", false),
+        ] {
+            assert_eq!(is_loopback(url), expect, "{url}");
+        }
+    }
 }

@@ -76,7 +76,7 @@ impl<'a> Remote<'a> {
     }
 }
 
-fn host_and_port(server: &str) -> Result<(&str, Option<u16>), String> {
+pub(crate) fn host_and_port(server: &str) -> Result<(&str, Option<u16>), String> {
     let invalid = || "the host or the port of the URL is not valid".to_owned();
     let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
         Some((host, port)) => (host, Some(port.parse().map_err(|_| invalid())?)),
@@ -93,13 +93,15 @@ fn host_and_port(server: &str) -> Result<(&str, Option<u16>), String> {
     }
 }
 
+pub(crate) fn is_loopback_host(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
 /// Returns why the engine cannot follow a URL, if it cannot.
 pub fn check_url(url: &str, insecure: bool) -> Result<(), String> {
-    let is_loopback =
-        |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     match Remote::parse(url)? {
         Remote::Http { origin, host }
-            if origin.starts_with("http:") && !insecure && !is_loopback(host) =>
+            if origin.starts_with("http:") && !insecure && !is_loopback_host(host) =>
         {
             Err(format!(
                 "`{origin}` is not encrypted; use https, or `--insecure` in a trusted network"
