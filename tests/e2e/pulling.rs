@@ -261,6 +261,25 @@ fn a_mirror_that_cannot_be_used_is_skipped_with_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_pull_that_finds_the_data_of_a_new_image_shows_its_warnings() {
+    let machine = Machine::new("pull-data-warning");
+    let _registry = Registry::new(&machine, "127.0.0.1:5077");
+    let mirrors = r#"{"registry-mirrors": ["http://127.0.0.1:1", "http://127.0.0.1:5077/hub"]}"#;
+    machine.own_etc(&format!(
+        "mkdir -p etc/docker && echo '{mirrors}' > etc/docker/daemon.json"
+    ));
+    let file = "volumes: {data: }
+services: {box: {build: ., command: demo sleep, stop_grace_period: 0s, volumes: ['data:/data']}}";
+    machine.file("Dockerfile", "FROM orc/demo\nVOLUME /data");
+    machine.compose(file).run("up -d").ok();
+    machine.compose(&file.replace("build: .", "image: 'hello:1'"));
+    // The new image contains no program, so only the pull succeeds.
+    let update = machine.run("up -d");
+    update.says("warning: cannot use mirror `127.0.0.1:1`");
+}
+
+#[test]
 fn the_images_of_hooks_and_mounts_are_pinned_and_present_ones_are_not_pulled() {
     let machine = Machine::new("pull-missing");
     let [own, other] =

@@ -74,20 +74,6 @@ pub async fn pull_all(
         .collect()
 }
 
-/// Pulls a missing image on one node.
-pub(crate) async fn pull_on(client: Client, image: &str, output: &dyn Report) -> Outcome {
-    let board = Board::new(output.progress_or_events(), [image].into_iter());
-    let warnings = watch::Sender::default();
-    let job = transfer(
-        client,
-        "",
-        image,
-        Direction::Pull { always: false },
-        (&board, &warnings, output),
-    );
-    board.during(job).await.1.map(drop)
-}
-
 /// Pushes images. Returns the digest or the failure of each.
 pub async fn push_all(
     client: &Client,

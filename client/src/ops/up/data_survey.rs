@@ -10,6 +10,7 @@ use cluster::{
 
 use crate::Client;
 use crate::failure::{Failure, Outcome};
+use crate::ops::transfer;
 use crate::report::Report;
 
 pub(super) struct Nodes<'a> {
@@ -184,9 +185,9 @@ impl Nodes<'_> {
                 && has_paths
                 && !found.contains_key(new.image())
             {
+                let holder = crate::status::nodes::Nodes::local(&self.on(Some(node)));
                 // The node reports a failure when it tries again.
-                let _ =
-                    crate::ops::transfer::pull_on(self.on(Some(node)), new.image(), output).await;
+                let _ = transfer::pull(&holder, &[new.image().to_owned()], false, output).await;
                 let paths = self.describe(node, new.image()).await;
                 found.extend(paths.map(|paths| (new.image().to_owned(), paths)));
             }
