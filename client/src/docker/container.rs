@@ -140,7 +140,6 @@ impl About<'_> {
         })
     }
 
-    /// Returns the command in quotes; empty if the file does not set it, because the image is not read here.
     fn image(&self, row: &Row<'_>) -> Option<&ImageDefaults> {
         self.images.get(&row.task.task.container()?.image)
     }
