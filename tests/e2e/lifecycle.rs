@@ -402,6 +402,32 @@ services:
 }
 
 #[test]
+#[ignore = "slow"]
+fn an_interrupted_detached_up_leaves_the_deployment_running() {
+    let machine = Machine::new("interrupt-detached");
+    machine.compose(
+        "
+services:
+  db:
+    image: orc/demo
+    command: [demo, sleep]
+    healthcheck: {test: [CMD, demo, stat, /ready], start_period: 300s, start_interval: 100ms}
+  web: {image: orc/demo, command: [demo, sleep], depends_on: {db: {condition: service_healthy}}}
+",
+    );
+    let up = machine.start("up -d");
+    up.says("waiting for `db`");
+    eventually("`db` runs", || states(&machine, "db") == ["running"]);
+    interrupt(&machine);
+    up.says("still starting in the background");
+    eventually("`up` has exited", || machine.pids_of("orc up").is_empty());
+    drop(up);
+    machine.run("exec -T db demo write /ready yes").ok();
+    eventually("`web` runs", || states(&machine, "web") == ["running"]);
+    machine.leaves_nothing();
+}
+
+#[test]
 fn an_interrupted_down_deletes_no_volume() {
     let machine = Machine::new("interrupt-down");
     machine.compose(

@@ -75,7 +75,10 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
                 .finish(&mut up.client, &volumes, false, output)
                 .await?;
         }
-        return waiting::finish(result, &mut up, &condition, output).await;
+        return match result {
+            Err(Failure::Exit(INTERRUPTED)) => result,
+            _ => waiting::finish(result, &mut up, &condition, output).await,
+        };
     }
     let shown = attach_options(args, &request.put, &condition.names, output, since_ms);
     let attached = attach::attach(&up.client, &mut up.watch, &condition, shown, output);
