@@ -50,6 +50,15 @@ fn images_are_pushed_after_a_login_and_only_once() {
     log_in(&machine, "wrong")
         .exits(1)
         .says("cannot log in to 127.0.0.1:5081: access denied");
+    // The password is the whole input, without its final line break.
+    log_in(&machine, "pass\nmore\n")
+        .exits(1)
+        .says("access denied");
+    log_in(&machine, &"pass\n".repeat(300_000))
+        .exits(1)
+        .says("the password is longer than");
+    log_in(&machine, "pass\r\n").says("logged in").ok();
+    machine.orc(&["logout", REGISTRY]).ok();
     machine
         .orc(&["login", "-u", "user", "-p", "pass", REGISTRY])
         .exits(1)

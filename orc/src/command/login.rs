@@ -1,7 +1,9 @@
 //! `orc login` and `orc logout`: manage credentials for registries.
 
 use std::io::{BufRead, IsTerminal};
+use std::path::Path;
 
+use client::api::limits::MAX_BLOB_BYTES;
 use client::api::node::{LoginReply, LoginRequest};
 use client::failure::{Context, Failure, Outcome};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -60,7 +62,7 @@ impl CredentialFlags {
             None => ask("Username: ", true)?,
         };
         let password = match self.password_stdin {
-            true => read_line()?,
+            true => read_password()?,
             false => ask("Password: ", false)?,
         };
         if user.is_empty() || password.is_empty() {
@@ -135,6 +137,20 @@ pub(super) fn ask(question: &str, visible: bool) -> Outcome<String> {
     tcsetattr(&stdin, OptionalActions::Flush, &before).doing(doing)?;
     raw::status("\n");
     answer
+}
+
+/// Reads all of standard input, because a password such as a JSON key has several lines.
+fn read_password() -> Outcome<String> {
+    let doing = || "cannot read standard input".to_owned();
+    let bytes = crate::input::read(Path::new("-"), MAX_BLOB_BYTES as u64 + 1).doing(doing)?;
+    if bytes.len() > MAX_BLOB_BYTES {
+        return Err(Failure::new(format!(
+            "the password is longer than {MAX_BLOB_BYTES} bytes"
+        )));
+    }
+    let text = String::from_utf8(bytes).doing(doing)?;
+    let text = text.strip_suffix('\n').unwrap_or(&text);
+    Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
 }
 
 fn read_line() -> Outcome<String> {
