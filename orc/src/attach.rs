@@ -32,8 +32,10 @@ pub(crate) struct AttachOptions {
     pub(crate) style: LogStyle,
     /// Older lines were written before this `up`.
     pub(crate) since_ms: u64,
-    /// The services whose logs are shown and whose exits count.
+    /// The services whose logs and exits are shown.
     pub(crate) attached: BTreeSet<String>,
+    /// The services whose exits can end the command.
+    pub(crate) awaited: BTreeSet<String>,
     /// The services to stop after Ctrl-C or an abort.
     pub(crate) stopped: Vec<String>,
     pub(crate) abort: Abort,
@@ -245,7 +247,7 @@ impl AttachSession<'_> {
         if !self.options.outlasts_exits && self.is_over() {
             let reached = self.condition.convergence(self.watch.view()) == Convergence::Reached;
             let missing = self.condition.missing(self.watch.view(), true);
-            let started = !tasks(self.watch.view(), &self.options.attached)
+            let started = !tasks(self.watch.view(), &self.options.awaited)
                 .any(|task| task.task.final_exit().is_none());
             let failure = || {
                 Failure::new("cannot start all services")
@@ -268,7 +270,7 @@ impl AttachSession<'_> {
                 .container()
                 .is_some_and(|c| matches!(c.state, ContainerState::Restarting { .. }))
         };
-        let mut tasks = tasks(self.watch.view(), &self.options.attached);
+        let mut tasks = tasks(self.watch.view(), &self.options.awaited);
         // Another command may be replacing or restarting the containers. A wait for a node may never end.
         let is_starting = || {
             let (condition, view) = (self.condition, self.watch.view());
@@ -281,7 +283,7 @@ impl AttachSession<'_> {
     }
 
     fn is_aborted(&self) -> bool {
-        tasks(self.watch.view(), &self.options.attached)
+        tasks(self.watch.view(), &self.options.awaited)
             .filter_map(|view| view.task.final_exit())
             .any(|exit| self.options.abort.applies_to(exit))
     }
@@ -345,7 +347,7 @@ impl AttachSession<'_> {
         let options = self.options;
         let counts = |(service, exit): &&(String, Exit)| match &options.exit_code_from {
             Some(name) => service == name,
-            None => options.attached.contains(service) && options.abort.applies_to(exit),
+            None => options.awaited.contains(service) && options.abort.applies_to(exit),
         };
         let first = self
             .exits

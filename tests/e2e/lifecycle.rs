@@ -484,6 +484,11 @@ services:
     machine
         .orc(&["up", "--exit-code-from", "test", "--no-deps", "test"])
         .exits(7);
+    let hidden = "up --exit-code-from test --no-attach test --no-attach fine";
+    machine
+        .shell(&format!("timeout 60 {} {hidden}", machine.orc_path()))
+        .exits(7)
+        .never_says("test-1 exited");
     machine
         .orc(&["up", "--exit-code-from", "tset"])
         .exits(1)

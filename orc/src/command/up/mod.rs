@@ -223,6 +223,12 @@ fn attach_options(
             .is_some_and(|s| s.compose.attach == Some(false))
     };
     attached.retain(|name| args.attach.contains(name) || !silent(name));
+    let mut awaited = attached.clone();
+    awaited.extend(
+        args.exit_code_from
+            .clone()
+            .filter(|name| selected.contains(name)),
+    );
     let named = if args.services.is_empty() {
         selected.iter().cloned().collect()
     } else {
@@ -237,6 +243,7 @@ fn attach_options(
         since_ms,
         outlasts_exits: args.later.watch,
         attached,
+        awaited,
         stopped: named,
         abort: match (args.abort_on_container_failure, &args.exit_code_from) {
             (true, _) => Abort::OnFailure,
