@@ -166,6 +166,18 @@ fn export_contains_only_the_files_of_the_container() {
         !names.lines().any(|line| line.starts_with("proc/")),
         "{names}"
     );
+
+    machine.run("image save -o all.tar missing:1").exits(1);
+    assert_eq!(machine.shell("tar -tf all.tar").ok(), names);
+    // Pipes, and links such as `/dev/stdout`, are written to instead of being replaced.
+    let export = format!("{} export web -o", machine.orc_path());
+    for script in [
+        format!("mkfifo -m 666 pipe; {export} pipe & cat pipe >got.tar; wait $! && test -p pipe"),
+        format!("ln -s /proc/self/fd/1 link; chmod 666 got.tar; {export} link >got.tar"),
+    ] {
+        machine.shell(&script).ok();
+        machine.shell("tar -tf got.tar mine").ok();
+    }
     machine.leaves_nothing();
 }
 

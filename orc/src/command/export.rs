@@ -1,9 +1,8 @@
 //! `orc export`: saves a container's files as an archive.
 
-use std::io::IsTerminal;
-use std::path::PathBuf;
-
-use tokio::io::AsyncWriteExt;
+use std::fs::File;
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
 
 use crate::global::Global;
 use crate::output::{Output, raw};
@@ -57,28 +56,42 @@ pub(super) async fn write_archive(
     path: Option<&PathBuf>,
     doing: &str,
 ) -> Outcome {
-    let mut file = match path {
-        Some(path) => {
-            let created = tokio::fs::File::create(path).await;
-            Some(created.doing(|| format!("cannot write `{}`", path.display()))?)
-        }
-        None => None,
-    };
     let failed = |status: tonic::Status| client::refusal(doing, &status);
-    while let Some(part) = stream.message().await.map_err(failed)? {
-        match &mut file {
-            Some(file) => file
-                .write_all(&part.data)
-                .await
-                .doing(|| "cannot write the archive".to_owned())?,
-            None => raw::stdout(&part.data),
+    let Some(path) = path else {
+        while let Some(part) = stream.message().await.map_err(failed)? {
+            raw::stdout(&part.data);
         }
+        return Ok(());
+    };
+    write_file(path, async |file: &mut File| {
+        while let Some(part) = stream.message().await.map_err(failed)? {
+            let written = file.write_all(&part.data);
+            written.doing(|| "cannot write the archive".to_owned())?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Lets `write` fill a file. A regular file is replaced only on success, so that a failure leaves an earlier archive intact.
+pub(super) async fn write_file(
+    path: &Path,
+    write: impl AsyncFnOnce(&mut File) -> Outcome,
+) -> Outcome {
+    let doing = || format!("cannot write `{}`", path.display());
+    // Devices, pipes and links such as `/dev/stdout` must stay what they are.
+    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        let mut device = File::create(path).doing(doing)?;
+        return write(&mut device).await;
     }
-    match &mut file {
-        Some(file) => file
-            .flush()
-            .await
-            .doing(|| "cannot write the archive".to_owned()),
-        None => Ok(()),
+    let mut new =
+        tempfile::NamedTempFile::new_in(Path::new(".").join(path).parent().unwrap_or(path))
+            .doing(doing)?;
+    tokio::select! {
+        written = write(new.as_file_mut()) => written?,
+        _ = tokio::signal::ctrl_c() => return Err(Failure::Exit(super::up::INTERRUPTED)),
     }
+    new.as_file().sync_all().doing(doing)?;
+    new.persist(path).doing(doing)?;
+    host_ops::file::sync_parent(path).doing(doing)
 }

@@ -10,6 +10,7 @@ use client::failure::{Context, Failure, Outcome};
 use client::ops::trash::Deletion;
 use client::ops::volume;
 
+use crate::command::export::write_file;
 use crate::command::resource::check_name;
 use crate::output::{Output, raw};
 
@@ -222,30 +223,11 @@ async fn export(
         };
         return volume::export(client, name, node, is_live, write, output).await;
     };
-    let doing = || format!("cannot write `{}`", path.display());
-    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        let mut device = File::create(path).doing(doing)?;
-        return volume::export(
-            client,
-            name,
-            node,
-            is_live,
-            |data| device.write_all(data),
-            output,
-        )
-        .await;
-    }
-    // A failure must not destroy an earlier archive.
-    let mut new =
-        tempfile::NamedTempFile::new_in(Path::new(".").join(path).parent().unwrap_or(path))
-            .doing(doing)?;
-    tokio::select! {
-        exported = volume::export(client, name, node, is_live, |data| new.write_all(data), output) => exported?,
-        _ = tokio::signal::ctrl_c() => return Err(Failure::Exit(130)),
-    }
-    new.as_file().sync_all().doing(doing)?;
-    new.persist(path).doing(doing)?;
-    host_ops::file::sync_parent(path).doing(doing)
+    write_file(path, async |file: &mut File| {
+        let write = |data: &[u8]| file.write_all(data);
+        volume::export(client, name, node, is_live, write, output).await
+    })
+    .await
 }
 
 /// Removes the copies that one node has.
