@@ -48,11 +48,6 @@ pub(crate) fn environment(global: &Global) -> Outcome<BTreeMap<String, String>> 
 /// Returns the stack that a command refers to, by its name or its file.
 pub(crate) async fn stack(global: &Global, output: &Output) -> Outcome<Stack> {
     require_file_or_name(global).await?;
-    stack_of_files(global, output)
-}
-
-/// Like [`stack`], without asking the engine for a better error message.
-pub(crate) fn stack_of_files(global: &Global, output: &Output) -> Outcome<Stack> {
     client::project::stack(load_options(global, &[]), output)
 }
 

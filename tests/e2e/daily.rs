@@ -18,11 +18,25 @@ fn a_running_stack_can_be_seen_and_ended_although_its_file_has_errors() {
     machine.run("up -d").ok();
     machine.run("-p other up -d").ok();
     let check = |cause: &str| {
-        for line in ["ps", "logs", "exec app demo env A", "stop --dry-run"] {
+        for line in [
+            "ps",
+            "logs",
+            "exec app demo env A",
+            "stop --dry-run",
+            "kill --dry-run",
+            "kill --remove-orphans --dry-run",
+            "rm -f",
+            "pause --dry-run",
+            "history",
+            "diff r1 r1",
+            "images",
+            "export --dry-run app",
+        ] {
             let outcome = machine.run(line);
             outcome.exits(0).says(cause).says("using stack `shop`");
         }
-        for line in ["down -v", "run app demo env A"] {
+        machine.run("rollback --dry-run").says("using stack `shop`");
+        for line in ["down -v", "rm -fv", "start", "run app demo env A"] {
             machine.run(line).exits(1).says(cause);
         }
     };

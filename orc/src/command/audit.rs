@@ -38,7 +38,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let findings = if args.running || global.project_name.is_some() && global.files.is_empty() {
-        let name = project::stack(global, output).await?.name;
+        let name = project::existing_stack(global, output).await?.name;
         let mut client = global.connect().await?;
         let missing = || {
             Failure::new(format!("stack `{name}` is not running"))

@@ -58,7 +58,7 @@ pub(crate) struct Args {
 
 /// Creates the image and prints its id.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let stack = project::stack(global, output).await?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
     let task = pick::container(&stack, view.as_ref(), &args.service, args.index)?;

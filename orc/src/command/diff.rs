@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     let Some(from) = &args.from else {
         return compare_with_file(args, global, output).await;
     };
-    let stack = project::stack(global, output).await?.name;
+    let stack = project::existing_stack(global, output).await?.name;
     let mut client = global.connect().await?;
     let found = client.history(&stack).await?;
     let found = found.ok_or_else(|| no_history(&stack))?;

@@ -126,7 +126,7 @@ pub(super) async fn warn_of_project_in_docker(global: &Global, output: &Output) 
 
 async fn grant(service: &str, is_full: bool, global: &Global, output: &Output) -> Outcome {
     let key = ServiceKey::new(
-        &StackName(project::stack(global, output).await?.name),
+        &StackName(project::existing_stack(global, output).await?.name),
         service,
     );
     let mut client = global.connect().await?;

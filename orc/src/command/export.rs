@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
     if !global.dry_run {
         refuse_terminal(args.output.as_ref())?;
     }
-    let stack = project::stack(global, output).await?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
     let task = pick::container(&stack, view.as_ref(), &args.service, args.index)?;

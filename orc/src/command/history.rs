@@ -46,7 +46,7 @@ impl StackFlags {
 /// Prints the revisions, the newest first.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
-    let stack = project::stack(global, output).await?.name;
+    let stack = project::existing_stack(global, output).await?.name;
     let mut client = global.connect().await?;
     let history = client.history(&stack).await?;
     client.warn_if_stale(output);

@@ -49,7 +49,7 @@ pub(crate) async fn list(
     global: &Global,
     output: &Output,
 ) -> Outcome {
-    let stack = project::stack(global, output).await?;
+    let stack = project::existing_stack(global, output).await?;
     let mut client = global.connect().await?;
     let view = client.project(&stack.name).await?;
     let services = pick::services(&stack, view.as_ref(), &args.services)?;

@@ -41,8 +41,8 @@ pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcom
             .hint("signals have names like SIGHUP or HUP, or numbers from 1 to 64")
     })?;
     let scope = match args.remove_orphans {
-        true => project::stack(global, output).await?.into(),
-        false => lifecycle::scope(global, output).await?,
+        true => project::existing_stack(global, output).await?.into(),
+        false => lifecycle::existing_scope(global, output).await?,
     };
     let (site, names) = (global.site()?, &args.services);
     let mut target = Target::find(site, scope, names, OneOffs::Included, global.dry_run).await?;

@@ -67,26 +67,21 @@ pub(super) async fn scope(global: &Global, output: &Output) -> Outcome<Scope> {
     Ok(Scope::new(stack, &project::request(global, &[])?))
 }
 
-/// Like [`scope`], for commands that end containers, which also work if the file has errors.
+/// Like [`scope`], for commands that start no containers, which also work if the file has errors.
 pub(super) async fn existing_scope(global: &Global, output: &Output) -> Outcome<Scope> {
     let stack = project::existing_stack(global, output).await?;
     Ok(Scope::new(stack, &project::request(global, &[])?))
 }
 
 /// Returns the services that a command names.
-pub(super) async fn find(
-    names: &[String],
-    one_offs: OneOffs,
-    global: &Global,
-    output: &Output,
-) -> Outcome<Target> {
-    let scope = scope(global, output).await?;
-    Target::find(global.site()?, scope, names, one_offs, global.dry_run).await
+pub(super) async fn find(scope: Scope, names: &[String], global: &Global) -> Outcome<Target> {
+    let site = global.site()?;
+    Target::find(site, scope, names, OneOffs::Excluded, global.dry_run).await
 }
 
 /// Starts services and their dependencies.
 pub(crate) async fn start(args: &StartArgs, global: &Global, output: &Output) -> Outcome {
-    let mut target = find(&args.services, OneOffs::Excluded, global, output).await?;
+    let mut target = find(scope(global, output).await?, &args.services, global).await?;
     let wait = args.wait || args.wait_timeout.is_some();
     let goal = if wait { Goal::Healthy } else { Goal::Running };
     let timeout = args.wait_timeout.filter(|seconds| *seconds > 0);
@@ -135,7 +130,7 @@ pub(crate) async fn stop(args: &StopArgs, global: &Global, output: &Output) -> O
 
 /// Restarts services.
 pub(crate) async fn restart(args: &RestartArgs, global: &Global, output: &Output) -> Outcome {
-    let mut target = find(&args.services, OneOffs::Excluded, global, output).await?;
+    let mut target = find(scope(global, output).await?, &args.services, global).await?;
     let restarting = target.restart(grace(args.timeout), args.no_deps, output);
     let rest = "the restarts that have begun continue in the background";
     until_interrupt(restarting, rest, global, output).await
@@ -143,7 +138,12 @@ pub(crate) async fn restart(args: &RestartArgs, global: &Global, output: &Output
 
 /// Removes stopped containers.
 pub(crate) async fn rm(args: &RmArgs, global: &Global, output: &Output) -> Outcome {
-    let mut target = find(&args.services, OneOffs::Excluded, global, output).await?;
+    // Only a valid file says whose volumes to delete.
+    let scope = match args.volumes {
+        true => scope(global, output).await?,
+        false => existing_scope(global, output).await?,
+    };
+    let mut target = find(scope, &args.services, global).await?;
     let confirm = |names: &[String]| {
         let question = format!("Remove the containers of `{}`?", names.join("`, `"));
         Ok(args.force || global.ask(&question)?)

@@ -4,7 +4,6 @@ use super::lifecycle;
 use crate::global::Global;
 use crate::output::Output;
 use client::failure::Outcome;
-use client::ops::lifecycle::OneOffs;
 
 /// Flags of `orc pause` and `orc unpause`.
 #[derive(Debug, clap::Args)]
@@ -15,6 +14,7 @@ pub(crate) struct Args {
 
 /// Pauses services (`paused`), or resumes them.
 pub(crate) async fn run(args: &Args, paused: bool, global: &Global, output: &Output) -> Outcome {
-    let mut target = lifecycle::find(&args.services, OneOffs::Excluded, global, output).await?;
+    let scope = lifecycle::existing_scope(global, output).await?;
+    let mut target = lifecycle::find(scope, &args.services, global).await?;
     output.missing(&target.set_paused(paused, output).await?)
 }

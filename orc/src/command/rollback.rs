@@ -50,7 +50,7 @@ pub(crate) struct Args {
 /// Restores a revision with its images. Without `--with-data`, volumes keep their data.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
     let global = &args.stack.added_to(global);
-    let stack = project::stack(global, output).await?.name;
+    let stack = project::existing_stack(global, output).await?.name;
     let mut client = global.connect().await?;
     client.restart_if_outdated(output).await?;
     let found = client.history(&stack).await?;

@@ -11,7 +11,7 @@ use crate::global::Global;
 use crate::output::Output;
 use client::exec_session;
 use client::failure::{Failure, Outcome};
-use client::ops::lifecycle::{OneOffs, Target};
+use client::ops::lifecycle::Target;
 
 /// Flags of `orc wait`.
 #[derive(Debug, clap::Args)]
@@ -26,7 +26,8 @@ pub(crate) struct Args {
 
 /// Waits, then prints and returns the exit code.
 pub(crate) async fn run(args: &Args, global: &Global, output: &Output) -> Outcome {
-    let mut target = lifecycle::find(&args.services, OneOffs::Excluded, global, output).await?;
+    let scope = lifecycle::existing_scope(global, output).await?;
+    let mut target = lifecycle::find(scope, &args.services, global).await?;
     // Containers with a restart policy exit, too. Their earlier exits do not count.
     let before: BTreeMap<TaskId, Timestamp> = target
         .tasks()

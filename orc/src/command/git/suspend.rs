@@ -11,7 +11,7 @@ use super::{Selection, sync};
 use crate::command::ps::time;
 use crate::executor::runtime;
 use crate::global::Global;
-use crate::output::{Output, ProgressMode};
+use crate::output::Output;
 use crate::project;
 use client::cluster::age;
 
@@ -160,9 +160,11 @@ pub(crate) fn with_override(
     output: &Output,
     command: impl FnOnce() -> Outcome,
 ) -> Outcome {
-    let stack =
-        project::stack_of_files(global, &Output::new(ProgressMode::Quiet, global.ansi))?.name;
     let (site, runtime) = (global.site()?, runtime()?);
+    let Some(stack) = runtime.block_on(project::stack_name(global)) else {
+        // The command reports why there is no stack.
+        return command();
+    };
     let client = runtime.block_on(site.connect())?;
     let followed = || runtime.block_on(client.followed(&stack));
     let Some((source, _)) = followed().filter(|(_, view)| view.refusal.is_some()) else {
