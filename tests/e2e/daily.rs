@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use crate::support::{Machine, eventually};
+use crate::support::{GitServer, Machine, eventually};
 
 const FILE: &str = "name: shop
 services:
@@ -120,4 +120,35 @@ fn a_check_does_not_wrap_its_error_in_a_pipe() {
     machine.compose("services: {web: {build: {platforms: [linux/amd64, linux/arm64]}}}");
     machine.file("Dockerfile", "FROM orc/demo\n");
     machine.run("config --check").ok();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_webhook_address_need_not_exist_on_the_machine_of_a_remote_client() {
+    crate::support::skip_own_setup();
+    let machine = Machine::new("daily-webhook");
+    let server = GitServer::local(&machine);
+    let file = "name: shop\nservices: {app: {image: orc/demo, command: demo sleep}}\n";
+    server.push(file, "Start");
+    machine.orc(&["git", "add", &server.url]).ok();
+    let listen = "git webhook infra --listen";
+    machine
+        .run(&format!("{listen} 192.0.2.1:9000"))
+        .exits(1)
+        .says("cannot listen on 192.0.2.1:9000");
+    machine.install_local_ssh();
+    let orc = machine.orc_path();
+    machine.shell(&format!("ln -s {orc} /run/ssh/orc")).ok();
+    let remote = |address: &str| {
+        machine.shell(&format!(
+            "PATH=/run/ssh:$PATH orc -H ssh://server$ORC_DATA_DIR {listen} {address}"
+        ))
+    };
+    remote("192.0.2.1:9000")
+        .exits(0)
+        .says("http://192.0.2.1:9000/git/infra");
+    remote("127.0.0.1:0").exits(1).says("free port");
+    machine.run("git rm infra").ok();
+    machine.run("-p shop down -v -t 1").ok();
+    machine.run("engine stop").ok();
 }

@@ -192,7 +192,7 @@ pub(crate) async fn run(command: &Command, global: &Global, output: &Output) -> 
         Command::Resume(args) => suspend::resume(args, &mut connect().await?, output).await,
         Command::Grant(args) => grant::run(args, true, &mut connect().await?, output).await,
         Command::Revoke(args) => grant::run(args, false, &mut connect().await?, output).await,
-        Command::Webhook(args) => webhook::run(args, &mut connect().await?, output).await,
+        Command::Webhook(args) => webhook::run(args, &mut connect().await?, global, output).await,
         Command::Rm(args) => rm::run(args, &mut connect().await?, global, output).await,
         Command::Schema => {
             output.line(&format!("{:#}", compose_spec::manifest::json_schema()));

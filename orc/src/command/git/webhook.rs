@@ -9,6 +9,7 @@ use client::source::Sources;
 
 use super::credentials::read_secret;
 use super::unknown_source;
+use crate::global::Global;
 use crate::output::Output;
 
 /// Flags of `orc git webhook`.
@@ -30,7 +31,12 @@ pub(crate) struct Args {
 }
 
 /// Prints URL and secret of a webhook. The first call creates the secret.
-pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> Outcome {
+pub(super) async fn run(
+    args: &Args,
+    sources: &mut Sources,
+    global: &Global,
+    output: &Output,
+) -> Outcome {
     let name = &args.source;
     let all = sources.list().await?;
     let Some(view) = all.iter().find(|view| view.name == *name) else {
@@ -57,8 +63,13 @@ pub(super) async fn run(args: &Args, sources: &mut Sources, output: &Output) -> 
         let hint = format!("choose an address: orc git webhook {name} --listen 127.0.0.1:9000");
         return Err(Failure::new("the engine does not listen for webhooks").hint(hint));
     };
-    // The engine would wait for an address that is in use, so the command reports that.
-    let address = match open.iter().any(|open| open.port() == address.port()) {
+    // The engine would wait for an address that is in use, so the command reports that if it runs on the same host.
+    let is_open = open.iter().any(|open| open.port() == address.port());
+    let address = match is_open || !global.has_local_engine()? {
+        true if address.port() == 0 => {
+            return Err(Failure::new("cannot choose a free port on another host")
+                .hint("name a port other than 0 in `--listen`"));
+        }
         true => address,
         false => TcpListener::bind(address)
             .and_then(|free| free.local_addr())
