@@ -109,11 +109,10 @@ impl Check {
 
 /// Returns the program that `test` describes, or `None` for `NONE`.
 fn program(test: &[String]) -> Option<Vec<String>> {
-    match test {
-        [kind, script] if kind == "CMD-SHELL" => {
-            Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), script.clone()])
-        }
-        [kind, args @ ..] if kind == "CMD" && !args.is_empty() => Some(args.to_vec()),
+    let (kind, args) = test.split_first().filter(|(_, args)| !args.is_empty())?;
+    match kind.as_str() {
+        "CMD-SHELL" => Some([&["/bin/sh".to_owned(), "-c".to_owned()][..], args].concat()),
+        "CMD" => Some(args.to_vec()),
         _ => None,
     }
 }

@@ -123,6 +123,10 @@ fn the_images_health_check_is_the_default() {
             json!({"healthcheck": {"test": ["CMD", "own"]}}),
             "do probe 1 own",
         ),
+        (
+            json!({"healthcheck": {"test": ["CMD-SHELL", "pg_isready", "-d", "db"]}}),
+            "do probe 1 /bin/sh -c pg_isready -d db",
+        ),
         (json!({"healthcheck": {"disable": true}}), ""),
         (json!({"healthcheck": {"test": ["NONE"]}}), ""),
     ] {
