@@ -1,5 +1,6 @@
 //! `RUN --mount=type=cache`: directories that outlive the build.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -89,26 +90,42 @@ fn last_use_and_size(directory: &Path) -> (SystemTime, u64) {
 }
 
 impl Build {
-    /// Returns the directory of a cache, and reserves it if the step must not share it.
-    pub(super) async fn reserve_cache(&self, id: &str, sharing: &str, held: &mut Held) -> PathBuf {
+    fn cache_name(&self, id: &str) -> String {
+        Digest::of(self.scoped(id).as_bytes()).hex().to_owned()
+    }
+
+    /// Waits for the step's caches with `sharing=locked`. All steps lock them in the same order, and each only once,
+    /// so that they cannot deadlock.
+    pub(super) async fn lock_caches(&self, run: &Run, held: &mut Held) {
+        let mut names = BTreeSet::new();
+        for mount in &run.mounts {
+            if let MountKind::Cache { id, sharing, .. } = &mount.kind
+                && sharing == "locked"
+            {
+                names.insert(self.cache_name(id));
+            }
+        }
+        for name in names {
+            held.turns.push(self.builder.locks.lock(&name).await);
+        }
+    }
+
+    /// Returns the directory of a cache, and reserves it if it is private.
+    pub(super) fn reserve_cache(&self, id: &str, sharing: &str, held: &mut Held) -> PathBuf {
         let directory = self.builder.directory.join("mounts");
-        let name = Digest::of(self.scoped(id).as_bytes()).hex().to_owned();
-        match sharing {
-            "locked" => held.turns.push(self.builder.locks.lock(&name).await),
+        let name = self.cache_name(id);
+        if sharing == "private" {
             // Each step that runs at the same time gets another directory.
-            "private" => {
-                for number in 0u32.. {
-                    let name = match number {
-                        0 => name.clone(),
-                        _ => format!("{name}-{number}"),
-                    };
-                    if let Some(turn) = self.builder.locks.try_lock(&name) {
-                        held.turns.push(turn);
-                        return directory.join(name);
-                    }
+            for number in 0u32.. {
+                let name = match number {
+                    0 => name.clone(),
+                    _ => format!("{name}-{number}"),
+                };
+                if let Some(turn) = self.builder.locks.try_lock(&name) {
+                    held.turns.push(turn);
+                    return directory.join(name);
                 }
             }
-            _ => {}
         }
         directory.join(name)
     }

@@ -34,7 +34,7 @@ impl Build {
         let source = match &mount.kind {
             MountKind::Bind { source, path } => self.bind_source(mount, source, path).await?,
             MountKind::Cache { id, sharing, .. } => {
-                let directory = self.reserve_cache(id, sharing, held).await;
+                let directory = self.reserve_cache(id, sharing, held);
                 held.caches
                     .push((position, self.builder.use_cache_mount(&directory).await));
                 bind(directory, true)

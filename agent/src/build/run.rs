@@ -206,6 +206,7 @@ impl Build {
         if run.insecure {
             self.require("security.insecure", "--security=insecure", step)?;
         }
+        self.lock_caches(run, held).await;
         for mount in run.mounts.iter().enumerate() {
             self.add_mount(mount, &mut config, held).await?;
         }

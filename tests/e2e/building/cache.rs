@@ -107,3 +107,27 @@ fn the_data_directory_stays_below_the_limit() {
     machine.orc(&["engine", "status"]).says("at most 40.0 MiB");
     crate::survive::disk::finish(machine);
 }
+
+#[test]
+#[ignore = "slow"]
+fn steps_can_lock_a_cache_twice_and_caches_in_any_order() {
+    let machine = Machine::new("build-locked");
+    machine.compose("services: {web: {build: .}}");
+    let lock = |id: &str, target: &str| {
+        format!("--mount=type=cache,sharing=locked,id={id},target={target}")
+    };
+    let (a, b, a_again) = (lock("a", "/a"), lock("b", "/b"), lock("a", "/again"));
+    let dockerfile = format!(
+        r#"FROM orc/demo AS other
+RUN {b} {a} ["demo", "write", "/other", "text"]
+FROM orc/demo
+RUN {a} {b} {a_again} ["demo", "write", "/a/file", "kept"]
+RUN {a_again} ["demo", "cat", "/again/file"]
+COPY --from=other /other /
+"#
+    );
+    machine.file("Dockerfile", &dockerfile);
+    let build = format!("timeout 120 {} build", machine.orc_path());
+    machine.shell(&build).says("kept").ok();
+    machine.leaves_nothing();
+}
