@@ -71,7 +71,7 @@ pub(super) fn unpack(file: &Path, files: &Temporary) -> Result<std::path::PathBu
         };
         std::fs::create_dir(&directory).map_err(io)?;
         let archive = std::fs::File::open(file).map_err(io)?;
-        if !Tree::open(&directory)?.unpack_if_archive(archive, Path::new("/"))? {
+        if !Tree::open(&directory)?.unpack_if_archive(archive, Path::new("/"), None)? {
             std::fs::copy(file, directory.join("Dockerfile")).map_err(io)?;
         }
         Ok(())

@@ -99,12 +99,12 @@ impl<'a> Sources<'a> {
             return Ok(false);
         }
         let (step, tree) = (self.step, self.origin.tree);
-        let owner = step
+        let chown = step
             .owner
             .as_ref()
-            .map(|owner| find_owner(owner, to))
+            .map(|owner| find_owner(owner, to).map(|(ids, _)| ids))
             .transpose()?;
-        let owner = owner.map(|(ids, _)| ids).or(self.origin.owner);
+        let owner = chown.or(self.origin.owner);
         let destination = &to.follow_links(Path::new(&step.destination));
         let is_directory = |path: &String| tree.is_directory(Path::new(path)) == Some(true);
         let into_directory = step.into_directory
@@ -121,8 +121,10 @@ impl<'a> Sources<'a> {
         let mut files = Vec::new();
         for (path, kept) in self.paths.iter().zip(&self.kept) {
             let source = Path::new(path);
-            let unpacks = step.unpack.unwrap_or(step.add) && !is_directory(path);
-            if unpacks && self.unpack(source, to, destination, owner)? {
+            if unpacks(step)
+                && !is_directory(path)
+                && self.unpack(source, to, destination, chown)?
+            {
                 continue;
             }
             let name = match source.file_name() {
@@ -143,7 +145,7 @@ impl<'a> Sources<'a> {
         self.select(&files, owner, |selection| {
             through_pipe(
                 |archive| tree.pack_selected(selection, archive),
-                |archive| to.unpack_with_devices(directory, archive),
+                |archive| to.unpack_with_devices(directory, None, archive),
             )
         })
         .map_err(|error| chain(&error))?;
@@ -183,7 +185,8 @@ impl<'a> Sources<'a> {
         Ok(())
     }
 
-    /// Unpacks a local archive, as `ADD` does. Returns false if the file is not an archive.
+    /// Unpacks a local archive, as `ADD` does. Returns false if the file is not an archive. Without an `owner`, the
+    /// files keep those of the archive.
     fn unpack(
         &self,
         archive: &Path,
@@ -193,7 +196,11 @@ impl<'a> Sources<'a> {
     ) -> Result<bool, String> {
         let created = to.create_directories(directory, owner.unwrap_or((0, 0)), 0o755);
         created
-            .and_then(|()| self.origin.tree.unpack_archive(archive, to, directory))
+            .and_then(|()| {
+                self.origin
+                    .tree
+                    .unpack_archive(archive, to, directory, owner)
+            })
             .map_err(|error| chain(&error))
     }
 
@@ -239,6 +246,11 @@ impl<'a> Sources<'a> {
                     .iter()
                     .any(|source| is_excluded(source) == Some(true)))
     }
+}
+
+/// Returns whether a step unpacks the archives among its sources.
+pub(super) fn unpacks(step: &Copy) -> bool {
+    step.unpack.unwrap_or(step.add)
 }
 
 /// Returns the ids for `--chown` or `WORKDIR`, and the reason if a name is unknown. As in Docker, root takes its place.
@@ -296,7 +308,7 @@ pub(super) fn write_inline_files(step: &Copy, to: &Tree, directory: &Path) -> Re
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{MetadataExt, chown, symlink};
 
     use super::super::mounts::copy_all;
     use super::*;
@@ -356,6 +368,41 @@ mod tests {
             assert_eq!(copied(source, "/x/", true), expected, "{source}");
         }
         assert_eq!(copied("a/b", "/x/", false), ["x/c.txt", "x/d/e.txt"]);
+    }
+
+    #[test]
+    fn unpacked_files_keep_their_owner_unless_the_step_names_one() {
+        skip::unless_root();
+        let from = tempfile::tempdir().unwrap();
+        let file = from.path().join("file");
+        std::fs::write(&file, "").unwrap();
+        chown(&file, Some(5), Some(6)).unwrap();
+        let tree = Tree::open(from.path()).unwrap();
+        let archive = std::fs::File::create(from.path().join("app.tar")).unwrap();
+        tree.pack(Path::new("file"), Default::default(), archive)
+            .unwrap();
+        for (user, expected) in [(None, (5, 6)), (Some("7"), (7, 7)), (Some("0"), (0, 0))] {
+            let copy = Copy {
+                add: true,
+                owner: user.map(|user| dockerfile::Owner {
+                    user: user.to_owned(),
+                    group: None,
+                }),
+                destination: "/srv/".to_owned(),
+                ..copy_all("app.tar")
+            };
+            let origin = Origin {
+                tree: &tree,
+                name: "the context".to_owned(),
+                ignore: &IgnoreFile::EMPTY,
+                owner: Some((0, 0)),
+            };
+            let to = tempfile::tempdir().unwrap();
+            let sources = Sources::find(&copy, origin).unwrap();
+            sources.copy(&Tree::open(to.path()).unwrap()).unwrap();
+            let unpacked = to.path().join("srv/file").metadata().unwrap();
+            assert_eq!((unpacked.uid(), unpacked.gid()), expected, "{user:?}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use images::Digest;
 use images::copy::Fingerprint;
 use serde_json::json;
 
-use super::copy::find_owner;
+use super::copy::{find_owner, unpacks};
 use super::copy_step::{Below, IGNORE_IT};
 use super::origin::{OpenOrigin, Part};
 use super::{Build, Built, CACHE, cancelled, failed, key, locked};
@@ -264,6 +264,10 @@ impl Build {
         }
         let mut input = Input::default();
         for part in parts {
+            // The cache may have this step from a release that did not apply `--chown` to archives.
+            if part.copy.owner.is_some() && unpacks(&part.copy) {
+                input.digest += "chown";
+            }
             if let OpenOrigin::Remote(pinned) = &part.origin {
                 input.digest += &pinned.identity();
                 continue;

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use tar::{Builder, Header};
 
 use super::fingerprint::Collector;
-use super::{FileDigests, Fingerprint, Packer, Tree, stat};
+use super::{FileDigests, Fingerprint, Packer, Tree, UnpackOptions, stat};
 use crate::digest::Hasher;
 use crate::unpack::decoder;
 use crate::{Error, Result, inside};
@@ -76,17 +76,26 @@ impl Tree {
     }
 
     /// Unpacks an archive into an existing directory of an image. Unlike [`Tree::unpack`], this creates device nodes.
+    /// `owner` replaces the owner of all files.
     ///
     /// # Errors
     /// The archive is invalid, or a file cannot be created.
-    pub fn unpack_with_devices(&self, directory: &Path, archive: impl Read) -> Result<()> {
+    pub fn unpack_with_devices(
+        &self,
+        directory: &Path,
+        owner: Option<(u32, u32)>,
+        archive: impl Read,
+    ) -> Result<()> {
         let into = inside::open(&self.root, directory, OFlags::RDONLY | OFlags::DIRECTORY);
         crate::unpack_over(
             archive,
             (into.map_err(Error::file("cannot write", directory))?, None),
             directory,
             None,
-            Default::default(),
+            UnpackOptions {
+                owner,
+                ..UnpackOptions::default()
+            },
             true,
         )
     }
@@ -181,17 +190,28 @@ impl Tree {
     ///
     /// # Errors
     /// The archive is broken.
-    pub fn unpack_archive(&self, path: &Path, to: &Tree, directory: &Path) -> Result<bool> {
+    pub fn unpack_archive(
+        &self,
+        path: &Path,
+        to: &Tree,
+        directory: &Path,
+        owner: Option<(u32, u32)>,
+    ) -> Result<bool> {
         let file = inside::open(&self.root, path, OFlags::RDONLY);
         let file = file.map_err(Error::file("cannot open", path))?;
-        to.unpack_if_archive(File::from(file), directory)
+        to.unpack_if_archive(File::from(file), directory, owner)
     }
 
     /// Unpacks a file into a directory if it is an archive that tar, gzip, bzip2, xz or zstd created. Returns whether it is.
     ///
     /// # Errors
     /// The archive is broken.
-    pub fn unpack_if_archive(&self, file: File, directory: &Path) -> Result<bool> {
+    pub fn unpack_if_archive(
+        &self,
+        file: File,
+        directory: &Path,
+        owner: Option<(u32, u32)>,
+    ) -> Result<bool> {
         let failed = |error: io::Error| Error::io("cannot read the archive")(error);
         let mut file = BufReader::new(file);
         let start = io::BufRead::fill_buf(&mut file).map_err(failed)?;
@@ -207,7 +227,7 @@ impl Tree {
             return Ok(false);
         }
         let archive = io::Cursor::new(header).chain(content);
-        self.unpack_with_devices(directory, archive)?;
+        self.unpack_with_devices(directory, owner, archive)?;
         Ok(true)
     }
 
