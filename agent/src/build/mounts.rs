@@ -79,16 +79,6 @@ impl Build {
                 Diagnostic::error(mount.location, message)
             };
             let host_path = self.path_in_context(source, path).ok_or_else(missing)?;
-            let ignore = match source {
-                Source::NamedContext(name) => self.context_ignores.get(name),
-                _ => Some(&self.ignore),
-            };
-            let hides_files = ignore.is_some_and(|ignore| *ignore != dockerfile::IgnoreFile::EMPTY);
-            // Only the top directory is mounted in place: a part of a longer path could become a link before the step starts.
-            if mount.read_only && !hides_files && dockerfile::Pattern::new(path).as_str().is_empty()
-            {
-                return Ok(bind(host_path, false));
-            }
             let image = self.copy_to_image(source, path, mount.location).await?;
             let name = Path::new(path).file_name().filter(|_| host_path.is_file());
             let subpath = name.map(|name| name.to_string_lossy().into_owned());
@@ -172,8 +162,8 @@ impl Build {
         Ok(Some(socket))
     }
 
-    /// Copies files of a context to an image, so that a step can write to them without changing them, and does not see
-    /// ignored ones.
+    /// Copies files of a context to an image, so that they belong to root, and a step can write to them without changing
+    /// them and does not see ignored ones.
     pub(super) async fn copy_to_image(
         &self,
         source: &Source,

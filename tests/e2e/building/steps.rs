@@ -68,9 +68,9 @@ fn secrets_and_proxies_reach_neither_the_disk_nor_the_image() {
         .compose("services: {web: {build: {secrets: [token]}}}\nsecrets: {token: {file: token}}");
     machine.file("token", "very-private");
     machine.file("Dockerfile", "FROM redis:7
-RUN --mount=type=secret,id=token,env=TOKEN --mount=type=secret,id=token --mount=target=/var/run/context \\
-    echo $TOKEN $(cat /run/secrets/token) ${#TOKEN} ${#HTTP_PROXY}; until test -e /run/context/done; do sleep 0.1; done
-RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/context
+RUN --mount=type=secret,id=token,env=TOKEN --mount=type=secret,id=token --mount=type=cache,target=/var/run/signal \\
+    touch /run/signal/step-waits; echo $TOKEN $(cat /run/secrets/token) ${#TOKEN} ${#HTTP_PROXY}; while test -e /run/signal/step-waits; do sleep 0.1; done
+RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/signal
 ");
     let mut build = machine.orc_command(&["build", "-q"]);
     let mut build = build
@@ -94,7 +94,9 @@ RUN test -z \"$TOKEN\" && test ! -e /run/secrets -a ! -e /run/context
             .collect::<String>(),
         ""
     );
-    machine.file("done", "");
+    machine
+        .shell("find \"$ORC_DATA_DIR\" -name step-waits -print -delete")
+        .says("/step-waits\n");
     assert!(build.wait().expect("it was started").success());
     assert_eq!(machine.shell(search).stdout, "");
     machine.leaves_nothing();
@@ -192,6 +194,30 @@ USER 0
             .run(&format!("exec -T app demo stat {path}"))
             .says(owner);
     }
+    machine.leaves_nothing();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_mounted_context_belongs_to_root() {
+    let machine = Machine::new("build-context-owner");
+    machine.compose("services: {app: {build: .}}");
+    machine.file(
+        "Dockerfile",
+        r#"FROM orc/demo
+RUN --mount=target=/context ["demo", "stat", "/context/page"]
+"#,
+    );
+    machine.file("page", "").shell("chown 7:8 page").ok();
+    machine
+        .run("build --no-cache")
+        .says(" 0:0 0 /context/page")
+        .ok();
+    machine.file(".dockerignore", "log");
+    machine
+        .run("build --no-cache")
+        .says(" 0:0 0 /context/page")
+        .ok();
     machine.leaves_nothing();
 }
 
