@@ -10,8 +10,8 @@ use crate::limits::{RESTART, RESTART_JITTER_FROM_MS, RESTART_RESET_MS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     when: When,
-    /// The maximum number of restarts in one generation.
-    attempts: Option<u64>,
+    /// The maximum number of restarts in one generation. As in Docker, 0 means no limit.
+    attempts: u64,
     /// The minimum delay in milliseconds.
     delay_ms: u64,
     /// After a run of this many milliseconds, earlier restarts no longer count.
@@ -74,7 +74,7 @@ impl Policy {
         match task.survives_reboots && task.spec.one_off.is_none() && !is_ruled_out {
             true => Policy {
                 when: When::Always,
-                attempts: None,
+                attempts: 0,
                 ..own
             },
             false => own,
@@ -115,23 +115,13 @@ impl Policy {
                     Some("on-failure") => When::Failed,
                     _ => When::Always,
                 },
-                attempts: policy.max_attempts,
+                attempts: policy.max_attempts.unwrap_or(0),
                 delay_ms: policy.delay.map_or(0, duration_ms),
                 window_ms: policy.window.map(duration_ms).filter(|window| *window > 0),
             };
         }
-        let (word, attempts) = match spec
-            .compose
-            .restart
-            .as_deref()
-            .unwrap_or("no")
-            .split_once(':')
-        {
-            Some((word, attempts)) => {
-                (word, attempts.parse().ok().filter(|attempts| *attempts > 0))
-            }
-            None => (spec.compose.restart.as_deref().unwrap_or("no"), None),
-        };
+        let restart = spec.compose.restart.as_deref().unwrap_or("no");
+        let (word, attempts) = restart.split_once(':').unwrap_or((restart, "0"));
         let when = match word {
             "always" | "unless-stopped" => When::Always,
             "on-failure" => When::Failed,
@@ -139,7 +129,7 @@ impl Policy {
         };
         Policy {
             when,
-            attempts,
+            attempts: attempts.parse().unwrap_or(0),
             delay_ms: 0,
             window_ms: None,
         }
@@ -159,11 +149,7 @@ impl Policy {
         } else {
             u64::from(record.restarts)
         };
-        if !restarts
-            || self
-                .attempts
-                .is_some_and(|attempts| attempts_used >= attempts)
-        {
+        if !restarts || (self.attempts > 0 && attempts_used >= self.attempts) {
             return RestartDecision::Stay;
         }
         let streak = if run.ran_ms >= RESTART_RESET_MS && !run.unhealthy {

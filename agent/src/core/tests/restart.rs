@@ -47,9 +47,10 @@ fn the_restart_policy_decides() {
         (json!({"deploy": {"restart_policy": {}}}), again, again),
         (
             json!({"deploy": {"restart_policy": {"max_attempts": 0}}}),
-            stays,
-            stays,
+            again,
+            again,
         ),
+        (json!({"restart": "on-failure:0"}), stays, again),
     ] {
         check(policy.clone(), 0, 100, &format!("{zero} 0"));
         check(policy, 1, 100, &format!("{one} 1"));
