@@ -21,10 +21,7 @@ pub(crate) fn configure_interface(
     has_default_route: bool,
 ) -> Result<()> {
     let index = links.get(&endpoint.interface)?.index;
-    for (name, value) in &endpoint.sysctls {
-        let name = name.replacen("IFNAME", &endpoint.interface, 1);
-        sysctl::write(&name.replace('.', "/"), value)?;
-    }
+    write_sysctls(endpoint)?;
     let addresses = pair_with_gateways(endpoint, network);
     let gateway_mac = plan::gateway_mac(names, &endpoint.network);
     let mut requests = Requests::default();
@@ -58,4 +55,14 @@ pub(crate) fn configure_interface(
     }
     links.apply(requests)?;
     links.wait_for_carrier(&endpoint.interface)
+}
+
+/// Sets the kernel parameters that an endpoint requests, in the calling thread's namespace.
+pub(crate) fn write_sysctls(endpoint: &EndpointSpec) -> Result<()> {
+    for (name, value) in &endpoint.sysctls {
+        // The dots in an interface name such as `eth0.1` stay.
+        let path = name.replace('.', "/");
+        sysctl::write(&path.replacen("IFNAME", &endpoint.interface, 1), value)?;
+    }
+    Ok(())
 }

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use super::Lan;
 use crate::apply::{FIRST_TABLE, everywhere, link_local_net, pair_with_gateways};
 use crate::host::Host;
+use crate::interface::write_sysctls;
 use crate::link::child::Child;
 use crate::link::requests::Requests;
 use crate::link::{Links, sysctl};
@@ -182,11 +183,7 @@ fn write_settings(endpoint: &EndpointSpec, is_default: bool) -> Result<()> {
     ] {
         sysctl::write_if_known(&format!("net/{family}/conf/{interface}/{name}"), value)?;
     }
-    for (name, value) in &endpoint.sysctls {
-        let path = name.replace('.', "/").replacen("IFNAME", interface, 1);
-        sysctl::write(&path, value)?;
-    }
-    Ok(())
+    write_sysctls(endpoint)
 }
 
 /// Adds the default routes through a link. If another link has those of the namespace, they apply only to packets from

@@ -2,6 +2,7 @@
 
 mod balance;
 mod dns;
+mod interface;
 mod machine;
 mod matrix;
 mod overlay;

@@ -1,0 +1,25 @@
+//! The settings of a container's interface.
+
+use super::machine::{endpoint, on_a_machine};
+use crate::EndpointSpec;
+use crate::link::sysctl;
+
+#[test]
+fn sysctls_apply_to_an_interface_with_any_name() {
+    on_a_machine(async |machine| {
+        machine.network(1).await;
+        for (name, interface, last) in [("plain", "lan0", 10), ("dotted", "eth0.1", 11)] {
+            let setting = "net.ipv4.conf.IFNAME.arp_ignore".to_owned();
+            let spec = EndpointSpec {
+                interface: interface.to_owned(),
+                sysctls: [(setting, "3".to_owned())].into(),
+                ..endpoint(1, 0, last)
+            };
+            machine.net.create_netns(name).await.unwrap();
+            machine.net.attach(name, &[spec]).await.unwrap();
+            let path = format!("net/ipv4/conf/{interface}/arp_ignore");
+            let value = machine.namespaces.within(name, || Ok(sysctl::read(&path)));
+            assert_eq!(value.unwrap().as_deref(), Some("3"), "{interface}");
+        }
+    });
+}
