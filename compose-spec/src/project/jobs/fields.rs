@@ -19,7 +19,7 @@ fields! {
         /// Run the command in a running replica instead of a new container.
         #[schemars(with = "Flag")]
         exec,
-        /// The time limit of a run. Defaults to `1h`.
+        /// The time limit of a run. Defaults to `24h`.
         #[schemars(with = "Period")]
         timeout,
     }
