@@ -271,8 +271,7 @@ pub(crate) fn gateway_mac(names: &Names, network: &str) -> [u8; 6] {
     [0x02, 0x6f, a, b, c, d]
 }
 
-/// Returns the MAC address of a network's gateway. It never changes, because containers have a fixed neighbour entry
-/// for it.
+/// Returns the MAC address of an endpoint: the requested one, or else a derived one.
 pub(crate) fn endpoint_mac(endpoint: &EndpointSpec) -> [u8; 6] {
     endpoint.mac.unwrap_or_else(|| mac_of(endpoint))
 }

@@ -5,6 +5,7 @@
 //!   output, output.1   the newest output of the run
 //!   began-<service>    exists once a command has begun, so that no restart of the engine repeats it
 //!   mounts-<service>   lists the places that a restore replaces
+//!   disks-<service>    lists the restored disks, with the ids of their previous and restored data
 //!   switch-<service>   tells whether restored data is in its place
 //!   reversal-<service> says how to put the previous data back
 //!   revert-<service>   tells whether that is done
