@@ -31,10 +31,6 @@ impl NodeService {
         self.job_directory(job).join(run.replace(['/', '.'], "+"))
     }
 
-    #[allow(
-        clippy::result_large_err,
-        reason = "tonic's traits require this error type"
-    )]
     pub(crate) fn output_of_run(&self, request: &RunOutputRequest) -> Result<ImageBytes, Status> {
         let directory = self.run_directory(&request.job, &request.run);
         let data = FILES.map(|name| fs::read(directory.join(name)).unwrap_or_default());

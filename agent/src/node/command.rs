@@ -266,10 +266,6 @@ async fn first(input: &mut Streaming<ExecInput>) -> Result<ExecStart, Status> {
 }
 
 /// Parses the id of a task.
-#[allow(
-    clippy::result_large_err,
-    reason = "tonic's traits require this error type"
-)]
 pub(super) fn task_id(text: &str) -> Result<String, Status> {
     let bad = |_| Status::invalid_argument(format!("`{text}` is not the id of a task"));
     text.parse::<TaskId>().map(|id| id.to_string()).map_err(bad)
