@@ -31,7 +31,7 @@ mod walk;
 
 pub use checkout::{Checkout, TRACKED, has_written_files, merge_tracked};
 pub use device::VolumeDevice;
-pub use fill::copy_up;
+pub use fill::{copy_up, keep_content};
 pub use identity::directory_id;
 pub use mirror::{Mirror, Permit};
 pub use receive::Incoming;

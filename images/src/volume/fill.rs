@@ -20,12 +20,12 @@ use crate::{Error, Result, inside, limits, xattr};
 /// Copies the image's content at `target` into a new volume: files, owners, modes, times and extended attributes.
 /// Does nothing if the volume has content, if its owner or mode was changed (some stacks have a job that does only
 /// that), or if the image has no directory at `target`. Calls from several processes wait for each other, and a
-/// copy that was interrupted is repeated by the next call.
+/// copy that was interrupted is repeated by the next call, unless [`keep_content`] comes first.
 ///
 /// `root` is the mounted root file system, `target` a path inside it, `volume` the directory [`super::Volume::path`].
 ///
 /// # Errors
-/// A file cannot be copied. The volume must not be used then.
+/// A file cannot be copied. The copy is undone then.
 pub fn copy_up(root: &Path, target: &str, volume: &Path) -> Result<()> {
     let fail = Error::file("cannot open", root);
     let root =
@@ -36,19 +36,25 @@ pub fn copy_up(root: &Path, target: &str, volume: &Path) -> Result<()> {
         Err(error) => return Err(Error::file("cannot open", Path::new(target))(error)),
     };
     let dir = volume.parent().unwrap_or(volume);
-    let lock = File::open(dir).map_err(Error::file("cannot open", dir))?;
-    // The kernel releases the lock when `lock` is closed, or when this process exits.
-    rustix::fs::flock(&lock, FlockOperation::LockExclusive)
-        .map_err(Error::file("cannot lock", dir))?;
+    let lock = lock(dir).map_err(Error::file("cannot lock", dir))?;
     let filling = dir.join(FILLING);
     if filling.exists() {
-        clear_dir(volume)?;
+        remove_entries(volume, |_| true)?;
     } else if !is_unused(volume)? {
         return Ok(());
     }
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let data = rustix::fs::open(volume, flags, Mode::empty())
         .map_err(Error::file("cannot open", volume))?;
+    let before = rustix::fs::fstat(&data).map_err(Error::file("cannot read", volume))?;
+    let undo = || {
+        // Other names were not copied: a running container or another machine has written them.
+        let is_of_image =
+            |name: &OsStr| rustix::fs::statat(&image, name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        // If the file system refuses this, it has also refused the copy's change.
+        let _ = set_owner_and_mode(&data, &before);
+        remove_entries(volume, is_of_image).is_ok() && rustix::fs::syncfs(&data).is_ok()
+    };
     let fill = || {
         // Most images have no content for their volumes, and need not wait for the disk.
         let is_dot =
@@ -59,13 +65,44 @@ pub fn copy_up(root: &Path, target: &str, volume: &Path) -> Result<()> {
         }
         File::create(&filling)?;
         lock.sync_all()?;
-        copy_dir(&image, &data, 0)?;
-        rustix::fs::syncfs(&data)?;
-        // If the marker returned after a power cut, the next start would delete the container's files.
-        fs::remove_file(&filling)?;
-        lock.sync_all()
+        let copied = copy_dir(&image, &data, 0)
+            .and_then(|()| rustix::fs::syncfs(&data).map_err(io::Error::from));
+        if copied.is_ok() || undo() {
+            remove_marker(&filling, &lock)?;
+        }
+        copied
     };
     fill().map_err(Error::file("cannot copy the image's content to", volume))
+}
+
+/// Gives up an interrupted copy, so that [`copy_up`] does not delete what the volume contains from now on. Waits for a
+/// copy that is in progress. Must be called before a container can write to the volume.
+///
+/// # Errors
+/// The marker of the copy cannot be removed.
+pub fn keep_content(volume: &Path) -> io::Result<()> {
+    let dir = volume.parent().unwrap_or(volume);
+    let filling = dir.join(FILLING);
+    if filling.exists() {
+        let lock = lock(dir)?;
+        if filling.exists() {
+            remove_marker(&filling, &lock)?;
+        }
+    }
+    Ok(())
+}
+
+/// Locks a directory until the returned file is closed, or this process exits.
+fn lock(dir: &Path) -> io::Result<File> {
+    let file = File::open(dir)?;
+    rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
+    Ok(file)
+}
+
+fn remove_marker(marker: &Path, dir: &File) -> io::Result<()> {
+    fs::remove_file(marker)?;
+    // If the marker returned after a power cut, the next start would delete the container's files.
+    dir.sync_all()
 }
 
 pub(super) fn is_unused(dir: &Path) -> Result<bool> {
@@ -84,9 +121,12 @@ pub(super) fn is_unused(dir: &Path) -> Result<bool> {
     Ok(entries.next().is_none())
 }
 
-fn clear_dir(dir: &Path) -> Result<()> {
+fn remove_entries(dir: &Path, is_chosen: impl Fn(&OsStr) -> bool) -> Result<()> {
     for entry in fs::read_dir(dir).map_err(Error::file("cannot list", dir))? {
         let entry = entry.map_err(Error::file("cannot list", dir))?;
+        if !is_chosen(&entry.file_name()) {
+            continue;
+        }
         let path = entry.path();
         let is_dir = entry
             .file_type()
@@ -163,16 +203,17 @@ fn copy_entry(from: &OwnedFd, to: &OwnedFd, name: &OsStr, depth: usize) -> io::R
     }
 }
 
-/// Sets the owner first, because changing it clears setuid bits and capabilities.
 fn copy_metadata(from: impl AsFd, to: impl AsFd, stat: &Stat) -> io::Result<()> {
-    rustix::fs::fchown(
-        &to,
-        Some(Uid::from_raw(stat.st_uid)),
-        Some(Gid::from_raw(stat.st_gid)),
-    )?;
-    rustix::fs::fchmod(&to, mode(stat))?;
+    set_owner_and_mode(&to, stat)?;
     copy_xattrs(from, &to)?;
     Ok(rustix::fs::futimens(&to, &times(stat))?)
+}
+
+/// Sets the owner first, because changing it clears setuid bits and capabilities.
+fn set_owner_and_mode(file: impl AsFd, stat: &Stat) -> io::Result<()> {
+    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    rustix::fs::fchown(&file, Some(uid), Some(gid))?;
+    Ok(rustix::fs::fchmod(&file, mode(stat))?)
 }
 
 fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> io::Result<()> {

@@ -152,6 +152,30 @@ fn interrupted_copies_are_repeated() {
 }
 
 #[test]
+fn failed_copies_are_undone() {
+    skip::unless_privileged();
+    let (_dir, volumes, root) = set_up();
+    fs::write(root.join("var/lib/db/inner/large"), vec![1; 1 << 20]).unwrap();
+    let volume = volumes.create("v", &labels(&[])).unwrap().path;
+    let small = VolumeDevice {
+        kind: "tmpfs".into(),
+        source: "tmpfs".into(),
+        options: "size=64k,mode=755".into(),
+    };
+    device::attach(&volume, &small).unwrap();
+    let failed = copy_up(&root, "var/lib/db", &volume);
+    let is_undone = is_unused(&volume).unwrap();
+    // Another machine may write to a shared file system.
+    fs::create_dir(volume.join("mine")).unwrap();
+    let repeated = copy_up(&root, "var/lib/db", &volume);
+    let is_kept = volume.join("mine").exists();
+    device::detach(&volume).unwrap();
+    assert!(failed.is_err());
+    assert!(is_undone && is_kept, "{is_undone} {is_kept}");
+    repeated.unwrap();
+}
+
+#[test]
 fn links_cannot_lead_out_of_the_image() {
     let (dir, volumes, root) = set_up();
     fs::create_dir(dir.path().join("outside")).unwrap();
