@@ -2,14 +2,14 @@
 //! code of its only child. It has the same restrictions as the container's program.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use nix::errno::Errno;
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::Pid;
+
+use crate::process::reap_child;
 
 /// Runs the init program and returns its exit code. `args` are those after `init`: `--` and the command. Must be
 /// called at the beginning of `main`.
@@ -28,7 +28,7 @@ pub fn init_main(args: Vec<OsString>) -> i32 {
         Err(error) => {
             let failure = crate::confine::spawn_failure(&program.to_string_lossy(), error);
             // The container has started already, so only its log can carry the reason.
-            let _ = writeln!(std::io::stderr(), "init: {}", failure.reason);
+            let _ = writeln!(io::stderr(), "init: {}", failure.reason);
             failure.code.unwrap_or(126)
         }
     }
@@ -36,50 +36,53 @@ pub fn init_main(args: Vec<OsString>) -> i32 {
 
 /// Starts the command in its own process group, which also becomes the terminal's foreground group, like a shell's job.
 #[allow(unsafe_code)]
-fn spawn(program: &OsString, args: impl Iterator<Item = OsString>) -> std::io::Result<Pid> {
+fn spawn(program: &OsString, args: impl Iterator<Item = OsString>) -> io::Result<u32> {
     let mut command = Command::new(program);
     command.args(args);
     // SAFETY: runs between fork and exec in a process with one thread, and only makes system calls.
     unsafe {
         command.pre_exec(|| {
             nix::unistd::setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
-            let stdin = std::io::stdin();
+            let stdin = io::stdin();
             // SIGTTOU is blocked, so taking over the terminal does not stop the process.
             let _ = nix::unistd::tcsetpgrp(&stdin, nix::unistd::getpid());
             sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?;
             Ok(())
         });
     }
-    let child = command.spawn()?;
-    i32::try_from(child.id())
-        .map(Pid::from_raw)
-        .map_err(std::io::Error::other)
+    Ok(command.spawn()?.id())
 }
 
-fn serve(child: Pid, all: &SigSet) -> i32 {
+#[allow(unsafe_code)]
+fn serve(child: u32, all: &SigSet) -> i32 {
+    let all: &libc::sigset_t = all.as_ref();
     loop {
-        match all.wait() {
-            Ok(Signal::SIGCHLD) => {
-                if let Some(code) = reap(child) {
-                    return code;
+        // nix's `SigSet::wait` panics on a real-time signal.
+        // SAFETY: the set is initialized, and the second argument may be null.
+        match unsafe { libc::sigwaitinfo(all, std::ptr::null_mut()) } {
+            -1 => {}
+            libc::SIGCHLD => {
+                if let Some(exit) = std::iter::from_fn(reap_child).find(|exit| exit.pid == child) {
+                    return exit.code;
                 }
             }
-            Ok(signal) => drop(kill(Pid::from_raw(-child.as_raw()), signal)),
-            Err(_) => {}
+            // SAFETY: the arguments are numbers.
+            signal => _ = unsafe { libc::killpg(child.cast_signed(), signal) },
         }
     }
 }
 
-/// Reaps all processes that have exited. Returns the exit code of `child` if it is one of them.
-fn reap(child: Pid) -> Option<i32> {
-    loop {
-        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(pid, code)) if pid == child => return Some(code),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == child => {
-                return Some(128 + signal as i32);
-            }
-            Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return None,
-            _ => {}
-        }
+/// Sends a signal to one process. The signal types of nix and rustix cannot send real-time signals.
+#[allow(unsafe_code)]
+pub(crate) fn send_signal(pid: u32, signal: i32) -> io::Result<()> {
+    let pid = pid.cast_signed();
+    // For kill(2), such a pid means several processes, and signal 0 means none.
+    if pid <= 0 || signal == 0 {
+        return Err(io::Error::from_raw_os_error(libc::EINVAL));
+    }
+    // SAFETY: the arguments are numbers.
+    match unsafe { libc::kill(pid, signal) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }

@@ -9,7 +9,7 @@ pub(crate) use images::now_ms;
 use procfs::FromRead;
 use procfs::process::Stat;
 use rustix::fs::{Mode, OFlags};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, WaitOptions, pidfd_open, wait};
 use serde::{Deserialize, Serialize};
 
 use crate::status::ProcessStatus;
@@ -33,6 +33,27 @@ impl ProcessId {
         let handle = pidfd_open(pid, PidfdFlags::NONBLOCK).ok()?;
         // Checked after opening: if the identity is still the same, the pidfd belongs to that process.
         (ProcessId::of(self.pid).ok()? == self).then_some(handle)
+    }
+}
+
+/// How a child process has ended.
+pub(crate) struct ChildExit {
+    pub(crate) pid: u32,
+    /// The exit code, or 128 plus the signal, as in a shell.
+    pub(crate) code: i32,
+    pub(crate) signal: Option<i32>,
+}
+
+/// Reaps one child that has exited, if there is one. nix's `waitpid` would lose a child that a real-time signal has killed.
+pub(crate) fn reap_child() -> Option<ChildExit> {
+    loop {
+        let (pid, status) = wait(WaitOptions::NOHANG).ok()??;
+        let pid = pid.as_raw_nonzero().get().unsigned_abs();
+        let signal = status.terminating_signal();
+        // A traced child also reports that it has stopped.
+        if let Some(code) = status.exit_status().or(signal.map(|signal| 128 + signal)) {
+            return Some(ChildExit { pid, code, signal });
+        }
     }
 }
 

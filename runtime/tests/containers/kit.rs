@@ -55,6 +55,7 @@ fn main() {
         "sleep" => sleep(),
         "stubborn" => stubborn(),
         "polite" => polite(),
+        "raise" => raise(first.parse().unwrap_or(0)),
         "exec" => run(&args),
         other => {
             println!("unknown command `{other}`");
@@ -255,6 +256,12 @@ fn polite() {
             Err(_) => exit(98),
         }
     }
+}
+
+/// Sends a signal to this process.
+fn raise(signal: i32) {
+    // SAFETY: the argument is a number.
+    unsafe { libc::raise(signal) };
 }
 
 /// Sleeps until a signal with the kernel's default action ends the process.

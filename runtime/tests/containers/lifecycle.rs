@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use runtime::{Error, FoundState, LogQuery, Mount, MountSource};
 
-use crate::support::{Machine, config, output, run, start, wait_for_line};
+use crate::support::{Machine, config, exec, output, run, start, wait_for_line};
 
 #[test]
 async fn containers_run_and_report_their_exit() {
@@ -226,6 +226,31 @@ async fn init_forwards_signals_and_exit_codes() {
         Some(127)
     );
     runtime.remove("init").await.unwrap();
+    machine.assert_clean();
+}
+
+#[test]
+async fn real_time_signals_are_forwarded_and_reported() {
+    let machine = Machine::new();
+    let runtime = machine.runtime().await;
+    let mut with_init = config(&runtime, "init", &["sleep"]).await;
+    with_init.init = true;
+    start(&runtime, with_init).await;
+    wait_for_line(&runtime, "init", "sleeping").await;
+    for invalid in [-1, 0, 65] {
+        assert!(runtime.signal("init", invalid).await.is_err(), "{invalid}");
+    }
+    // SIGRTMIN+3, which stops systemd.
+    runtime.signal("init", 37).await.unwrap();
+    assert_eq!(runtime.wait("init").await.unwrap().code, 165);
+
+    // The shim reaps commands itself.
+    start(&runtime, config(&runtime, "plain", &["stubborn"]).await).await;
+    let (code, _) = exec(&runtime, "plain", &["raise", "37"], |_| {}).await;
+    assert_eq!(code, 165);
+    for id in ["init", "plain"] {
+        runtime.remove(id).await.unwrap();
+    }
     machine.assert_clean();
 }
 

@@ -2,12 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-
 use super::Running;
 use crate::container_dirs;
-use crate::process::now_ms;
+use crate::process::{ChildExit, now_ms, reap_child};
 use crate::shim::remove_run_files;
 use crate::status::{Exit, Stream};
 use crate::{lease, limits};
@@ -24,23 +21,7 @@ pub(super) struct MainProcessExit {
 impl Running {
     /// Reaps every child that has exited: the main process, commands, and orphans that this process has inherited.
     pub(super) fn reap(&mut self) {
-        loop {
-            let (pid, code, signal) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, code, None),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => {
-                    (pid, 128 + signal as i32, Some(signal as i32))
-                }
-                Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => return,
-                Ok(_) | Err(Errno::EINTR) => continue,
-                // nix has no name for real-time signals and returns an error, although the process was reaped.
-                Err(error) => {
-                    tracing::error!("waitpid: {error}");
-                    continue;
-                }
-            };
-            let Ok(pid) = u32::try_from(pid.as_raw()) else {
-                continue;
-            };
+        while let Some(ChildExit { pid, code, signal }) = reap_child() {
             if pid == self.started.pid {
                 let deadline = Instant::now() + limits::DRAIN_GRACE;
                 self.main_exit = Some(MainProcessExit {

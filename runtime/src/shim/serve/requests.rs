@@ -5,12 +5,11 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, kill_process};
-
 use super::Running;
 use crate::bundle::Failure;
 use crate::cgroup::{self, Cgroup};
 use crate::config::{ExecConfig, TtySize};
+use crate::init::send_signal;
 use crate::limits;
 use crate::process::open_root;
 use crate::protocol::{Reply, Request};
@@ -77,12 +76,8 @@ impl Running {
         if self.main_exit.is_some() {
             return Err(Failure::new("its main process has exited"));
         }
-        let pid = i32::try_from(self.started.pid).ok().and_then(Pid::from_raw);
-        let signal = rustix::process::Signal::from_named_raw(signal)
-            .ok_or_else(|| Failure::new(format!("{signal} is not a signal")))?;
-        let pid = pid.ok_or_else(|| Failure::new("its main process has no pid"))?;
-        kill_process(pid, signal)
-            .map_err(|error| Failure::new(format!("cannot send {signal:?}: {error}")))
+        send_signal(self.started.pid, signal)
+            .map_err(|error| Failure::new(format!("cannot send signal {signal}: {error}")))
     }
 
     fn resize(&self, size: TtySize) -> Result<(), Failure> {
