@@ -66,8 +66,7 @@ fn serve(child: u32, all: &SigSet) -> i32 {
                     return exit.code;
                 }
             }
-            // SAFETY: the arguments are numbers.
-            signal => _ = unsafe { libc::killpg(child.cast_signed(), signal) },
+            signal => drop(send_signal(child, signal)),
         }
     }
 }

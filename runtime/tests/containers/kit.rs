@@ -55,6 +55,7 @@ fn main() {
         "sleep" => sleep(),
         "stubborn" => stubborn(),
         "polite" => polite(),
+        "parent" => parent(),
         "raise" => raise(first.parse().unwrap_or(0)),
         "exec" => run(&args),
         other => {
@@ -256,6 +257,23 @@ fn polite() {
             Err(_) => exit(98),
         }
     }
+}
+
+/// Starts a child, and kills it on SIGTERM. Exits with the number of the signal that has ended the child.
+fn parent() {
+    use std::os::unix::process::ExitStatusExt;
+    let mut command = std::process::Command::new("/proc/self/exe");
+    let Ok(mut child) = command.arg("sleep").spawn() else {
+        exit(96)
+    };
+    let mut set = nix::sys::signal::SigSet::empty();
+    set.add(nix::sys::signal::Signal::SIGTERM);
+    let _ = set.thread_block();
+    println!("parent is ready");
+    let _ = set.wait();
+    let _ = child.kill();
+    let signal = child.wait().ok().and_then(|status| status.signal());
+    exit(signal.unwrap_or(97))
 }
 
 /// Sends a signal to this process.

@@ -219,6 +219,13 @@ async fn init_forwards_signals_and_exit_codes() {
     runtime.signal("init", 15).await.unwrap();
     assert_eq!(runtime.wait("init").await.unwrap().code, 143);
 
+    // The program's own children do not get the signal, so that it can stop them in order.
+    with_init.args = ["demo", "parent"].map(str::to_owned).into();
+    start(&runtime, with_init.clone()).await;
+    wait_for_line(&runtime, "init", "parent is ready").await;
+    runtime.signal("init", 15).await.unwrap();
+    assert_eq!(runtime.wait("init").await.unwrap().code, 9);
+
     with_init.args = vec!["nonesuch".to_owned()];
     runtime.create(with_init).await.unwrap();
     assert_eq!(
