@@ -82,7 +82,8 @@ pub(crate) fn read(file: impl AsFd, is_wanted: fn(&[u8]) -> bool) -> io::Result<
     Ok(found)
 }
 
-fn is_portable(name: &[u8]) -> bool {
+/// Returns whether an attribute is copied together with its file.
+pub(crate) fn is_portable(name: &[u8]) -> bool {
     let is_internal =
         name.starts_with(b"user.overlay.") || name == crate::owners::ATTRIBUTE.as_bytes();
     name == CAPABILITY || name.starts_with(b"user.") && !is_internal

@@ -118,9 +118,10 @@ fn marker(path: &LayerPath) -> Result<Option<Item>, String> {
     }
 }
 
-/// Returns an error if the entry sets attributes that control overlayfs. Only orc may set those.
+/// Returns an error if the entry sets `trusted.` attributes, which control overlayfs. Their rootless counterparts,
+/// `user.overlay.`, occur in legitimate layers, and are dropped when the file is written.
 fn check_attributes(entry: &Entry) -> Option<String> {
-    let bad = |name: &[u8]| name.starts_with(b"trusted.") || name.starts_with(b"user.overlay.");
+    let bad = |name: &[u8]| name.starts_with(b"trusted.");
     let (name, _) = entry.xattrs.iter().find(|(name, _)| bad(name))?;
     Some(format!("it sets the attribute `{}`", name.escape_ascii()))
 }

@@ -89,9 +89,9 @@ impl Tree {
 }
 
 /// Returns whether an attribute is unpacked. Labels of SELinux, IMA and similar systems belong to the host that
-/// built the image.
+/// built the image, and only orc may set the attributes that control overlayfs.
 fn is_kept(name: &[u8]) -> bool {
-    name == CAPABILITY || name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_")
+    xattr::is_portable(name) || name.starts_with(b"system.posix_acl_")
 }
 
 /// Returns a modification time, which is also used as the access time.

@@ -200,12 +200,21 @@ fn layers_cannot_set_attributes_of_overlayfs() {
         "d",
         "trusted.overlay.redirect",
     );
-    let metacopy: [(&str, &[u8]); 1] = [("SCHILY.xattr.user.overlay.metacopy", b"")];
-    assert_rejected(
-        Archive::default().pax(&metacopy).file("f", ""),
-        "f",
-        "user.overlay.metacopy",
-    );
+    // Rootless builders have left such attributes in legitimate images.
+    let test = TestDir::new();
+    let attributes: [(&str, &[u8]); 4] = [
+        ("SCHILY.xattr.user.overlay.impure", b"y"),
+        ("SCHILY.xattr.user.overlay.opaque", b"y"),
+        ("SCHILY.xattr.user.overlay.metacopy", b"y"),
+        ("SCHILY.xattr.user.note", b"y"),
+    ];
+    let archive = Archive::default().pax(&attributes).dir("d", 0o755);
+    test.unpack(archive.pax(&attributes).file("f", "")).unwrap();
+    for path in ["d", "f"] {
+        let file = fs::File::open(test.at(path)).unwrap();
+        let found = crate::xattr::read(file, |name| name.starts_with(b"user.")).unwrap();
+        assert_eq!(found, [(b"user.note".to_vec(), b"y".to_vec())], "{path}");
+    }
 }
 
 #[test]
