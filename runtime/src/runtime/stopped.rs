@@ -19,7 +19,7 @@ use crate::config::{Mount, MountSource, Recursive};
 use crate::container_dirs::ContainerDirs;
 use crate::error::{Error, Result};
 use crate::preview::KERNEL_DIRECTORIES;
-use crate::shim::{create_directories, keep_writable_volumes};
+use crate::shim::{check_bind_source, create_directories, keep_writable_volumes};
 use images::inside;
 use images::{snapshot, volume};
 
@@ -94,7 +94,7 @@ fn assemble(directories: &ContainerDirs, stored: &Stored) -> Result<OwnedFd> {
                 {
                     snapshot::mount(layers, &directory).map_err(image)?;
                 }
-                source(&mount.source, &directory)?
+                source(stored, mount, &directory)?
             }
             MountSource::Volume {
                 path,
@@ -103,9 +103,9 @@ fn assemble(directories: &ContainerDirs, stored: &Stored) -> Result<OwnedFd> {
             } => {
                 fs::create_dir_all(path).map_err(Error::file("cannot create volume", path))?;
                 volume::copy_up(&rootfs, target, path).map_err(image)?;
-                source(&mount.source, path)?
+                source(stored, mount, path)?
             }
-            other => source(other, Path::new(""))?,
+            _ => source(stored, mount, Path::new(""))?,
         };
         match source {
             Some(source) => attach(&root, target, &source, mount.read_only)?,
@@ -132,8 +132,8 @@ fn is_kernel_directory(target: &str) -> bool {
 }
 
 /// Returns what a mount will show, or `None` if that exists only while the container runs.
-fn source(source: &MountSource, directory: &Path) -> Result<Option<OwnedFd>> {
-    let (path, subpath, recursive) = match source {
+fn source(stored: &Stored, mount: &Mount, directory: &Path) -> Result<Option<OwnedFd>> {
+    let (path, subpath, recursive) = match &mount.source {
         MountSource::Tmpfs { .. } => return Ok(None),
         MountSource::Bind {
             path,
@@ -141,8 +141,8 @@ fn source(source: &MountSource, directory: &Path) -> Result<Option<OwnedFd>> {
             recursive,
             ..
         } => {
-            if *create && !path.exists() {
-                fs::create_dir_all(path).map_err(Error::file("cannot create", path))?;
+            if *create {
+                check_bind_source(&stored.root, path, true, &mount.target)?;
             }
             (path.as_path(), None, *recursive)
         }

@@ -41,7 +41,7 @@ pub(super) fn mount_root(bundle: &Bundle, mapping: Option<&Mapping>) -> Result<O
                 propagation,
                 recursive,
             } => {
-                check_bind_source(bundle, path, *create, &mount.target)?;
+                check_bind_source(&bundle.root, path, *create, &mount.target)?;
                 if !propagation.is_shared() && needs_separate_mount(&bundle.config, *propagation) {
                     mount_private(path, *recursive, &directories.subpath_mount(index))
                         .map_err(Error::file("cannot clone the mount of", path))?;
@@ -172,7 +172,7 @@ fn clone_shared_sources(bundle: &Bundle) -> Result<Vec<(usize, OwnedFd)>, Failur
         if !propagation.is_shared() {
             continue;
         }
-        check_bind_source(bundle, path, *create, &mount.target)?;
+        check_bind_source(&bundle.root, path, *create, &mount.target)?;
         let tree = detached_mount::clone(path, *recursive != Recursive::No)
             .map_err(Error::file("cannot clone the mount of", path))?;
         if !is_shared(path).map_err(Error::file("cannot inspect the mount of", path))? {
@@ -286,14 +286,15 @@ pub(super) fn hide_cgroups() -> io::Result<()> {
     }
 }
 
-fn check_bind_source(
-    bundle: &Bundle,
+/// Checks that the source of a bind mount exists, or creates it as a directory where that is safe.
+pub(crate) fn check_bind_source(
+    root: &OverlayMount,
     path: &Path,
     create: bool,
     target: &str,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     // A container that has had a file there waits for it, instead of starting on a new directory.
-    let mount_point = bundle.root.upper.join(target.trim_start_matches('/'));
+    let mount_point = root.upper.join(target.trim_start_matches('/'));
     let had_file = mount_point
         .symlink_metadata()
         .is_ok_and(|found| found.is_file());
@@ -304,13 +305,13 @@ fn check_bind_source(
         Err(error)
             if error.kind() == io::ErrorKind::NotFound && create && !is_socket_name(path) =>
         {
-            Ok(fs::create_dir_all(path).map_err(Error::file("cannot create", path))?)
+            fs::create_dir_all(path).map_err(Error::file("cannot create", path))
         }
         Err(error) => {
             let path = path.display();
-            Err(Failure::new(format!(
-                "bind mount on `{target}`: cannot use `{path}` on the host: {error}"
-            )))
+            let reason =
+                format!("bind mount on `{target}`: cannot use `{path}` on the host: {error}");
+            Err(Error::Host { reason })
         }
     }
 }

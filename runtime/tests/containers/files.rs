@@ -133,6 +133,26 @@ async fn interrupted_copies_are_not_repeated_after_a_container_could_write() {
 }
 
 #[test]
+async fn copying_does_not_replace_missing_sockets_and_files_by_directories() {
+    let machine = Machine::new();
+    let runtime = machine.runtime().await;
+    for (name, is_created) in [("api.sock", false), ("directory", true)] {
+        let path = machine.path().join(name);
+        let mut container = config(&runtime, "c", &["exit", "0"]).await;
+        container.mounts = vec![mount(bind(&path, true), "/mounted", false)];
+        runtime.create(container).await.unwrap();
+        let is_opened = runtime.files("c").await.is_ok();
+        runtime.remove("c").await.unwrap();
+        assert_eq!(
+            (path.exists(), is_opened),
+            (is_created, is_created),
+            "{name}"
+        );
+    }
+    machine.assert_clean();
+}
+
+#[test]
 async fn injected_files_can_begin_with_a_file_of_the_host() {
     let machine = Machine::new();
     let runtime = machine.runtime().await;
