@@ -64,7 +64,7 @@ pub fn attach(dir: &Path, device: &VolumeDevice) -> io::Result<()> {
             false => Ok(mount_remount(dir, MountFlags::BIND | options.flags, "")?),
         };
     }
-    let data = resolve_address(&device.kind, &options.data);
+    let data = resolve_address(&device.kind, source, &options.data);
     let data = CString::new(data).map_err(|_| io::Error::from(Errno::INVAL))?;
     Ok(mount(
         source,
@@ -134,21 +134,30 @@ fn parse_options(text: &str) -> Options {
     options
 }
 
-/// Replaces a host name in `addr=files.example` by its address. The kernel does not resolve names.
-fn resolve_address(kind: &str, data: &str) -> String {
-    let network = kind.starts_with("nfs") || matches!(kind, "cifs" | "smb3");
-    let option = |option: &str| match option.strip_prefix("addr=") {
-        Some(name) if network => match (name, 0)
-            .to_socket_addrs()
-            .ok()
-            .and_then(|mut found| found.next())
-        {
-            Some(found) => format!("addr={}", found.ip()),
-            None => option.to_owned(),
-        },
-        _ => option.to_owned(),
+/// Puts the server's address into the options, because the kernel does not resolve names. The name is that in
+/// `addr=files.example`, or else that in the source of a share, `//files.example/share`.
+fn resolve_address(kind: &str, source: &str, data: &str) -> String {
+    let is_share = matches!(kind, "cifs" | "smb3");
+    if !is_share && !kind.starts_with("nfs") {
+        return data.to_owned();
+    }
+    let address_option = |name: &str| {
+        let found = (name, 0).to_socket_addrs().ok()?.next()?;
+        Some(format!("addr={}", found.ip()))
     };
-    data.split(',').map(option).collect::<Vec<_>>().join(",")
+    let mut options = Vec::new();
+    let is_address = |option: &str| option.starts_with("addr=") || option.starts_with("ip=");
+    if is_share && !data.split(',').any(is_address) {
+        let server = source.split(['/', '\\']).nth(2);
+        // A login must not reach the name server.
+        let name = server.and_then(|server| server.rsplit('@').next());
+        options.extend(name.and_then(address_option));
+    }
+    for option in data.split_terminator(',') {
+        let resolved = option.strip_prefix("addr=").and_then(address_option);
+        options.push(resolved.unwrap_or_else(|| option.to_owned()));
+    }
+    options.join(",")
 }
 
 #[cfg(test)]
@@ -190,11 +199,19 @@ mod tests {
 
     #[test]
     fn host_names_of_file_servers_are_resolved() {
-        assert_eq!(
-            resolve_address("nfs4", "addr=127.0.0.1,rw"),
-            "addr=127.0.0.1,rw"
-        );
-        assert_eq!(resolve_address("tmpfs", "addr=localhost"), "addr=localhost");
-        assert!(resolve_address("nfs", "addr=localhost").starts_with("addr="));
+        let local = ("localhost", 0).to_socket_addrs().unwrap().next().unwrap();
+        for (kind, source, data, expect) in [
+            ("nfs4", ":/srv", "addr=127.0.0.1,rw", "addr=127.0.0.1,rw"),
+            ("tmpfs", "tmpfs", "addr=localhost", "addr=localhost"),
+            ("nfs", ":/srv", "addr=localhost", "addr=LOCAL"),
+            ("cifs", "//localhost/share", "guest", "addr=LOCAL,guest"),
+            ("smb3", r"\\localhost\share", "", "addr=LOCAL"),
+            ("cifs", "//localhost/a", "addr=127.0.0.2", "addr=127.0.0.2"),
+            ("cifs", "//localhost/a", "ip=127.0.0.2", "ip=127.0.0.2"),
+            ("ext4", "//localhost/share", "", ""),
+        ] {
+            let expect = expect.replace("LOCAL", &local.ip().to_string());
+            assert_eq!(resolve_address(kind, source, data), expect, "{source}");
+        }
     }
 }
