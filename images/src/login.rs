@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::reference::DEFAULT_REGISTRY;
 use crate::registry::Registry;
-use crate::registry::credentials::ConfigFile;
+use crate::registry::credentials::{ConfigFile, host};
 use crate::{Credentials, Error, Reference, Result};
 
 /// The credentials of a user for a registry.
@@ -18,12 +18,10 @@ pub struct Login {
 /// Turns a registry as `docker login` accepts it into its name in image references.
 #[must_use]
 pub fn registry_name(text: &str) -> String {
-    match text {
-        "" | "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
-        name => name
-            .trim_start_matches("https://")
-            .trim_start_matches("http://")
-            .trim_end_matches('/'),
+    match host(text).unwrap_or(text) {
+        "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
+        _ if text.is_empty() => DEFAULT_REGISTRY,
+        name => name,
     }
     .to_owned()
 }
@@ -112,6 +110,23 @@ fn open<'a>(registry: &str, settings: &'a Credentials) -> Result<ConfigFile<'a>>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn registries_are_named_as_in_docker_login() {
+        for (text, expect) in [
+            ("", "docker.io"),
+            ("index.docker.io", "docker.io"),
+            ("https://index.docker.io/v1/", "docker.io"),
+            ("https://registry-1.docker.io", "docker.io"),
+            ("https://registry.example/v2/", "registry.example"),
+            ("registry.example/team", "registry.example"),
+            ("http://localhost:5000/", "localhost:5000"),
+            // A URL without a host must not send the password to Docker Hub.
+            ("https://", ""),
+        ] {
+            assert_eq!(registry_name(text), expect, "{text}");
+        }
+    }
 
     #[test]
     fn registries_have_no_path() {

@@ -266,7 +266,8 @@ fn is_key_of(key: &str, servers: &[String]) -> bool {
     servers.iter().any(|server| host(server) == host(key))
 }
 
-fn host(key: &str) -> Option<&str> {
+/// Returns the host and port of a registry that is written as a name or as a URL.
+pub(crate) fn host(key: &str) -> Option<&str> {
     key.split("://").last()?.split('/').next()
 }
 
