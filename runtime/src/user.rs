@@ -9,7 +9,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use images::copy::Tree;
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use images::inside;
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +63,7 @@ impl Database {
         let read = |target: &str, of_image: String| match mounted_file(mounts, target) {
             None => Ok(of_image),
             Some(path) => Ok::<_, io::Error>(
-                read_at(rustix::fs::CWD, path, ResolveFlags::empty())? + "\n" + &of_image,
+                read_file(|flags| rustix::fs::open(path, flags, Mode::empty()))? + "\n" + &of_image,
             ),
         };
         Ok(Database {
@@ -200,17 +201,13 @@ fn mounted_file<'m>(mounts: &'m [Mount], target: &str) -> Option<&'m Path> {
 }
 
 fn read_inside(root: impl AsFd, path: &str) -> io::Result<String> {
-    read_at(
-        root,
-        Path::new(path),
-        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
-    )
+    read_file(|flags| inside::open(root, Path::new(path), flags))
 }
 
-fn read_at(root: impl AsFd, path: &Path, resolve: ResolveFlags) -> io::Result<String> {
+fn read_file(open: impl FnOnce(OFlags) -> rustix::io::Result<OwnedFd>) -> io::Result<String> {
     // NONBLOCK prevents waiting forever if the file is a named pipe.
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
-    let file = match openat2(root, path, flags, Mode::empty(), resolve) {
+    let file = match open(flags) {
         Ok(file) => File::from(file),
         Err(Errno::NOENT | Errno::NOTDIR) => return Ok(String::new()),
         Err(error) => return Err(error.into()),

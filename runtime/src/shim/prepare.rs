@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use host_ops::mounts::{self, MountOptFields};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags};
+use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, mount_change, move_mount};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
@@ -326,13 +326,7 @@ fn is_socket_name(path: &Path) -> bool {
 fn mount_subpath(volume: &Path, subpath: &str, target: &Path) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let volume = rustix::fs::open(volume, flags | OFlags::DIRECTORY, Mode::empty())?;
-    let part = rustix::fs::openat2(
-        &volume,
-        subpath.trim_start_matches('/'),
-        flags,
-        Mode::empty(),
-        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
-    )?;
+    let part = inside::open(&volume, Path::new(subpath), flags)?;
     let source = format!("/proc/self/fd/{}", part.as_raw_fd());
     create_mount_point(fs::metadata(&source)?.is_dir(), target)?;
     Ok(rustix::mount::mount_bind(source, target)?)
