@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use tokio::runtime::Handle;
 
 use crate::balance::balancer::Balancer;
-use crate::balance::conntrack;
+use crate::balance::conntrack::StaleFlows;
 use crate::dns::Sockets;
 use crate::link::Links;
 use crate::link::netns::Namespaces;
@@ -246,11 +246,11 @@ impl Host {
     }
 
     /// Sets the virtual addresses, the published ports and the connection to other nodes. Returns the ports that other
-    /// programs use, and the removed backends for [`Host::forget_flows`].
+    /// programs use, and the flows for [`Host::forget_flows`].
     pub(crate) fn set_balancer(
         &mut self,
         wanted: &BalancerSpec,
-    ) -> Result<(Vec<Conflict>, Vec<IpAddr>)> {
+    ) -> Result<(Vec<Conflict>, StaleFlows)> {
         self.balancer_addresses = wanted.taken_addresses();
         let (relayed, mut conflicts) = self.relay_ports(wanted)?;
         let wanted = relayed.as_ref().unwrap_or(wanted);
@@ -262,21 +262,13 @@ impl Host {
         self.publish(changes)?;
         self.end_overlay(transition)?;
         conflicts.extend(outcome.conflicts);
-        Ok((conflicts, outcome.removed_backends))
+        Ok((conflicts, outcome.stale))
     }
 
-    /// Removes UDP flows to removed backends. The kernel searches all its flows for them, which takes milliseconds, so
-    /// nothing waits for it. New flows are not affected.
-    pub(crate) fn forget_flows(&mut self, mut backends: Vec<IpAddr>) -> Result<()> {
-        backends.sort_unstable();
-        backends.dedup();
-        if backends.is_empty() {
-            return Ok(());
-        }
-        let mut socket = conntrack::open()?;
-        backends
-            .iter()
-            .try_for_each(|backend| conntrack::forget_udp(&mut socket, *backend))
+    /// Removes stale UDP flows. The kernel searches all its flows for them, which takes milliseconds, so nothing waits
+    /// for it. New flows are not affected.
+    pub(crate) fn forget_flows(&mut self, stale: &StaleFlows) -> Result<()> {
+        stale.forget(&mut self.links)
     }
 
     /// Writes the changed entries to the kernel. The first call also replaces the entries of a previous engine.

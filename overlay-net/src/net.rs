@@ -210,8 +210,8 @@ impl Net {
             host.condition.record_balancer(result.as_ref().err());
             result
         };
-        let (conflicts, removed) = self.worker.run(set).await?;
-        self.worker.post(move |host| host.forget_flows(removed));
+        let (conflicts, stale) = self.worker.run(set).await?;
+        self.worker.post(move |host| host.forget_flows(&stale));
         Ok(conflicts)
     }
 

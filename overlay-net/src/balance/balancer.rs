@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use tokio::runtime::Handle;
 
+use crate::balance::conntrack::StaleFlows;
 use crate::balance::port_owner::Listeners;
 use crate::balance::ports::HeldPort;
 use crate::balance::{self, BackendList};
@@ -32,8 +33,7 @@ struct Virtual {
 #[derive(Debug, Default)]
 pub(crate) struct BalancerChange {
     pub(crate) changes: Changes,
-    /// Removed backends that may have UDP flows.
-    pub(crate) removed_backends: Vec<IpAddr>,
+    pub(crate) stale: StaleFlows,
     /// Ports that other programs use.
     pub(crate) conflicts: Vec<Conflict>,
 }
@@ -89,7 +89,7 @@ impl Balancer {
         self.vips.retain(|ip, former| {
             let stays = wanted.vips.contains_key(ip);
             if !stays {
-                outcome.removed_backends.extend(former.slots.all());
+                outcome.stale.backends.extend(former.slots.all());
                 outcome.changes.insert(balance::vip_owner(*ip), None);
             }
             stays
@@ -108,7 +108,8 @@ impl Balancer {
             .unwrap_or_default();
         let slots = former.assign(&vip.backends);
         outcome
-            .removed_backends
+            .stale
+            .backends
             .extend(balance::removed_backends(&former, &slots));
         outcome.changes.insert(
             balance::vip_owner(ip),
@@ -133,7 +134,7 @@ impl Balancer {
         former.retain(|owner, held| {
             let stays = stays.contains(owner);
             if !stays {
-                outcome.removed_backends.extend(held.slots.all());
+                outcome.stale.backends.extend(held.slots.all());
                 outcome.changes.insert(owner.clone(), None);
             }
             stays
@@ -180,8 +181,12 @@ impl Balancer {
         let slots = former.assign(&published.backends);
         if published.protocol == Protocol::Udp {
             outcome
-                .removed_backends
+                .stale
+                .backends
                 .extend(balance::removed_backends(&former, &slots));
+            if former == BackendList::default() {
+                outcome.stale.ports.insert(published.host_port);
+            }
         }
         port.set_backends(published, &slots);
         outcome.changes.insert(

@@ -264,7 +264,7 @@ fn parse_route(payload: &[u8], index: u32) -> Option<(Destination, Tunnel)> {
     Some((destination, tunnel))
 }
 
-fn address(bytes: &[u8]) -> Option<IpAddr> {
+pub(crate) fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = || Some(IpAddr::V4(<[u8; 4]>::try_from(bytes).ok()?.into()));
     let v6 = || Some(IpAddr::V6(<[u8; 16]>::try_from(bytes).ok()?.into()));
     v4().or_else(v6)

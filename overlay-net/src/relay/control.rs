@@ -218,7 +218,10 @@ impl Host {
 
     fn replace_uplink(&mut self, uplink: Uplink) -> Result<()> {
         match self.uplink.replace((uplink, None)) {
-            Some((_, Some(last))) => self.set_balancer(&last).map(drop),
+            Some((_, Some(last))) => {
+                let (_, stale) = self.set_balancer(&last)?;
+                self.forget_flows(&stale)
+            }
             _ => Ok(()),
         }
     }

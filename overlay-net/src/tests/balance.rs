@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 
 use super::machine::{HOST, HOST_IP, LAN, Machine, hear, hear_udp, network, on_a_machine};
 use crate::Protocol::{Tcp, Udp};
@@ -170,6 +171,45 @@ fn udp_clients_follow_when_their_backend_leaves() {
         // Old flows are forgotten a moment later, before the worker's next job.
         machine.net.inventory().await.unwrap();
         assert_eq!(hear_udp(&client).await, "b 192.168.50.2");
+    });
+}
+
+#[test]
+fn udp_clients_that_sent_while_a_port_was_closed_reach_it_again() {
+    on_a_machine(async |machine| {
+        three_replicas(machine).await;
+        let backends = [BACKENDS4[0], BACKENDS6[0]];
+        machine.publish(None, 8080, Udp, &backends).await;
+        let nothing = BalancerSpec::default();
+        machine.net.set_balancer(&nothing).await.unwrap();
+        let mut clients = Vec::new();
+        for (from, local, to, expect) in [
+            (LAN, "0.0.0.0:0", "192.168.50.1:8080", "a 192.168.50.2"),
+            (LAN, "[::]:0", "[fd50::1]:8080", "a fd50::2"),
+            (HOST, "0.0.0.0:0", "127.0.0.1:8080", "a 10.1.0.1"),
+        ] {
+            let client = machine.udp(from, local.parse().unwrap());
+            client.connect(to).await.unwrap();
+            assert_ne!(hear_udp(&client).await, expect);
+            clients.push((client, expect));
+        }
+        // A flow to the same port of another machine must stay, or its answer would not find the container.
+        let server = machine.udp(LAN, "0.0.0.0:8080".parse().unwrap());
+        let outgoing = machine.udp("client", "0.0.0.0:0".parse().unwrap());
+        outgoing.send_to(b"?", "192.168.50.2:8080").await.unwrap();
+        let (patience, mut packet) = (Duration::from_secs(5), [0; 8]);
+        let question = timeout(patience, server.recv_from(&mut packet)).await;
+        let (_, sender) = question.unwrap().unwrap();
+
+        assert_eq!(machine.publish(None, 8080, Udp, &backends).await, []);
+        // Old flows are forgotten a moment later, before the worker's next job.
+        machine.net.inventory().await.unwrap();
+        for (client, expect) in clients {
+            assert_eq!(hear_udp(&client).await, expect);
+        }
+        server.send_to(b"!", sender).await.unwrap();
+        let answer = timeout(patience, outgoing.recv(&mut packet)).await;
+        assert_eq!(answer.unwrap().unwrap(), 1);
     });
 }
 
