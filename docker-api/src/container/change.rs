@@ -74,6 +74,18 @@ impl Call {
             self.check_host_ports(view).await?;
         }
         self.set_run(view, action).await?;
+        // The grace period of the previous run can be longer than the time limit for the start.
+        let previous_start = view.task.container().and_then(|status| status.started_at);
+        let is_stopping = |found: Container<'_>| {
+            let task = &found.view.task;
+            found.status.is_alive()
+                && found.status.started_at == previous_start
+                && found.status.generation < task.generation
+                && task.problem().is_none()
+                && found.view.waits.is_none()
+        };
+        self.wait_until(view.task.id, |found| !is_stopping(found))
+            .await?;
         let started = self.soon(|state| start_result(state, view.task.id)).await;
         if started.is_err() && view.task.spec.standalone().is_some() {
             // Both fail if `--rm` has removed the container already.
