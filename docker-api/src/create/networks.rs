@@ -77,12 +77,13 @@ impl Joined {
                 attachment(settings, existing.site())?,
             );
         }
-        // The network of the mode gets the first interface.
-        joined
-            .networks
-            .entry(NetworkName(mode))
-            .or_default()
-            .priority = 1;
+        // The network of the mode gets the first interface. As in Docker, it is not added to other endpoints.
+        let mode = NetworkName(mode);
+        let first = match joined.networks.keys().next() {
+            Some(other) if !joined.networks.contains_key(&mode) => other.clone(),
+            _ => mode,
+        };
+        joined.networks.entry(first).or_default().priority = 1;
         Ok(joined)
     }
 

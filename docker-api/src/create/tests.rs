@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A host with the container `db`, the network `back` and the volume `old`.
+/// A host with the container `db`, the networks `back` and `front`, and the volume `old`.
 struct Host(client::Site);
 
 impl Existing for Host {
@@ -23,7 +23,7 @@ impl Existing for Host {
     }
 
     fn network(&self, text: &str) -> Result<String> {
-        ["back", "bridge", "host", "none"]
+        ["back", "front", "bridge", "host", "none"]
             .contains(&text)
             .then(|| text.to_owned())
             .ok_or_else(|| Error::not_found("no network"))
@@ -101,6 +101,28 @@ fn fields_become_attributes() {
         "/networks/back/aliases",
         r#"["a"]"#,
     );
+}
+
+#[test]
+fn the_network_of_the_mode_is_joined_only_without_endpoints() {
+    for (mode, endpoints, expect) in [
+        ("default", json!({"back": {}}), "back"),
+        ("bridge", json!({"back": {}}), "back"),
+        ("", json!({"back": {}}), "back"),
+        ("", json!({"back": {}, "front": {}}), "back front"),
+        ("", json!({}), "bridge"),
+        // The docker CLI and Compose send these.
+        ("default", json!({}), "bridge"),
+        ("default", json!({"default": {}}), "bridge"),
+        ("back", json!({}), "back"),
+        ("front", json!({"back": {}, "front": {}}), "front back"),
+    ] {
+        let request = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
+        let spec = translated(&request).unwrap().spec;
+        let networks = spec.networks_in_order();
+        let names = Vec::from_iter(networks.iter().map(|(name, _)| name.0.as_str()));
+        assert_eq!(names.join(" "), expect, "{request}");
+    }
 }
 
 #[test]
