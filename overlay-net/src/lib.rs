@@ -40,6 +40,7 @@ mod spec;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod udp;
 pub mod wireguard;
 mod worker;
 

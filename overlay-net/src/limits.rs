@@ -18,8 +18,8 @@ pub const PROXY_CONNECTIONS: usize = 1_024;
 /// Connections that wait to be accepted by one proxy.
 pub const PROXY_BACKLOG: i32 = 1_024;
 
-/// UDP clients that one proxy serves at a time; packets of others are dropped.
-pub const PROXY_FLOWS: usize = 256;
+/// UDP flows that are forwarded at a time for one port, and by the relay to other hosts; a further one replaces the oldest.
+pub const UDP_FLOWS: usize = 2_048;
 
 /// Longest datagram a proxy carries, in bytes.
 pub const UDP_PACKET: usize = 65_535;
@@ -27,8 +27,8 @@ pub const UDP_PACKET: usize = 65_535;
 /// How long a proxy waits for one backend.
 pub const PROXY_CONNECT: Duration = Duration::from_secs(5);
 
-/// How long a UDP client may be silent before a proxy forgets it.
-pub const PROXY_UDP_IDLE: Duration = Duration::from_secs(60);
+/// How long a forwarded UDP flow may be silent before it is forgotten.
+pub const UDP_SILENCE: Duration = Duration::from_secs(120);
 
 /// Questions one container may ask per second, in the long run; more get no answer.
 pub const DNS_PER_SECOND: NonZeroU32 = NonZeroU32::new(5_000).unwrap();
@@ -74,9 +74,6 @@ pub const DNS_RESUME: Duration = Duration::from_secs(5);
 /// Connections that the relay carries at a time for one port, and to other hosts; more wait.
 pub const RELAY_CONNECTIONS: usize = 8_192;
 
-/// UDP flows that the relay carries at a time for one port, and to other hosts; a further one replaces the oldest.
-pub const RELAY_FLOWS: usize = 2_048;
-
 /// The most bytes of a relayed connection that are on their way in one direction.
 pub const RELAY_BUFFER: usize = 1 << 20;
 
@@ -92,7 +89,7 @@ pub const RELAY_HANDSHAKE: Duration = Duration::from_secs(10);
 /// The pause after a failure to start the relay or to accept a connection.
 pub const RELAY_RETRY: Duration = Duration::from_millis(100);
 
-/// How long a relayed connection may be silent before it is probed, and a UDP flow before it is forgotten.
+/// How long a relayed connection may be silent before it is probed.
 pub const RELAY_SILENCE: Duration = Duration::from_secs(120);
 
 /// The most other nodes with which tasks see the addresses of their clients. Each node adds routing rules, which the kernel

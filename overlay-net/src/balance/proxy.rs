@@ -1,8 +1,7 @@
 //! Forwards connections that the kernel cannot translate: to `[::1]`, and from IPv6 to containers that only have IPv4.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::time::timeout;
 
 use crate::limits;
 use crate::spec::Protocol;
+use crate::udp::{self, FlowSockets};
 
 /// The backends of new connections. Replaced as a whole.
 #[derive(Debug, Default)]
@@ -25,13 +25,16 @@ struct Backends {
 }
 
 impl Backends {
-    /// Returns the backends, starting with the next one.
-    fn in_turn(&self) -> Vec<SocketAddr> {
-        let list = self
-            .list
+    fn current(&self) -> Arc<[SocketAddr]> {
+        self.list
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+            .clone()
+    }
+
+    /// Returns the backends, starting with the next one.
+    fn in_turn(&self) -> Vec<SocketAddr> {
+        let list = self.current();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         // A backend with a weight is listed several times.
         let mut seen = std::collections::BTreeSet::new();
@@ -68,10 +71,8 @@ impl Proxy {
             }
             Protocol::Udp => {
                 let socket = open(SocketType::DGRAM, address)?;
-                runtime.spawn(serve_udp(
-                    Arc::new(UdpSocket::from_std(socket.into())?),
-                    serving,
-                ))
+                udp::report_destinations(&socket, address.ip())?;
+                runtime.spawn(serve_udp(UdpSocket::from_std(socket.into())?, serving))
             }
         };
         Ok(Proxy {
@@ -146,64 +147,24 @@ async fn carry(mut client: TcpStream, backends: Vec<SocketAddr>) {
     let _ = client.set_zero_linger();
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, backends: Arc<Backends>) {
-    let flows: Arc<Mutex<BTreeMap<SocketAddr, Arc<UdpSocket>>>> = Arc::default();
-    let mut running = tokio::task::JoinSet::new();
-    let mut packet = vec![0; limits::UDP_PACKET];
-    loop {
-        let Ok((len, client)) = socket.recv_from(&mut packet).await else {
-            continue;
-        };
-        while running.try_join_next().is_some() {}
-        let known = flows
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&client)
-            .cloned();
-        let flow = match known {
-            Some(flow) => flow,
-            None if running.len() >= limits::PROXY_FLOWS => continue,
-            None => {
-                let Some(flow) = connect_udp(&backends).await else {
-                    continue;
-                };
-                flows
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .insert(client, flow.clone());
-                let (socket, flows, back) = (socket.clone(), flows.clone(), flow.clone());
-                running.spawn(async move {
-                    answer_udp(&back, &socket, client).await;
-                    flows
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .remove(&client);
-                });
-                flow
-            }
-        };
-        // UDP allows the loss of datagrams.
-        let _ = flow.send(&packet[..len]).await;
-    }
+async fn serve_udp(listener: UdpSocket, backends: Arc<Backends>) {
+    let is_current = |backend: SocketAddr| backends.current().contains(&backend);
+    udp::serve(listener, |_| open_flow(&backends), is_current).await;
 }
 
-async fn connect_udp(backends: &Backends) -> Option<Arc<UdpSocket>> {
-    let backend = backends.in_turn().first().copied()?;
-    let from: SocketAddr = match backend {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+fn open_flow(backends: &Backends) -> io::Result<FlowSockets> {
+    let next = backends.in_turn().first().copied();
+    let address = next.ok_or(io::ErrorKind::NotFound)?;
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
     };
-    let flow = UdpSocket::bind(from).await.ok()?;
-    flow.connect(backend).await.ok()?;
-    Some(Arc::new(flow))
-}
-
-/// Forwards answers until the flow is idle.
-async fn answer_udp(flow: &UdpSocket, socket: &UdpSocket, client: SocketAddr) {
-    let mut packet = vec![0; limits::UDP_PACKET];
-    while let Ok(Ok(len)) = timeout(limits::PROXY_UDP_IDLE, flow.recv(&mut packet)).await {
-        let _ = socket.send_to(&packet[..len], client).await;
-    }
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    Ok(FlowSockets {
+        server: rustix::net::socket_with(family, SocketType::DGRAM, flags, None)?,
+        address,
+        near: None,
+    })
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::cable::{Outer, Way, attach_filter};
-use super::udp::Ends;
-use super::{tcp, udp};
+use super::tcp;
 use crate::limits::{RELAY_BUFFER, RELAY_CONNECTIONS, RELAY_HANDSHAKE, RELAY_RETRY};
 use crate::link::requests::octets;
 use crate::link::watch::register;
+use crate::udp::{self, Ends};
 
 /// The mark of the relay's own packets. The kernel clears the marks of those that come through the cable.
 const RELAYED: u32 = 1;

@@ -19,7 +19,6 @@ mod control;
 mod handshake;
 mod server;
 mod tcp;
-mod udp;
 
 use std::path::{Path, PathBuf};
 

@@ -16,11 +16,12 @@ use tokio::task::JoinSet;
 
 use super::cable::{self, INTERCEPTED, Outer, Way};
 use super::handshake::Gate;
-use super::{tcp, udp};
+use super::tcp;
 use crate::limits::{PROXY_BACKLOG, RELAY_RETRY};
 use crate::link::sysctl;
 use crate::link::watch::register;
 use crate::spec::Protocol;
+use crate::udp::{self, Ends, FlowSockets};
 
 /// The ports of the inner namespace that published ones lead to. The kernel takes its own from above them.
 const INNER_PORTS: std::ops::Range<u16> = 1_024..32_768;
@@ -243,9 +244,30 @@ fn listen(
                 outer,
             )),
             Protocol::Udp => {
-                listeners.spawn(udp::serve(UdpSocket::from_std(socket.into())?, way, outer))
+                let listener = UdpSocket::from_std(socket.into())?;
+                let open = move |ends: Ends| open_flow(&way, &outer, ends);
+                listeners.spawn(udp::serve(listener, open, |_| true))
             }
         };
     }
     Ok(())
+}
+
+fn open_flow(way: &Way, outer: &Outer, (client, to): Ends) -> io::Result<FlowSockets> {
+    let (server, address) = way.open(outer, SocketType::DGRAM, client, to)?;
+    let near = match way {
+        Way::In(..) => None,
+        // Answers must come from the port that the container sent to.
+        Way::Out => {
+            let near = outer.socket(to.ip(), SocketType::DGRAM)?;
+            sockopt::set_socket_reuseaddr(&near, true)?;
+            rustix::net::bind(&near, &to)?;
+            Some(near)
+        }
+    };
+    Ok(FlowSockets {
+        server,
+        address,
+        near,
+    })
 }

@@ -326,6 +326,29 @@ fn ipv6_clients_reach_a_container_that_has_only_ipv4() {
 }
 
 #[test]
+fn the_udp_proxy_answers_every_client_from_the_address_that_it_used() {
+    on_a_machine(async |machine| {
+        machine.network(1).await;
+        machine.container("a", &[1], 10).await;
+        machine.container("b", &[1], 11).await;
+        let (mut links, mut requests) = (Links::open().unwrap(), Requests::default());
+        let lan = links.get("lan0").unwrap().index;
+        requests.address(lan, "fd50::77/64".parse().unwrap(), true);
+        links.apply(requests).unwrap();
+        machine.publish(None, 8080, Udp, &["10.1.0.10"]).await;
+        for to in ["[fd50::1]:8080", "[fd50::77]:8080"].repeat(150) {
+            check_udp(machine, LAN, to, "a 10.1.0.1").await;
+        }
+        // A client follows when its backend leaves.
+        let client = machine.udp(LAN, "[::]:0".parse().unwrap());
+        client.connect("[fd50::1]:8080").await.unwrap();
+        assert_eq!(super::machine::hear_udp(&client).await, "a 10.1.0.1");
+        machine.publish(None, 8080, Udp, &["10.1.0.11"]).await;
+        assert_eq!(super::machine::hear_udp(&client).await, "b 10.1.0.1");
+    });
+}
+
+#[test]
 fn loopback_is_not_open_to_containers() {
     on_a_machine(async |machine| {
         machine.network(1).await;

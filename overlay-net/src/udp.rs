@@ -1,4 +1,4 @@
-//! Carries UDP through the relay. A flow is the traffic between one client's port and one destination.
+//! Forwards UDP for the relay and the proxies. A flow is the traffic between one client's port and one destination.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -11,34 +11,49 @@ use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, SockaddrIn6, SockaddrStorage,
     recvmsg, sendmsg, setsockopt,
 };
-use rustix::net::{SendFlags, SocketType, sockopt};
+use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::cable::{Outer, Way};
-use crate::limits::{RELAY_FLOWS, RELAY_SILENCE, UDP_PACKET};
+use crate::limits::{UDP_FLOWS, UDP_PACKET, UDP_SILENCE};
 
 /// The client and the destination.
-pub(super) type Ends = (SocketAddr, SocketAddr);
+pub(crate) type Ends = (SocketAddr, SocketAddr);
+
+/// The non-blocking sockets of a new flow.
+pub(crate) struct FlowSockets {
+    /// The socket to connect to `address`.
+    pub(crate) server: OwnedFd,
+    pub(crate) address: SocketAddr,
+    /// The socket for answers to the client, unless that is the listener.
+    pub(crate) near: Option<OwnedFd>,
+}
 
 struct Flow {
     server: Arc<UdpSocket>,
+    address: SocketAddr,
     /// When the client last sent. Dropping it ends the flow.
     sent: watch::Sender<Instant>,
 }
 
 /// Makes a socket report the destination of each datagram.
-pub(super) fn report_destinations(socket: &OwnedFd, like: IpAddr) -> io::Result<()> {
+pub(crate) fn report_destinations(socket: &OwnedFd, like: IpAddr) -> io::Result<()> {
     Ok(match like {
         IpAddr::V4(_) => setsockopt(socket, Ipv4OrigDstAddr, &true),
         IpAddr::V6(_) => setsockopt(socket, Ipv6OrigDstAddr, &true),
     }?)
 }
 
-pub(super) async fn serve(listener: UdpSocket, way: Way, outer: Outer) {
+/// Forwards the datagrams of a socket that [reports their destinations](report_destinations). A flow is opened again when
+/// `is_current` rejects the address of its server.
+pub(crate) async fn serve(
+    listener: UdpSocket,
+    open: impl Fn(Ends) -> io::Result<FlowSockets>,
+    is_current: impl Fn(SocketAddr) -> bool,
+) {
     let (listener, mut packet) = (Arc::new(listener), vec![0; UDP_PACKET]);
     let (mut flows, mut running) = (HashMap::<Ends, Flow>::new(), JoinSet::new());
     loop {
@@ -54,18 +69,33 @@ pub(super) async fn serve(listener: UdpSocket, way: Way, outer: Outer) {
                 Err(_) => continue,
             },
         };
-        if flows.get(&ends).is_none_or(|flow| flow.sent.is_closed()) {
-            if flows.len() >= RELAY_FLOWS
+        if flows
+            .get(&ends)
+            .is_none_or(|flow| flow.sent.is_closed() || !is_current(flow.address))
+        {
+            flows.remove(&ends);
+            if flows.len() >= UDP_FLOWS
                 && let Some((&oldest, _)) = flows.iter().min_by_key(|(_, flow)| *flow.sent.borrow())
             {
                 flows.remove(&oldest);
             }
-            let Ok((server, near)) = open(&listener, &way, &outer, ends) else {
+            let Ok(sockets) = open(ends) else {
+                continue;
+            };
+            let address = sockets.address;
+            let Ok((server, near)) = connect(sockets, &listener) else {
                 continue;
             };
             let (sent, activity) = watch::channel(Instant::now());
             running.spawn(answer(server.clone(), near, ends, activity));
-            flows.insert(ends, Flow { server, sent });
+            flows.insert(
+                ends,
+                Flow {
+                    server,
+                    address,
+                    sent,
+                },
+            );
         }
         if let Some(flow) = flows.get(&ends) {
             flow.sent.send_replace(Instant::now());
@@ -76,23 +106,17 @@ pub(super) async fn serve(listener: UdpSocket, way: Way, outer: Outer) {
 }
 
 /// Returns the socket to the server, and the one for answers to the client.
-fn open(
+fn connect(
+    sockets: FlowSockets,
     listener: &Arc<UdpSocket>,
-    way: &Way,
-    outer: &Outer,
-    (client, to): Ends,
 ) -> io::Result<(Arc<UdpSocket>, Arc<UdpSocket>)> {
     let register = |socket: OwnedFd| UdpSocket::from_std(socket.into()).map(Arc::new);
-    let (server, address) = way.open(outer, SocketType::DGRAM, client, to)?;
-    rustix::net::connect(&server, &address)?;
-    if matches!(way, Way::In(..)) {
-        return Ok((register(server)?, listener.clone()));
-    }
-    // Answers must come from the port that the container sent to.
-    let near = outer.socket(to.ip(), SocketType::DGRAM)?;
-    sockopt::set_socket_reuseaddr(&near, true)?;
-    rustix::net::bind(&near, &to)?;
-    Ok((register(server)?, register(near)?))
+    rustix::net::connect(&sockets.server, &sockets.address)?;
+    let near = match sockets.near {
+        Some(near) => register(near)?,
+        None => listener.clone(),
+    };
+    Ok((register(sockets.server)?, near))
 }
 
 /// Passes answers on until the flow is silent or dropped.
@@ -112,7 +136,7 @@ async fn answer(
     loop {
         tokio::select! {
             changed = activity.changed() => if changed.is_err() { return ends },
-            ready = timeout(RELAY_SILENCE, server.readable()) => match ready {
+            ready = timeout(UDP_SILENCE, server.readable()) => match ready {
                 Ok(Ok(())) => pass_on(),
                 _ => return ends,
             },
@@ -120,7 +144,7 @@ async fn answer(
     }
 }
 
-pub(super) fn receive(socket: &impl AsRawFd, packet: &mut [u8]) -> io::Result<(usize, Ends)> {
+pub(crate) fn receive(socket: &impl AsRawFd, packet: &mut [u8]) -> io::Result<(usize, Ends)> {
     let (mut parts, mut control) = (
         [IoSliceMut::new(packet)],
         nix::cmsg_space!(libc::sockaddr_in6),
@@ -147,7 +171,7 @@ pub(super) fn receive(socket: &impl AsRawFd, packet: &mut [u8]) -> io::Result<(u
 }
 
 /// Sends from the address that the client used. A socket for all addresses of the host might choose another.
-pub(super) fn send(
+pub(crate) fn send(
     socket: &impl AsRawFd,
     packet: &[u8],
     (client, from): Ends,
