@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::{ServiceSpec, Task};
+use compose_spec::{DeviceRequest, Service, ThrottleDevice};
 use serde_json::{Value, json};
 
 use crate::fields::{is_zero, without_zeros};
@@ -194,7 +195,6 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
             .push(binding);
     }
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let bytes = |bytes: Option<compose_spec::Bytes>| bytes.map_or(0, |bytes| bytes.0);
     let list = |items: &[String]| {
         if items.is_empty() {
             Value::Null
@@ -202,14 +202,6 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
             json!(items)
         }
     };
-    let limits = compose
-        .deploy
-        .as_ref()
-        .and_then(|deploy| deploy.resources.as_ref()?.limits.as_ref());
-    let cpus = compose
-        .cpus
-        .or(limits.and_then(|limits| limits.cpus))
-        .unwrap_or(0.0);
     let mut config = object(json!({
         "Binds": null, "Links": null, "VolumesFrom": null, "Devices": [], "Ulimits": null, "PortBindings": bindings, "ConsoleSize": [0, 0],
         "LogConfig": log_config(compose), "AutoRemove": spec.one_off.as_ref().is_some_and(|one_off| one_off.auto_remove),
@@ -219,10 +211,9 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
         "Privileged": compose.privileged, "PublishAllPorts": false, "ReadonlyRootfs": compose.read_only,
         "SecurityOpt": list(&compose.security_opt), "Runtime": compose.runtime.as_deref().unwrap_or("runc"),
         "ShmSize": compose.shm_size.map_or(64 << 20, |size| size.0), "CgroupParent": text(&compose.cgroup_parent),
-        "Memory": bytes(compose.mem_limit.or(limits.and_then(|limits| limits.memory))), "MemorySwap": bytes(compose.memswap_limit),
-        "MemoryReservation": bytes(compose.mem_reservation), "NanoCpus": units::to_whole(cpus * 1e9), "CpusetCpus": text(&compose.cpuset),
-        "CpuShares": compose.cpu_shares.unwrap_or(0), "PidsLimit": compose.pids_limit,
+        "UsernsMode": text(&compose.userns_mode), "CgroupnsMode": text(&compose.cgroup),
     }));
+    config.extend(resources(compose));
     let requested = spec
         .standalone()
         .into_iter()
@@ -234,18 +225,91 @@ pub(crate) fn host_config(spec: &ServiceSpec) -> Object {
     {
         driver["Type"] = json!("json-file");
     }
-    let policy = compose.restart.as_deref().unwrap_or("no");
-    let (name, retries) = policy.split_once(':').unwrap_or((policy, "0"));
-    config.insert(
-        "RestartPolicy".to_owned(),
-        json!({"Name": name, "MaximumRetryCount": retries.parse().unwrap_or(0)}),
-    );
+    config.insert("RestartPolicy".to_owned(), restart_policy(compose));
     config.insert("NetworkMode".to_owned(), json!(network_mode(spec)));
     config
 }
 
+/// Returns the limits and reservations in a `HostConfig`.
+fn resources(compose: &Service) -> Object {
+    let deploy = compose.deploy.as_ref();
+    let resources = deploy.and_then(|deploy| deploy.resources.as_ref());
+    let limits = resources.and_then(|resources| resources.limits.as_ref());
+    let reserved = resources.and_then(|resources| resources.reservations.as_ref());
+    let bytes = |bytes: Option<compose_spec::Bytes>| bytes.map_or(0, |bytes| bytes.0);
+    let cpus = compose.cpus.or(limits.and_then(|limits| limits.cpus));
+    let reservation = compose
+        .mem_reservation
+        .or(reserved.and_then(|reserved| reserved.memory));
+    let mut requests = compose.gpus.clone();
+    for request in &mut requests {
+        // `gpus` implies this capability.
+        if !request.capabilities.iter().any(|name| name == "gpu") {
+            request.capabilities.push("gpu".to_owned());
+        }
+    }
+    requests.extend(
+        reserved
+            .iter()
+            .flat_map(|reserved| reserved.devices.clone()),
+    );
+    let disks = compose.blkio_config.clone().unwrap_or_default();
+    let rates = |devices: &[ThrottleDevice]| {
+        Value::from_iter(
+            devices
+                .iter()
+                .map(|device| json!({"Path": device.path, "Rate": device.rate.0})),
+        )
+    };
+    let mut fields = object(json!({
+        "Memory": bytes(compose.mem_limit.or(limits.and_then(|limits| limits.memory))), "MemorySwap": bytes(compose.memswap_limit),
+        "MemoryReservation": bytes(reservation), "MemorySwappiness": compose.mem_swappiness.map(|value| value.0),
+        "OomScoreAdj": compose.oom_score_adj.unwrap_or(0), "OomKillDisable": compose.oom_kill_disable,
+        "NanoCpus": units::to_whole(cpus.unwrap_or(0.0) * 1e9), "CpusetCpus": compose.cpuset.as_deref().unwrap_or_default(),
+        "CpuShares": compose.cpu_shares.unwrap_or(0), "CpuQuota": compose.cpu_quota.unwrap_or(0), "CpuPeriod": compose.cpu_period.unwrap_or(0),
+        "CpuRealtimePeriod": compose.cpu_rt_period.unwrap_or(0), "CpuRealtimeRuntime": compose.cpu_rt_runtime.unwrap_or(0),
+        "PidsLimit": compose.pids_limit.or(limits.and_then(|limits| limits.pids)),
+    }));
+    fields.extend(object(without_zeros(json!({
+        "DeviceRequests": Value::from_iter(requests.iter().map(device_request)), "StorageOpt": compose.storage_opt,
+        "BlkioWeight": disks.weight, "BlkioWeightDevice": disks.weight_device,
+        "BlkioDeviceReadBps": rates(&disks.device_read_bps), "BlkioDeviceWriteBps": rates(&disks.device_write_bps),
+        "BlkioDeviceReadIOps": rates(&disks.device_read_iops), "BlkioDeviceWriteIOps": rates(&disks.device_write_iops),
+    }))));
+    fields
+}
+
+fn device_request(request: &DeviceRequest) -> Value {
+    // A request with neither a count nor ids is for all devices.
+    let default_count = if request.device_ids.is_empty() { -1 } else { 0 };
+    json!({
+        "Driver": request.driver.as_deref().unwrap_or_default(), "Count": request.count.unwrap_or(default_count),
+        "DeviceIDs": request.device_ids, "Capabilities": [request.capabilities],
+    })
+}
+
+/// Returns the `RestartPolicy` for `deploy.restart_policy`, or else for `restart`.
+fn restart_policy(compose: &Service) -> Value {
+    let deploy = compose.deploy.as_ref();
+    let (name, retries) = match deploy.and_then(|deploy| deploy.restart_policy.as_ref()) {
+        Some(policy) => match policy.condition.as_deref() {
+            Some("none" | "no") => ("no", 0),
+            // Docker accepts a number of retries only for this policy.
+            Some("on-failure") => ("on-failure", policy.max_attempts.unwrap_or(0)),
+            Some("unless-stopped") => ("unless-stopped", 0),
+            _ => ("always", 0),
+        },
+        None => {
+            let policy = compose.restart.as_deref().unwrap_or("no");
+            let (name, retries) = policy.split_once(':').unwrap_or((policy, "0"));
+            (name, retries.parse::<u64>().unwrap_or(0))
+        }
+    };
+    json!({"Name": name, "MaximumRetryCount": retries})
+}
+
 /// Returns a service's log driver and its options, without the credentials in URLs.
-fn log_config(service: &compose_spec::Service) -> Value {
+fn log_config(service: &Service) -> Value {
     let logging = service.logging.clone().unwrap_or_default();
     let mut options = logging.options;
     for (name, value) in &mut options {
@@ -257,6 +321,52 @@ fn log_config(service: &compose_spec::Service) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_host_config_has_what_a_copy_of_the_container_needs() {
+        let gpu = json!({"driver": "nvidia", "device_ids": ["1"], "capabilities": ["gpu"]});
+        let restart =
+            |policy: Value| json!({"restart": "always", "deploy": {"restart_policy": policy}});
+        let policy = |name: &str, retries: u32| json!({"RestartPolicy": {"Name": name, "MaximumRetryCount": retries}});
+        for (service, expect) in [
+            (
+                json!({"gpus": [{}]}),
+                json!({"DeviceRequests": [{"Driver": "", "Count": -1, "DeviceIDs": [], "Capabilities": [["gpu"]]}]}),
+            ),
+            (
+                json!({"deploy": {"resources": {"limits": {"pids": 9}, "reservations": {"devices": [gpu], "memory": "64"}}}}),
+                json!({
+                    "DeviceRequests": [{"Driver": "nvidia", "Count": 0, "DeviceIDs": ["1"], "Capabilities": [["gpu"]]}],
+                    "PidsLimit": 9, "MemoryReservation": 64,
+                }),
+            ),
+            (
+                json!({"userns_mode": "host", "cgroup": "host", "cpu_quota": 5000, "cpu_period": 10000, "oom_score_adj": -5}),
+                json!({"UsernsMode": "host", "CgroupnsMode": "host", "CpuQuota": 5000, "CpuPeriod": 10000, "OomScoreAdj": -5}),
+            ),
+            (
+                json!({"blkio_config": {"weight": 300, "device_read_bps": [{"path": "/dev/sda", "rate": "1024"}]}}),
+                json!({"BlkioWeight": 300, "BlkioDeviceReadBps": [{"Path": "/dev/sda", "Rate": 1024}]}),
+            ),
+            (json!({}), policy("no", 0)),
+            (json!({"restart": "on-failure:2"}), policy("on-failure", 2)),
+            (restart(json!({"condition": "none"})), policy("no", 0)),
+            (
+                restart(json!({"condition": "on-failure", "max_attempts": 3})),
+                policy("on-failure", 3),
+            ),
+            (restart(json!({"max_attempts": 3})), policy("always", 0)),
+        ] {
+            let spec = ServiceSpec {
+                compose: serde_json::from_slice(service.to_string().as_bytes()).unwrap(),
+                ..ServiceSpec::default()
+            };
+            let config = host_config(&spec);
+            for (field, value) in object(expect) {
+                assert_eq!(config.get(&field), Some(&value), "{field} of {service}");
+            }
+        }
+    }
 
     #[test]
     fn the_image_fills_in_what_the_request_leaves_open() {
