@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    History, Home, Network, NetworkName, Stack, StackName, State, Task, TaskId, Volume, VolumeName,
+    FileKind, History, Home, Network, NetworkName, Stack, StackName, State, Task, TaskId, Volume,
+    VolumeName,
 };
 
 /// The stacks of a machine with everything that belongs to them.
@@ -30,6 +31,7 @@ impl State {
     /// Names the protections that a single machine would lose by joining a cluster, each with the command that shows it.
     #[must_use]
     pub fn protections(&self) -> Vec<&'static str> {
+        let lacks = |kind: FileKind| self.files.keys().all(|key| kind.name_in(key).is_none());
         let all = [
             (
                 self.trust.is_empty(),
@@ -39,6 +41,23 @@ impl State {
             (
                 self.audit_log.is_empty(),
                 "its audit log (`orc access log`)",
+            ),
+            (lacks(FileKind::Secret), "its secrets (`orc secret ls`)"),
+            (
+                lacks(FileKind::Config),
+                "its configs (`orc secret ls --config`)",
+            ),
+            (
+                lacks(FileKind::Login),
+                "its registry logins (`orc registry ls`)",
+            ),
+            (
+                lacks(FileKind::Receiver),
+                "its notification receivers (`orc notify ls`)",
+            ),
+            (
+                self.targets.is_empty(),
+                "its backup targets (`orc backup target ls`)",
             ),
         ];
         let present = all.into_iter().filter(|(is_empty, _)| !is_empty);
@@ -119,5 +138,42 @@ impl Import {
             service.former = None;
             service.update = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::jobs::Target;
+    use crate::{FileKind, State, StoredFile};
+
+    #[test]
+    fn stored_files_and_backup_targets_count_as_protections() {
+        assert_eq!(State::new().protections().join(", "), "");
+        for (kind, expected) in [
+            (FileKind::Secret, "its secrets (`orc secret ls`)"),
+            (FileKind::Config, "its configs (`orc secret ls --config`)"),
+            (FileKind::Login, "its registry logins (`orc registry ls`)"),
+            (
+                FileKind::Receiver,
+                "its notification receivers (`orc notify ls`)",
+            ),
+        ] {
+            let mut state = State::new();
+            let file = StoredFile {
+                digest: "00".into(),
+                size: 1,
+                created_at: Default::default(),
+            };
+            state.files.insert(kind.key("site"), file);
+            assert_eq!(state.protections(), [expected]);
+        }
+        let mut state = State::new();
+        let target = Target {
+            location: "/srv/vault".into(),
+            digest: "00".into(),
+        };
+        state.targets.insert("vault".to_owned(), target);
+        let expected = "its backup targets (`orc backup target ls`)";
+        assert_eq!(state.protections(), [expected]);
     }
 }

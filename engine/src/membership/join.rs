@@ -85,7 +85,7 @@ impl MembershipService {
             [] => Ok(()),
             lost => Err(Refused::new(
                 format!("this machine would lose {}", lost.join(" and ")),
-                "export the log, and add the keys and users that you still need to the cluster; then run `orc join` with `--drop-protections`",
+                "export the log, and add what you still need to the cluster; then run `orc join` with `--drop-protections`",
             )),
         }
     }

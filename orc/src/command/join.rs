@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Recreate the containers of a local stack that conflicts with the cluster
     #[arg(long, value_name = "STACK")]
     recreate: Vec<String>,
-    /// Join even though this machine loses its signature requirements, users and audit log
+    /// Join even though this machine loses its users, stored secrets or other settings
     #[arg(long)]
     drop_protections: bool,
     /// Manager addresses: `HOST` or `HOST:PORT`
