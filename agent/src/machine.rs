@@ -9,6 +9,10 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::MemberConfig;
 
+/// The prefix length of the largest private ranges, `10.0.0.0/8` and `fd00::/8`. A wider route says nothing about subnets
+/// in use: it is the default route, or a part of it such as the `0.0.0.0/1` of a VPN.
+const SHORTEST_PREFIX: u8 = 8;
+
 /// This machine, as the manager knows it.
 pub(crate) struct Machine {
     /// The node's labels.
@@ -150,8 +154,7 @@ fn local_v6(text: &str) -> impl Iterator<Item = Ipv6Addr> {
 }
 
 /// Parses lines such as `eth0 0001000A 00000000 0001 0 0 0 00FFFFFF ...`: interface, destination
-/// and mask in the host's byte order. The default route is ignored, because it matches every
-/// address.
+/// and mask in the host's byte order.
 fn routes_v4(text: &str) -> impl Iterator<Item = (&str, Ipv4Net)> {
     text.lines().skip(1).filter_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -159,7 +162,7 @@ fn routes_v4(text: &str) -> impl Iterator<Item = (&str, Ipv4Net)> {
         let address = Ipv4Addr::from(number(words.get(1)?)?);
         let mask = Ipv4Addr::from(number(words.get(7)?)?);
         let network = Ipv4Net::with_netmask(address, mask).ok()?;
-        (network.prefix_len() > 0).then_some((*words.first()?, network))
+        (network.prefix_len() >= SHORTEST_PREFIX).then_some((*words.first()?, network))
     })
 }
 
@@ -173,7 +176,8 @@ fn routes_v6(text: &str) -> impl Iterator<Item = (&str, Ipv6Net)> {
         let network = Ipv6Net::new(address, prefix).ok()?;
         let ours =
             !address.is_loopback() && !address.is_multicast() && !address.is_unicast_link_local();
-        (prefix > 0 && prefix < 128 && ours).then_some((line.split_whitespace().last()?, network))
+        ((SHORTEST_PREFIX..128).contains(&prefix) && ours)
+            .then_some((line.split_whitespace().last()?, network))
     })
 }
 
@@ -222,6 +226,20 @@ mod tests {
             memory("MemFree: 1 kB\nMemTotal:       2048 kB\n", "MemTotal:"),
             Some(2 << 20)
         );
+    }
+
+    #[test]
+    fn the_parts_of_a_default_route_are_ignored() {
+        let route = "Iface Destination Gateway Flags RefCnt Use Metric Mask\n\
+                     tun0 00000000 0100080A 0003 0 0 0 00000080\n\
+                     tun0 00000080 0100080A 0003 0 0 0 00000080\n\
+                     tun0 0000000A 0100080A 0003 0 0 0 000000FF\n";
+        assert_eq!(list(routes_v4(route).map(|(_, route)| route)), "10.0.0.0/8");
+        let zeros = "0".repeat(30);
+        let routes = [("00", 1), ("80", 1), ("20", 3), ("fc", 7), ("fd", 8)];
+        let lines = routes.map(|(start, prefix)| format!("{start}{zeros} {prefix:02x} tun0\n"));
+        let route6 = lines.concat();
+        assert_eq!(list(routes_v6(&route6).map(|(_, route)| route)), "fd00::/8");
     }
 
     #[test]

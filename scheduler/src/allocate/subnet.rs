@@ -196,13 +196,7 @@ fn taken(round: &Round<'_>, spec: &NetworkSpec) -> Vec<IpNet> {
     let mut taken: Vec<IpNet> = networks(round, spec).flat_map(Network::subnets).collect();
     taken.extend(round.grown.values().copied().map(IpNet::V4));
     for description in round.state.nodes.values().map(|node| &node.description) {
-        // The default route matches every address, so it says nothing about subnets in use.
-        taken.extend(
-            description
-                .routes
-                .iter()
-                .filter(|route| route.prefix_len() > 0),
-        );
+        taken.extend(description.routes.iter().copied());
         taken.extend(description.addresses.iter().copied().map(IpNet::from));
     }
     let cluster = round.state.cluster.as_ref();

@@ -89,12 +89,7 @@ fn virtual_addresses_are_allocated_from_the_top() {
 #[test]
 fn subnets_avoid_node_routes_and_other_networks() {
     let mut bench = Bench::with_nodes(0);
-    bench.node(1, |d| {
-        d.routes = vec![
-            "0.0.0.0/0".parse().unwrap(),
-            "10.201.0.0/22".parse().unwrap(),
-        ]
-    });
+    bench.node(1, |d| d.routes = vec!["10.201.0.0/22".parse().unwrap()]);
     bench.up(one(json!({"image": "x"}))).unwrap();
     bench
         .up(stack(
