@@ -10,11 +10,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::convert::to_json;
-use api::dispatch::ImportPart;
 use api::dispatch::import_part::Kind;
+use api::dispatch::{ImportPart, LeaveRequest};
 use client::failure::{Context, Failure, Outcome};
 use cluster::Import;
+use tokio::sync::Mutex;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::limits::ROUTE_WAIT;
+use crate::node_file::NodeFile;
 
 /// The delay before the next attempt after the manager could not be reached.
 const RETRY: Duration = Duration::from_secs(1);
@@ -27,12 +32,14 @@ pub(super) fn save(data: &Path, import: &Import) -> Outcome {
 }
 
 /// Sends the saved stacks to the manager, and removes the state of the former single machine. Does nothing if that is
-/// done already.
-pub(crate) async fn send(data: &Path, manager: &Channel) -> Outcome {
+/// done already. Returns whether the engine is still a node: after a refusal, it is the single machine again.
+pub(crate) async fn send(data: &Path, manager: &Channel, busy: &Mutex<()>) -> Outcome<bool> {
     let path = path(data);
     let former = data.join("manager");
     let json = match fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return remove_directory(&former),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return remove_directory(&former).map(|()| true);
+        }
         result => result.doing(|| format!("cannot read `{}`", path.display()))?,
     };
     let import: Import = serde_json::from_slice(&json).map_err(|error| {
@@ -46,15 +53,46 @@ pub(crate) async fn send(data: &Path, manager: &Channel) -> Outcome {
     }
     parts.push(Kind::ImportJson(json));
     while let Err(status) = send_once(&parts, manager).await {
+        if is_final(&status) {
+            let reason = status.message();
+            tracing::error!("cannot join the cluster, so this stays a single machine: {reason}");
+            return undo_join(data, manager, busy).await.map(|()| false);
+        }
         tracing::warn!("cannot bring this machine's stacks into the cluster: {status}");
         // The manager may start again at any time, and cannot announce it.
         tokio::time::sleep(RETRY).await;
     }
-    fs::remove_file(&path).doing(|| format!("cannot remove `{}`", path.display()))?;
-    remove_directory(&former)
+    remove_saved(data)?;
+    remove_directory(&former).map(|()| true)
 }
 
-async fn send_once(parts: &[Kind], manager: &Channel) -> Result<(), tonic::Status> {
+/// Returns whether another attempt would get the same answer.
+fn is_final(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::FailedPrecondition | Code::InvalidArgument
+    ) || api::refusal::is_removal(status)
+}
+
+/// Returns to the state of the single machine, which is still on the disk.
+async fn undo_join(data: &Path, manager: &Channel, busy: &Mutex<()>) -> Outcome {
+    let mut dispatch = api::dispatch_client(manager.clone());
+    // If this fails, the cluster lists the node as down until the machine joins again.
+    let leave = dispatch.leave(LeaveRequest { force: false });
+    let _ = tokio::time::timeout(ROUTE_WAIT, leave).await;
+    // A renewal of the certificate must not write the node's file again.
+    let _busy = busy.lock().await;
+    // The order matters after a crash: a node without saved stacks removes the state of the single machine.
+    NodeFile::remove(data)?;
+    remove_saved(data)
+}
+
+fn remove_saved(data: &Path) -> Outcome {
+    let path = path(data);
+    fs::remove_file(&path).doing(|| format!("cannot remove `{}`", path.display()))
+}
+
+async fn send_once(parts: &[Kind], manager: &Channel) -> Result<(), Status> {
     let parts: Vec<_> = parts
         .iter()
         .cloned()

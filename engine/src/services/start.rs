@@ -55,11 +55,10 @@ impl Services {
             tasks.spawn(renewer.run(uplink.clone()));
             tasks.spawn(report_certificates(uplink.clone(), channel.clone()));
         }
-        if file
-            .as_ref()
-            .is_some_and(|file| file.roster.number.is_none())
-        {
-            import::send(&dirs.data, &channel).await?;
+        let is_worker = member.is_some_and(|(file, _)| file.roster.number.is_none());
+        if is_worker && !import::send(&dirs.data, &channel, &busy).await? {
+            tasks.shutdown().await;
+            return Box::pin(Self::start(dirs, engine_id)).await;
         }
         let (mut config, task_sockets) = agent_config(dirs, engine_id, node, member)?;
         if let Some(manager) = &manager {

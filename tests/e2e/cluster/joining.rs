@@ -119,6 +119,45 @@ fn a_machine_is_intact_after_its_engine_was_killed_while_joining() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_machine_stays_single_if_a_conflict_appears_after_its_admission() {
+    let cluster = Cluster::machines("refused-import", 2);
+    cluster.create(&[]);
+    let (n1, n2) = (cluster.on(1), cluster.on(2));
+    let file = "name: one
+services: {web: {image: orc/demo, command: [demo, serve], secrets: [token]}}
+secrets: {token: {file: token}}";
+    for machine in [n1, n2] {
+        machine.compose(file).file("token", "herring");
+    }
+    n2.run("up -d --wait").ok();
+    let before = processes(n2);
+
+    // Without the content of its secret, the engine stops between the admission and the import.
+    n2.shell("mv $ORC_DATA_DIR/manager/blobs blobs").ok();
+    let is_node = || n2.data().join("node.json").exists();
+    let token = cluster.token();
+    let join = n2.start(&format!("join 10.0.0.11 --name n2 --token {token}"));
+    eventually("the machine is admitted", is_node);
+    drop(join);
+    eventually("the engine stops", || n2.engine().is_none());
+    n1.run("up -d").ok();
+    n2.shell("cp -a blobs $ORC_DATA_DIR/manager/").ok();
+
+    assert_eq!(n2.ps().len(), 1);
+    assert!(!is_node());
+    assert_eq!(processes(n2), before);
+    n2.run("engine logs").says("stack `one` exists there, too");
+    n1.run("node ls").exits(0).never_says("n2");
+
+    n1.run("down -t 1").ok();
+    cluster.join(2, &[]).ok();
+    assert_eq!(processes(n2), before);
+    n1.run("down -t 1").ok();
+    cluster.dissolves();
+}
+
+#[test]
 fn a_machine_with_protections_joins_only_if_it_may_drop_them() {
     skip::unless_installed(&["openssl"]);
     let cluster = Cluster::machines("join-protections", 2);
