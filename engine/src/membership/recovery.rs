@@ -150,7 +150,10 @@ impl MembershipService {
             .ok_or_else(|| "the manager is not running".to_owned())?;
         let state = own.newest().await?;
         let stacks = state.stacks.keys().filter(|name| !name.is_standalone());
+        let services = state.services().map(|(key, _)| key);
+        let containers = services.filter(|key| key.stack.is_standalone());
         let found: Vec<String> = (stacks.map(|name| format!("stack `{name}`")))
+            .chain(containers.map(|key| key.describe()))
             .chain(state.volumes.keys().map(|name| format!("volume `{name}`")))
             .chain(state.sources.keys().map(|name| format!("source `{name}`")))
             .chain(state.files.keys().map(|key| format!("`{key}`")))

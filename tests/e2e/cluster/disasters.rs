@@ -84,6 +84,32 @@ fn a_recovered_manager_gives_way_to_a_later_restore_of_an_older_backup() {
     cluster.on(1).run("join 10.0.0.15").ok();
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_machine_with_a_standalone_container_is_not_empty() {
+    skip::unless_installed(&["curl"]);
+    let machine = Machine::new("restore-standalone");
+    machine.compose("name: old\nservices: {a: {image: orc/demo}}");
+    machine.run("pull").ok();
+    machine.run("docker env").ok();
+    let curl = "curl -fsS --unix-socket $ORC_DATA_DIR/run/docker.sock";
+    let create = format!(
+        r#"{curl} -H Content-Type:application/json -d '{{"Image": "orc/demo", "Cmd": ["demo", "sleep"]}}' 'http://docker/containers/create?name=solo'"#
+    );
+    machine.shell(&create).ok();
+    // The machine is checked before the backup.
+    machine.file("backup", "damaged");
+    let restore = || machine.run("cluster restore backup --key orck-00 --no-install");
+    restore().exits(1).says("this machine has container `solo`");
+
+    let remove = format!("{curl} -X DELETE http://docker/containers/solo");
+    machine.shell(&remove).ok();
+    eventually("the machine is empty", || {
+        restore().stderr.contains("cannot read backup")
+    });
+    machine.leaves_nothing();
+}
+
 const SITE: &str = "
 name: site
 services:
