@@ -157,11 +157,11 @@ impl Shared {
                 proof: only_value(headers, PROOF_HEADER)?.to_owned(),
             });
         }
-        let lists = headers
-            .get_all("cookie")
-            .iter()
-            .filter_map(|value| value.to_str().ok());
+        // The cookies of other applications may have bytes that are not ASCII.
+        let values = headers.get_all("cookie").iter();
+        let lists = Vec::from_iter(values.map(|value| String::from_utf8_lossy(value.as_bytes())));
         let mut cookies = lists
+            .iter()
             .flat_map(|list| list.split("; "))
             .filter_map(|cookie| cookie.split_once('='));
         let (_, token) =
@@ -253,6 +253,34 @@ impl Shared {
         tokio::select! {
             () = ui.follow() => {}
             _ = unused => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn other_cookies_do_not_hide_the_session() {
+        let shared = Shared {
+            host: String::new(),
+            user_header: None,
+            sessions: Mutex::default(),
+        };
+        let cases: [(&[u8], Option<&str>); 4] = [
+            (b"a=b; __Host-orc-session=token", Some("token")),
+            (b"city=K\xc3\xb6ln; __Host-orc-session=token", Some("token")),
+            (b"__Host-orc-session=token; city=K\xf6ln", Some("token")),
+            (b"\xc2\xa0__Host-orc-session=token", None),
+        ];
+        for (cookies, token) in cases {
+            let mut headers = HeaderMap::new();
+            headers.insert("cookie", HeaderValue::from_bytes(cookies).unwrap());
+            let expected = token.map(|token| Credential::Session(token.to_owned()));
+            assert_eq!(shared.credential(&headers), expected);
         }
     }
 }
