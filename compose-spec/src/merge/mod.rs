@@ -8,7 +8,7 @@ use crate::format::attribute_path::AttributePath;
 use crate::format::{Merge, Rule, Shape};
 use crate::yaml::node::{Entry, Map, Node, Tag, Value};
 
-/// Merges `over` into `base`. The tags in `over` are applied first.
+/// Merges `over` into `base`. The tags in `over` are applied first, and the result has no tags.
 pub(crate) fn merge(
     mut base: Node,
     mut over: Node,
@@ -16,13 +16,14 @@ pub(crate) fn merge(
     place: &AttributePath<'_>,
     report: &mut Report,
 ) -> Node {
+    remove_reset_values(&mut base);
     remove_overridden(&mut base, &over);
     remove_reset_values(&mut over);
     merge_node(base, over, rule, place, report)
 }
 
 /// Removes the values from `base` that have the tag `!reset` or `!override` in `over`.
-fn remove_overridden(base: &mut Node, over: &Node) {
+pub(crate) fn remove_overridden(base: &mut Node, over: &Node) {
     let (Some(base), Some(over)) = (base.as_map_mut(), over.as_map()) else {
         return;
     };

@@ -23,6 +23,14 @@ struct Step {
     span: Span,
 }
 
+/// A file in which services are looked up.
+struct File<'a> {
+    path: &'a Path,
+    services: &'a Map,
+    /// The services with their tags, if `include` has removed the tags from `services`.
+    written: Option<&'a Node>,
+}
+
 /// The base service that an `extends` names.
 struct Target {
     file: Option<(String, Span)>,
@@ -33,7 +41,13 @@ struct Target {
 impl Loader<'_> {
     /// Resolves every `extends` of a document that was read from `path`. File names are relative to the project
     /// directory, or in an extended file to that file's directory.
-    pub(crate) fn resolve_extends(&mut self, document: &mut Node, path: &Path, scope: &Scope) {
+    pub(crate) fn resolve_extends(
+        &mut self,
+        document: &mut Node,
+        written: Option<&Node>,
+        path: &Path,
+        scope: &Scope,
+    ) {
         let Some(services) = document.get_mut("services").and_then(Node::as_map_mut) else {
             return;
         };
@@ -43,10 +57,15 @@ impl Loader<'_> {
             .filter(|(_, entry)| entry.node.has("extends"))
             .map(|(name, _)| name.to_owned());
         let extending: Vec<String> = extending.collect();
+        let file = File {
+            path,
+            services: &services,
+            written: written.and_then(|written| written.get("services")),
+        };
         let resolved: Vec<(String, Option<Node>)> = extending
             .into_iter()
             .map(|name| {
-                let resolved = self.resolve_service(&services, path, &name, scope, &mut Vec::new());
+                let resolved = self.resolve_service(&file, &name, scope, &mut Vec::new());
                 (name, resolved)
             })
             .collect();
@@ -68,12 +87,12 @@ impl Loader<'_> {
     /// Returns a service with all inherited attributes. Reports an error and returns `None` if they cannot be resolved.
     fn resolve_service(
         &mut self,
-        services: &Map,
-        path: &Path,
+        own: &File<'_>,
         name: &str,
         scope: &Scope,
         chain: &mut Vec<Step>,
     ) -> Option<Node> {
+        let (path, services) = (own.path, own.services);
         let original = &services.get(name)?.node;
         let place = chain.first().map_or(original.span, |first| first.span);
         self.spend(|| original.weight(), place)?;
@@ -90,12 +109,12 @@ impl Loader<'_> {
             service: name.to_owned(),
             span: target.span,
         });
-        let base = match &target.file {
+        let mut base = match &target.file {
             None => {
                 if !self.is_base_defined(services, name, &target, path)? {
                     return Some(original.clone());
                 }
-                self.resolve_service(services, path, &target.service, scope, chain)?
+                self.resolve_service(own, &target.service, scope, chain)?
             }
             Some((file, span)) => {
                 let file = paths::absolute(&scope.base, Path::new(file));
@@ -107,11 +126,19 @@ impl Loader<'_> {
                     base: paths::parent(&file),
                     ..scope.clone()
                 };
-                self.resolve_service(&others, &file, &target.service, &inner, chain)?
+                let other = File {
+                    path: &file,
+                    services: &others,
+                    written: None,
+                };
+                self.resolve_service(&other, &target.service, &inner, chain)?
             }
         };
         if service.as_map().is_none() {
             return Some(service);
+        }
+        if let Some(tagged) = own.written.and_then(|written| written.get(name)) {
+            merge::remove_overridden(&mut base, tagged);
         }
         let top = AttributePath::TOP;
         let services = top.key("services");
@@ -140,19 +167,23 @@ impl Loader<'_> {
             environment: Rc::clone(environment),
         };
         let documents = self.documents(path, EXTENDED, Some(at), origin)?;
-        let mut merged = Node::empty_map(at);
+        let mut merged: Option<Node> = None;
         for mut document in documents {
             self.interpolate(&mut document, environment);
-            merged = merge::merge(
-                merged,
-                document,
-                Some(&crate::read::interpolate::PROJECT),
-                &AttributePath::TOP,
-                &mut self.report,
-            );
+            merged = Some(match merged {
+                Some(earlier) => merge::merge(
+                    earlier,
+                    document,
+                    Some(&crate::read::interpolate::PROJECT),
+                    &AttributePath::TOP,
+                    &mut self.report,
+                ),
+                // A merge would drop the tags, which apply to the bases of this file's services.
+                None => document,
+            });
         }
         let services = merged
-            .take("services")
+            .and_then(|mut merged| merged.take("services"))
             .and_then(|services| match services.value {
                 Value::Map(map) => Some(map),
                 _ => None,

@@ -42,10 +42,12 @@ struct Include {
 }
 
 impl Loader<'_> {
-    /// Adds the resources of included files to a document. Returns whether all files could be included.
+    /// Adds the resources of included files to a document. `written` is a copy of the document, which keeps its tags.
+    /// Returns whether all files could be included.
     pub(crate) fn resolve_includes(
         &mut self,
         document: &mut Node,
+        written: &Node,
         path: &Path,
         scope: &Scope,
     ) -> bool {
@@ -83,7 +85,7 @@ impl Loader<'_> {
                 continue;
             }
             match self.included(&include, path, scope) {
-                Some(included) => add(document, included, &own, self),
+                Some(included) => add(document, written, included, &own, self),
                 None => complete = false,
             }
         }
@@ -247,11 +249,18 @@ impl Loader<'_> {
     ) {
         self.interpolate(&mut document, &scope.environment);
         self.check_services(&document);
+        // Resolving `include` and `extends` drops the tags, which also apply to earlier files and to further bases.
+        if let Some(earlier) = merged.as_mut() {
+            merge::remove_overridden(earlier, &document);
+        }
+        let written = document.get("include").map(|_| document.clone());
         // Services can extend services of included files, so includes come first.
-        if !self.resolve_includes(&mut document, path, scope) {
+        if let Some(written) = &written
+            && !self.resolve_includes(&mut document, written, path, scope)
+        {
             remove_missing_bases(&mut document);
         }
-        self.resolve_extends(&mut document, path, scope);
+        self.resolve_extends(&mut document, written.as_ref(), path, scope);
         let mut whole = match merged.take() {
             Some(mut base) => {
                 crate::canonical::canonicalize_gpus_of(&mut base);
@@ -292,14 +301,23 @@ fn remove_missing_bases(document: &mut Node) {
 }
 
 /// Merges the document's resources onto the included ones. `own` has the resources that the document itself defines.
-fn add(document: &mut Node, mut included: Node, own: &Declared, loader: &mut Loader<'_>) {
+fn add(
+    document: &mut Node,
+    written: &Node,
+    mut included: Node,
+    own: &Declared,
+    loader: &mut Loader<'_>,
+) {
     for section in SECTIONS {
-        let Some(base) = included
+        let Some(mut base) = included
             .take(section)
             .filter(|node| node.as_map().is_some())
         else {
             continue;
         };
+        if let Some(tagged) = written.get(section) {
+            merge::remove_overridden(&mut base, tagged);
+        }
         let key = base.span;
         let merged = match document.take(section) {
             Some(known) if known.as_map().is_some() => {

@@ -37,6 +37,44 @@ fn tags_remove_inherited_values() {
 }
 
 #[test]
+fn tags_apply_to_everything_that_a_file_builds_on() {
+    let others = "--- a.yaml\nservices: {a: {image: a}}\n\
+                  --- b.yaml\nservices: {db: {image: a, dns: [1.1.1.1]}}\n\
+                  --- c.yaml\nservices: {base: {image: a, dns: [1.1.1.1]}, db: {extends: base, dns: TAG}}\n";
+    let earlier = "services: {db: {image: a, dns: [1.1.1.1]}}\n--- compose.override.yaml\n";
+    for files in [
+        format!("{earlier}include: [a.yaml]\nservices: {{db: {{dns: TAG}}}}"),
+        format!("{earlier}services: {{db: {{extends: base, dns: TAG}}, base: {{image: a}}}}"),
+        "include: [b.yaml]\nservices: {db: {dns: TAG}}".to_owned(),
+        "include: [a.yaml, b.yaml]\nservices: {db: {dns: TAG}}".to_owned(),
+        "include: [a.yaml]\nservices: {db: {extends: {file: b.yaml, service: db}, dns: TAG}}"
+            .to_owned(),
+        "services: {db: {extends: {file: c.yaml, service: db}}}".to_owned(),
+    ] {
+        for (tag, expect) in [
+            ("!reset []", json!(null)),
+            ("!override [2.2.2.2]", json!(["2.2.2.2"])),
+            ("[2.2.2.2]", json!(["1.1.1.1", "2.2.2.2"])),
+        ] {
+            let fixture = format!("--- compose.yaml\n{files}\n{others}").replace("TAG", tag);
+            check(&fixture, "/services/db/dns", expect);
+        }
+    }
+}
+
+#[test]
+fn tags_are_not_inherited() {
+    let base = "base: {image: a, cap_add: !reset []}";
+    for extends in ["base", "{file: b.yaml, service: base}"] {
+        let fixture = format!(
+            "--- compose.yaml\nservices: {{web: {{extends: {extends}, cap_add: [NET_ADMIN]}}, {base}}}\n\
+             --- b.yaml\nservices: {{{base}}}\n"
+        );
+        check(&fixture, "/services/web/cap_add", json!(["NET_ADMIN"]));
+    }
+}
+
+#[test]
 fn invalid_extends_are_refused() {
     refused(
         "services: {web: {extends: bace, image: a}, base: {image: a}}",
