@@ -151,14 +151,17 @@ impl Loader<'_> {
         ))
     }
 
-    /// Returns the services of another file, which is read only once.
+    /// Returns the services of another file, which the services of one project share.
     fn extended_file(
         &mut self,
         path: &Path,
         at: Span,
         environment: &Rc<Environment>,
     ) -> Option<Rc<Map>> {
-        if let Some(services) = self.extended.get(path) {
+        // Each included project has its own variables.
+        if let Some((used, services)) = self.extended.get(path)
+            && Rc::ptr_eq(used, environment)
+        {
             return Some(services.clone());
         }
         let base = (!self.request.no_path_resolution).then(|| paths::parent(path));
@@ -193,7 +196,8 @@ impl Loader<'_> {
             self.report.error(Code::Reference, at, message);
         }
         let services = Rc::new(services?);
-        self.extended.insert(path.to_owned(), services.clone());
+        let cached = (Rc::clone(environment), Rc::clone(&services));
+        self.extended.insert(path.to_owned(), cached);
         Some(services)
     }
 

@@ -34,8 +34,8 @@ pub(crate) struct Loader<'a> {
     pub(crate) origins: Origins,
     /// For extended and included files: the location of the reference, and its label.
     pub(crate) included_from: BTreeMap<FileId, (Span, &'static str)>,
-    /// Services of extended files, each read once.
-    pub(crate) extended: BTreeMap<PathBuf, Rc<Map>>,
+    /// Services of extended files, with the variables of the project that read them last.
+    pub(crate) extended: BTreeMap<PathBuf, (Rc<Environment>, Rc<Map>)>,
     /// Services that extend each other in a cycle that was reported.
     pub(crate) cycles: BTreeSet<(PathBuf, String)>,
     /// See `Project::relative_sources`.

@@ -117,6 +117,18 @@ fn included_projects_keep_folder_and_variables() {
         json["services"]["db"]["volumes"][0]["source"],
         "/work/shop/sub/d"
     );
+    let shared = "--- compose.yaml\ninclude: [a/compose.yaml, b/compose.yaml]\n\
+                  --- base.yaml\nservices: {db: {image: '$V', environment: [V]}}\n\
+                  --- a/compose.yaml\nservices: {a: {extends: {file: ../base.yaml, service: db}}}\n--- a/.env\nV=a\n\
+                  --- b/compose.yaml\nservices: {b: {extends: {file: ../base.yaml, service: db}}}\n--- b/.env\nV=b\n";
+    for name in ["a", "b"] {
+        check(shared, &format!("/services/{name}/image"), json!(name));
+        check(
+            shared,
+            &format!("/services/{name}/environment/V"),
+            json!(name),
+        );
+    }
 }
 
 #[test]
