@@ -240,11 +240,10 @@ fn canonicalize(loader: &mut Loader<'_>, tree: &mut Node) {
             if let Some(build) = entry.node.get_mut("build")
                 && !build.has("context")
             {
-                build.set("context", Value::String(".".to_owned()));
-                if let Some(context) = build.get_mut("context") {
-                    let (text, span) = (".".to_owned(), context.span);
-                    context.value = Value::String(loader.origins.absolute(&text, span));
-                }
+                let origin = loader.origins.of(build.span);
+                let project = origin.and_then(|origin| origin.project.as_deref());
+                let context = project.map_or_else(|| ".".to_owned(), |path| paths::join(path, "."));
+                build.set("context", Value::String(context));
             }
         }
     }

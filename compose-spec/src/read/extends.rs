@@ -167,6 +167,10 @@ impl Loader<'_> {
         let base = (!self.request.no_path_resolution).then(|| paths::parent(path));
         let origin = paths::Origin {
             base,
+            project: self
+                .origins
+                .of(at)
+                .and_then(|origin| origin.project.clone()),
             environment: Rc::clone(environment),
         };
         let documents = self.documents(path, EXTENDED, Some(at), origin)?;

@@ -234,6 +234,7 @@ impl Loader<'_> {
     pub(crate) fn origin_of(&self, scope: &Scope) -> paths::Origin {
         let base = (!self.request.no_path_resolution).then(|| scope.base.clone());
         paths::Origin {
+            project: base.clone(),
             base,
             environment: Rc::clone(&scope.environment),
         }

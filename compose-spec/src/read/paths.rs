@@ -17,6 +17,8 @@ use crate::yaml::node::{Node, Value};
 pub(crate) struct Origin {
     /// The base directory of relative paths; `None` keeps them relative.
     pub(crate) base: Option<PathBuf>,
+    /// The project directory, which differs from `base` in an extended file.
+    pub(crate) project: Option<PathBuf>,
     /// The variables.
     pub(crate) environment: Rc<Environment>,
 }

@@ -30,6 +30,27 @@ fn chains_resolve_paths_relative_to_each_file() {
 }
 
 #[test]
+fn the_default_build_context_is_the_project_directory() {
+    let fixture = "--- compose.yaml\ninclude: [sub/compose.yaml]\n\
+                   services: {web: {extends: {file: lib/a.yaml, service: x}}, own: {extends: {file: lib/a.yaml, service: y}}}\n\
+                   --- sub/compose.yaml\nservices: {db: {extends: {file: ../lib/a.yaml, service: x}}, plain: {build: {target: t}}}\n\
+                   --- lib/a.yaml\nservices: {x: {extends: {file: b.yaml, service: x}}, y: {build: {context: .}}}\n\
+                   --- lib/b.yaml\nservices: {x: {build: {target: t}}}\n";
+    for (name, context) in [
+        ("web", "/work/shop"),
+        ("own", "/work/shop/lib"),
+        ("db", "/work/shop/sub"),
+        ("plain", "/work/shop/sub"),
+    ] {
+        check(
+            fixture,
+            &format!("/services/{name}/build/context"),
+            json!(context),
+        );
+    }
+}
+
+#[test]
 fn tags_remove_inherited_values() {
     let fixture = "services:\n  base: {image: a, ports: ['80'], labels: {a: 1, b: 1}}\n  web: {extends: {service: base}, ports: !reset [], labels: {a: !reset }}\n";
     check(fixture, "/services/web/ports", json!(null));
