@@ -81,6 +81,27 @@ fn attributes_that_say_the_same_must_agree() {
 }
 
 #[test]
+fn a_shared_network_conflicts_only_with_what_docker_refuses() {
+    let fixture = |attribute: &str| {
+        format!(
+            "services: {{vpn: {{image: i}}, web: {{image: i, network_mode: 'service:vpn', {attribute}}}}}"
+        )
+    };
+    for attribute in [
+        "dns_search: a.example",
+        "dns_opt: [use-vc]",
+        "domainname: a.example",
+    ] {
+        let text = crate::support::findings(&fixture(attribute));
+        assert!(!text.contains("error:"), "{text}");
+    }
+    refused(
+        &fixture("dns: 1.1.1.1"),
+        "`dns` and `network_mode: service:vpn`",
+    );
+}
+
+#[test]
 fn network_attributes_without_effect_cause_a_warning() {
     for (mode, instead) in [
         ("host", "with host networking"),

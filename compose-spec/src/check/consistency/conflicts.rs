@@ -18,9 +18,6 @@ impl Checker<'_> {
         };
         let own = [
             ("dns", !service.dns.is_empty()),
-            ("dns_opt", !service.dns_opt.is_empty()),
-            ("dns_search", !service.dns_search.is_empty()),
-            ("domainname", service.domainname.is_some()),
             ("expose", !service.expose.is_empty()),
             ("external_links", !service.external_links.is_empty()),
             ("extra_hosts", !service.extra_hosts.is_empty()),
