@@ -138,7 +138,7 @@ impl Dockerfile {
     fn add(&mut self, line: &Line, problems: &mut Vec<Diagnostic>) -> Result<(), Diagnostic> {
         let (name, arguments) = split_name(line)?;
         if name == "FROM" {
-            let stage = from(line, arguments, problems)?;
+            let stage = from(line, arguments, self.escape, problems)?;
             if self.stages.len() == MAX_STAGES {
                 return Err(Diagnostic::error(
                     line.location(),
@@ -210,8 +210,13 @@ pub(crate) fn trigger(
 }
 
 /// `FROM [--platform=P] IMAGE [AS NAME]`.
-fn from(line: &Line, arguments: &str, problems: &mut Vec<Diagnostic>) -> Result<Stage, Diagnostic> {
-    let (flags, rest) = flags(line, arguments, "FROM", &["platform"])?;
+fn from(
+    line: &Line,
+    arguments: &str,
+    escape: char,
+    problems: &mut Vec<Diagnostic>,
+) -> Result<Stage, Diagnostic> {
+    let (flags, rest) = flags(line, arguments, "FROM", &["platform"], escape)?;
     let words: Vec<&str> = rest.split_whitespace().collect();
     let (image, name) = match words[..] {
         [image] => (image, None),
@@ -265,12 +270,12 @@ fn instruction(
         "ENTRYPOINT" => Kind::Entrypoint(form(arguments)),
         "ENV" => Kind::Env(pairs(line, name, arguments, escape, problems)?),
         "EXPOSE" => Kind::Expose(arguments.split_whitespace().map(str::to_owned).collect()),
-        "HEALTHCHECK" => Kind::Healthcheck(healthcheck(line, arguments)?),
+        "HEALTHCHECK" => Kind::Healthcheck(healthcheck(line, arguments, escape)?),
         "LABEL" => Kind::Label(pairs(line, name, arguments, escape, problems)?),
         "MAINTAINER" => Kind::Maintainer(arguments.to_owned()),
         "ONBUILD" => Kind::OnBuild(on_build(line, arguments)?),
         "RUN" => {
-            let (flags, rest) = flags(line, arguments, name, &RUN_FLAGS)?;
+            let (flags, rest) = flags(line, arguments, name, &RUN_FLAGS, escape)?;
             if rest.is_empty() {
                 return Err(Diagnostic::error(line.location(), "`RUN` needs a command"));
             }

@@ -2,20 +2,43 @@
 
 use crate::heredoc::words_with_offsets;
 
-/// Splits `--name=value` flags from the rest. `--` ends the flags.
-pub(crate) fn split_flags(mut text: &str) -> (Vec<&str>, &str) {
+/// Splits `--name=value` flags from the rest, each as written and without its quotes. `--` ends the flags.
+pub(crate) fn split_flags(mut text: &str, escape: char) -> (Vec<(&str, String)>, &str) {
     let mut flags = Vec::new();
     loop {
         text = text.trim_start();
-        let end = text.find(char::is_whitespace).unwrap_or(text.len());
-        let (word, rest) = text.split_at(end);
-        match word.strip_prefix("--") {
-            Some("") => return (flags, rest.trim_start()),
-            Some(_) => flags.push(word),
-            None => return (flags, text),
+        if !text.starts_with("--") {
+            return (flags, text);
         }
+        let (end, unquoted) = first_flag(text, escape);
+        let (word, rest) = text.split_at(end);
+        if unquoted == "--" {
+            return (flags, rest.trim_start());
+        }
+        flags.push((word, unquoted));
         text = rest;
     }
+}
+
+/// Returns where the first flag ends, and its text without quotes. Unlike in other words, the escape character also
+/// works in single quotes.
+fn first_flag(text: &str, escape: char) -> (usize, String) {
+    let (mut unquoted, mut quote) = (String::new(), None);
+    let mut characters = text.char_indices();
+    while let Some((offset, character)) = characters.next() {
+        if character == escape {
+            unquoted.extend(characters.next().map(|(_, escaped)| escaped));
+        } else if quote == Some(character) {
+            quote = None;
+        } else if quote.is_none() && matches!(character, '"' | '\'') {
+            quote = Some(character);
+        } else if quote.is_none() && character.is_whitespace() {
+            return (offset, unquoted);
+        } else {
+            unquoted.push(character);
+        }
+    }
+    (text.len(), unquoted)
 }
 
 /// Reads a JSON array of strings; `None` if the text is anything else.
@@ -59,12 +82,10 @@ mod tests {
 
     #[test]
     fn flags_come_first() {
-        assert_eq!(
-            split_flags("--a=1 --b  c --d"),
-            (vec!["--a=1", "--b"], "c --d")
-        );
-        assert_eq!(split_flags("-- --a b"), (vec![], "--a b"));
-        assert_eq!(split_flags(""), (vec![], ""));
+        let flags = vec![("--a='1'", "--a=1".to_owned()), ("--b", "--b".to_owned())];
+        assert_eq!(split_flags("--a='1' --b  c --d", '\\'), (flags, "c --d"));
+        assert_eq!(split_flags("-- --a b", '\\'), (vec![], "--a b"));
+        assert_eq!(split_flags("", '\\'), (vec![], ""));
     }
 
     #[test]

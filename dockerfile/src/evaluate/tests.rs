@@ -235,6 +235,35 @@ fn files_are_copied_to_absolute_paths() {
 }
 
 #[test]
+fn flags_can_be_quoted() {
+    let last = |text: &str| {
+        let evaluated = evaluate(text, &[]).unwrap();
+        evaluated.steps.last().unwrap().operation.clone()
+    };
+    for (escape, flag) in [
+        ('\\', r#"--mount="type=cache,target=/a b""#),
+        ('\\', "--mount=type=cache,target='/a b'"),
+        ('\\', r"--mount=type=cache,target=/a\ b"),
+        ('`', "--mount=type=cache,target=/a` b"),
+    ] {
+        let Operation::Run(run) = last(&format!("# escape={escape}\nFROM x\nRUN {flag} true"))
+        else {
+            panic!("no run")
+        };
+        assert_eq!(run.mounts[0].target, "/a b", "{flag}");
+    }
+    let Operation::Copy(copy) = last("FROM x AS a\nFROM x\nCOPY --from=\"a\" /b /c") else {
+        panic!("no copy")
+    };
+    assert_eq!(copy.source, Source::Stage(0));
+    let evaluated = evaluate("FROM x\nHEALTHCHECK --interval=\"30s\" CMD true", &[]).unwrap();
+    assert_eq!(
+        evaluated.config.healthcheck.unwrap().interval,
+        30_000_000_000
+    );
+}
+
+#[test]
 fn mounts_have_defaults() {
     let mounts = |flags: &str| {
         let evaluated = evaluate(

@@ -82,7 +82,7 @@ pub(super) fn copy(
     } else {
         &COPY_FLAGS
     };
-    let (flags, rest) = flags(line, arguments, name, known)?;
+    let (flags, rest) = flags(line, arguments, name, known, escape)?;
     let mut paths: Vec<(String, Location)> = match words::json_array(rest) {
         Some(paths) => paths
             .into_iter()
@@ -123,8 +123,9 @@ pub(super) fn copy(
 pub(super) fn healthcheck(
     line: &Line,
     arguments: &str,
+    escape: char,
 ) -> Result<Option<HealthcheckArguments>, Diagnostic> {
-    let (flags, rest) = flags(line, arguments, "HEALTHCHECK", &HEALTHCHECK_FLAGS)?;
+    let (flags, rest) = flags(line, arguments, "HEALTHCHECK", &HEALTHCHECK_FLAGS, escape)?;
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     match kind.to_ascii_uppercase().as_str() {
         "NONE" if command.is_empty() => Ok(None),
@@ -171,11 +172,12 @@ pub(super) fn flags<'a>(
     arguments: &'a str,
     instruction: &str,
     known: &[&str],
+    escape: char,
 ) -> Result<(Vec<Flag>, &'a str), Diagnostic> {
-    let (words, rest) = words::split_flags(arguments);
+    let (words, rest) = words::split_flags(arguments, escape);
     let mut flags = Vec::new();
-    for word in words {
-        let text = word.trim_start_matches('-');
+    for (word, unquoted) in words {
+        let text = unquoted.trim_start_matches('-');
         let (name, value) = text
             .split_once('=')
             .map_or((text, None), |(name, value)| (name, Some(value)));
