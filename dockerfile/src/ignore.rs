@@ -35,7 +35,14 @@ impl IgnoreFile {
             let (include, pattern) = line
                 .strip_prefix('!')
                 .map_or((false, line), |line| (true, line.trim()));
-            let pattern = clean(pattern);
+            let mut pattern = clean(pattern);
+            // Docker takes `**.env` for a suffix of the whole path.
+            if let Some(suffix) = pattern.strip_prefix("**")
+                && !suffix.is_empty()
+                && !suffix.starts_with('/')
+            {
+                pattern = format!("**/*{suffix}");
+            }
             let parts = pattern.split('/').map(str::to_owned).collect();
             (!pattern.is_empty()).then_some(Rule {
                 parts,
@@ -153,6 +160,10 @@ mod tests {
         assert_eq!(excluded(" /b/ \r\n", &paths), [false, true, true, false]);
         assert_eq!(excluded("b/**", &["b", "b/c"]), [false, true]);
         assert_eq!(excluded("!a", &paths), [false; 4]);
+        let secrets = [".env", "a/b.env", "a/b/.env", "a/b.envy"];
+        assert_eq!(excluded("**.env", &secrets), [true, true, true, false]);
+        assert_eq!(excluded("**/.env", &secrets), [true, false, true, false]);
+        assert_eq!(excluded("*.env", &secrets), [true, false, false, false]);
         // The context itself is never excluded.
         assert_eq!(excluded("*\n!a", &["", "a", "b"]), [false, false, true]);
     }
