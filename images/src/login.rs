@@ -18,7 +18,9 @@ pub struct Login {
 /// Turns a registry as `docker login` accepts it into its name in image references.
 #[must_use]
 pub fn registry_name(text: &str) -> String {
-    match host(text).unwrap_or(text) {
+    // `ghcr.io/team` stays invalid, because a login holds for the whole registry.
+    let of_url = host(text).filter(|_| text.contains("://"));
+    match of_url.unwrap_or(text.trim_end_matches('/')) {
         "index.docker.io" | "registry-1.docker.io" => DEFAULT_REGISTRY,
         _ if text.is_empty() => DEFAULT_REGISTRY,
         name => name,
@@ -119,7 +121,7 @@ mod tests {
             ("https://index.docker.io/v1/", "docker.io"),
             ("https://registry-1.docker.io", "docker.io"),
             ("https://registry.example/v2/", "registry.example"),
-            ("registry.example/team", "registry.example"),
+            ("registry.example/team", "registry.example/team"),
             ("http://localhost:5000/", "localhost:5000"),
             // A URL without a host must not send the password to Docker Hub.
             ("https://", ""),
