@@ -142,7 +142,8 @@ fn source(stored: &Stored, mount: &Mount, directory: &Path) -> Result<Option<Own
             ..
         } => {
             if *create {
-                check_bind_source(&stored.root, path, true, &mount.target)?;
+                // A source that stays missing is handled below.
+                let _ = check_bind_source(&stored.root, path, true, &mount.target);
             }
             (path.as_path(), None, *recursive)
         }

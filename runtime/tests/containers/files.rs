@@ -141,13 +141,9 @@ async fn copying_does_not_replace_missing_sockets_and_files_by_directories() {
         let mut container = config(&runtime, "c", &["exit", "0"]).await;
         container.mounts = vec![mount(bind(&path, true), "/mounted", false)];
         runtime.create(container).await.unwrap();
-        let is_opened = runtime.files("c").await.is_ok();
+        drop(runtime.files("c").await.unwrap());
         runtime.remove("c").await.unwrap();
-        assert_eq!(
-            (path.exists(), is_opened),
-            (is_created, is_created),
-            "{name}"
-        );
+        assert_eq!(path.exists(), is_created, "{name}");
     }
     machine.assert_clean();
 }
