@@ -36,12 +36,15 @@ impl IgnoreFile {
                 .strip_prefix('!')
                 .map_or((false, line), |line| (true, line.trim()));
             let mut pattern = clean(pattern);
-            // Docker takes `**.env` for a suffix of the whole path.
+            // Docker takes `**.env` for a suffix of the whole path, and `**.env*` for `**/.env*`.
             if let Some(suffix) = pattern.strip_prefix("**")
                 && !suffix.is_empty()
                 && !suffix.starts_with('/')
             {
-                pattern = format!("**/*{suffix}");
+                pattern = match suffix.contains(['*', '?', '[', '\\']) {
+                    true => format!("**/{suffix}"),
+                    false => format!("**/*{suffix}"),
+                };
             }
             let parts = pattern.split('/').map(str::to_owned).collect();
             (!pattern.is_empty()).then_some(Rule {
@@ -162,6 +165,7 @@ mod tests {
         assert_eq!(excluded("!a", &paths), [false; 4]);
         let secrets = [".env", "a/b.env", "a/b/.env", "a/b.envy"];
         assert_eq!(excluded("**.env", &secrets), [true, true, true, false]);
+        assert_eq!(excluded("**.env*", &secrets), [true, false, true, false]);
         assert_eq!(excluded("**/.env", &secrets), [true, false, true, false]);
         assert_eq!(excluded("*.env", &secrets), [true, false, false, false]);
         // The context itself is never excluded.
