@@ -192,18 +192,6 @@ impl Step<'_> {
         if self.state.cluster_version < version {
             self.state.cluster_version = version;
             self.reload_followed_stacks();
-            // A leader of release 0.5 has not recorded the role of a certificate.
-            for id in self
-                .state
-                .wanted_members()
-                .into_iter()
-                .map(NodeId::of_member)
-            {
-                if let Some(certificate) = &mut self.node(id)?.member.certificate {
-                    certificate.is_manager = true;
-                    self.events.insert(Event::Node(id));
-                }
-            }
             self.events.insert(Event::Membership);
         }
         Ok(())

@@ -97,7 +97,9 @@ impl Client {
             {
                 let message =
                     format!("{doing}: it has not deleted its copy of the cluster's state yet");
-                let hint = format!("see `orc engine logs` on {name}, and try again");
+                let hint = format!(
+                    "check that {name} can reach the managers, or run `orc engine restart` there; then try again"
+                );
                 return Err(Failure::new(message).hint(hint));
             }
         }

@@ -111,6 +111,10 @@ impl Step<'_> {
         }
         if role == Role::Worker {
             self.remember_voters();
+            // Release 0.5 neither reports nor records this. The report of the next certificate clears it.
+            if let Some(certificate) = &mut self.node(node)?.member.certificate {
+                certificate.is_manager = true;
+            }
         }
         self.node(node)?.member.role = role;
         let managers = &mut self.cluster()?.managers;

@@ -406,13 +406,7 @@ fn the_version_rises_to_the_lowest_of_all_nodes_and_never_falls() {
     assert_eq!(run(&mut state, 1, "9.0.0"), None);
     assert!(apply(&mut state, raise.clone()).is_err());
     assert_eq!(run(&mut state, 2, "9.0.0"), Some(ClusterVersion::CURRENT));
-    for node in [1, 2] {
-        let report = CertificatesAction::Report(NodeId(node), Default::default());
-        apply(&mut state, certificates(report)).unwrap();
-    }
     apply(&mut state, raise).unwrap();
-    let has_state = [1, 2].map(|node| state.nodes[&NodeId(node)].has_state());
-    assert_eq!(has_state, [true, false]);
     assert_eq!(run(&mut state, 2, "0.1.0"), None);
     assert_eq!(state.cluster_version, ClusterVersion::CURRENT);
     assert_eq!(
@@ -444,6 +438,23 @@ fn only_the_migration_from_the_first_release_records_homes() {
 
 fn certificates(action: CertificatesAction) -> ChangeKind {
     ChangeKind::Managers(crate::ManagersAction::Certificates(action))
+}
+
+#[test]
+fn a_demoted_node_has_the_state_until_it_reports_again() {
+    let mut state = cluster();
+    add_worker(&mut state, 2);
+    let role = |role| ChangeKind::Managers(crate::ManagersAction::SetRole(NodeId(2), role));
+    let report = || certificates(CertificatesAction::Report(NodeId(2), Default::default()));
+    apply(&mut state, role(crate::Role::Manager)).unwrap();
+    for (change, expect) in [
+        (report(), false),
+        (role(crate::Role::Worker), true),
+        (report(), false),
+    ] {
+        apply(&mut state, change).unwrap();
+        assert_eq!(state.nodes[&NodeId(2)].has_state(), expect);
+    }
 }
 
 #[test]
