@@ -198,9 +198,12 @@ impl Client {
                     return Ok(described);
                 }
                 Err(failure) if start.elapsed() > limits::ENGINE_START => return Err(failure),
-                Ok(_) if start.elapsed() > limits::ENGINE_START => {
-                    return Err(Failure::new("the engine did not restart its services")
-                        .hint("see `orc engine logs`"));
+                Ok(described) if start.elapsed() > limits::ENGINE_START => {
+                    let message = match described.cluster.is_empty() {
+                        true => "this machine has not become a node of the cluster",
+                        false => "the engine did not restart its services",
+                    };
+                    return Err(Failure::new(message).hint("see `orc engine logs`"));
                 }
                 // The engine cannot announce its restart, because that closes all connections.
                 _ => tokio::time::sleep(RESTART_PAUSE).await,
