@@ -2,6 +2,7 @@
 
 use super::machine::{endpoint, on_a_machine};
 use crate::EndpointSpec;
+use crate::link::netns::Namespaces;
 use crate::link::sysctl;
 
 #[test]
@@ -18,7 +19,7 @@ fn sysctls_apply_to_an_interface_with_any_name() {
             machine.net.create_netns(name).await.unwrap();
             machine.net.attach(name, &[spec]).await.unwrap();
             let path = format!("net/ipv4/conf/{interface}/arp_ignore");
-            let value = machine.namespaces.within(name, || Ok(sysctl::read(&path)));
+            let value = Namespaces::new(machine.run_dir()).within(name, || Ok(sysctl::read(&path)));
             assert_eq!(value.unwrap().as_deref(), Some("3"), "{interface}");
         }
     });
