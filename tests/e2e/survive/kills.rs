@@ -119,14 +119,16 @@ fn f04_a_killed_container_restarts_and_gets_no_requests_meanwhile() {
         machine.pids_of(&format!("/c/{id}")).first().copied()
     });
     let before = machine.pids_of("demo serve");
-    machine.kill(shim, "STOP");
-    let children = machine.shell(&format!("cat /proc/{shim}/task/{shim}/children"));
-    let first: u64 = children
-        .ok()
-        .split_whitespace()
-        .next()
-        .and_then(|pid| pid.parse().ok())
-        .expect("its child");
+    // A container cannot end while a health check in it waits for the frozen shim to reap it.
+    let first: u64 = eventually_some("the shim is frozen between two health checks", || {
+        machine.kill(shim, "STOP");
+        let children = machine.shell(&format!("cat /proc/{shim}/task/{shim}/children"));
+        let only_child = children.ok().trim().parse().ok();
+        if only_child.is_none() {
+            machine.kill(shim, "CONT");
+        }
+        only_child
+    });
     assert!(before.contains(&first), "{first} serves");
     machine.kill(first, "KILL");
     let mut answers = 0;
