@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::jobs::{BACKUP, JobKey, RESTORE};
-use cluster::view::TaskView;
+use cluster::view::{StackView, TaskView};
 use cluster::{RunAction, ServiceSpec, StackName, StopOptions, VolumeName};
 use compose_spec::manifest::ManualCommand;
 
@@ -103,5 +103,14 @@ async fn change_run(
     let mut watch = StackWatch::open(client, &stack.0).await?;
     let version = client.set_run(&stack.0, &names, action).await?;
     watch.wait_for_version(version).await?;
-    wait::until_converged(&mut watch, &WaitCondition::new(names, goal), output, doing).await
+    wait::until_converged(&mut watch, &WaitCondition::new(names, goal), output, doing).await?;
+    // A container with `--rm` is removed after its stop, and uses the volume until then.
+    let is_removing = |view: &StackView| {
+        let mut remaining = services.iter().filter_map(|name| view.services.get(name));
+        remaining.any(|service| service.removing)
+    };
+    while watch.view().is_some_and(is_removing) {
+        watch.changed().await?;
+    }
+    Ok(())
 }
