@@ -30,9 +30,6 @@ pub async fn pull(
     always: bool,
     output: &dyn Report,
 ) -> Outcome {
-    if references.is_empty() {
-        return Ok(());
-    }
     let images = references
         .iter()
         .map(|name| (name.clone(), always))
@@ -47,6 +44,9 @@ pub async fn pull_all(
     images: BTreeMap<String, bool>,
     output: &dyn Report,
 ) -> BTreeMap<String, Failure> {
+    if images.is_empty() {
+        return BTreeMap::new();
+    }
     let board = Board::new(
         output.progress_or_events(),
         images.keys().map(String::as_str),

@@ -43,10 +43,7 @@ pub(super) async fn pin(
         pulled.map(|(_, tag, spec)| (tag, &***spec)).collect(),
     )
     .await?;
-    let mut failures = match pulls.is_empty() {
-        true => BTreeMap::new(),
-        false => transfer::pull_all(&Nodes::local(client), pulls.clone(), output).await,
-    };
+    let mut failures = transfer::pull_all(&Nodes::local(client), pulls.clone(), output).await;
     let (managers, mut checked) = (Managers::of(client).await?, BTreeSet::new());
     for (name, tag, spec) in specs {
         let running = current_image(before, name, spec, is_mixed);
