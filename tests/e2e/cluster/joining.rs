@@ -114,7 +114,9 @@ fn a_machine_is_intact_after_its_engine_was_killed_while_joining() {
         (1..20).contains(&joined),
         "the machine joined {joined} times"
     );
+    // If the last attempt ended after the admission, the cluster still lists the node.
     n2.orc(&["down", "-v", "-t", "1"]).ok();
+    cluster.join(2, &[]).ok();
     cluster.dissolves();
 }
 
