@@ -48,7 +48,7 @@ impl<P: Fn(&PullProgress, Transfer) + Send + Sync + 'static> Request<P> {
     ///
     /// # Errors
     ///
-    /// Fails as [`ImageStore::ensure`] does, and if the only image of the name is not for the wanted processor.
+    /// Fails as [`ImageStore::ensure`] does, and if the only image of the name is for another architecture.
     pub(crate) async fn obtain(&self, policy: PullPolicy) -> Result<Image, Error> {
         // A container must not outlive its image in a power failure.
         crate::build::flush(self.images.clone()).await;

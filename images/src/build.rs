@@ -167,7 +167,7 @@ impl ImageStore {
     /// Like [`ImageStore::get`], for an image that must exist.
     ///
     /// # Errors
-    /// [`Error::NotFound`], or those of [`ImageStore::get`].
+    /// [`Error::NotFound`], or an error from [`ImageStore::get`].
     pub fn find_image(&self, image: &str) -> Result<Image> {
         let found = self.get(image)?;
         found.ok_or_else(|| Error::NotFound {

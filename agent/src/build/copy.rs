@@ -186,7 +186,7 @@ impl<'a> Sources<'a> {
     }
 
     /// Unpacks a local archive, as `ADD` does. Returns false if the file is not an archive. Without an `owner`, the
-    /// files keep those of the archive.
+    /// files keep their owners from the archive.
     fn unpack(
         &self,
         archive: &Path,

@@ -30,7 +30,7 @@ impl Group {
             move |state: &State| state.managers().is_some_and(|all| all.generation() == own);
         let issued = query(&self.0.events, move |main| {
             let core = &main.core;
-            // After a restart, the last entries wait for a leader. The old certificate proves that those of its
+            // After a restart, the last entries wait for a leader. The old certificate proves that the entries of its
             // generation are committed.
             let newest = (!has_own(core.state()))
                 .then(|| core.newest_state(api::now()).ok())

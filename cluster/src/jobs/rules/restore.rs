@@ -83,7 +83,7 @@ impl Step<'_> {
     }
 
     /// Returns whether a service must stop before data is replaced. Stopping a finished migration would make it run
-    /// again later, and a one-off ends by itself.
+    /// again later, and a one-off ends without a stop.
     pub(super) fn needs_stop(&self, key: &ServiceKey) -> bool {
         let runs = |own: &Service| {
             own.run == RunState::Started && !own.removing && own.spec.one_off.is_none()
